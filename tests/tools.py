@@ -1,0 +1,17 @@
+"""Programs of other projects that Debian 12 lacks; `scripts/install` gets them for tests."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+_INSTALLED = Path(__file__).parents[1] / ".venv" / "tools" / "bin"
+_DOCKER_PLUGINS = Path("/usr/libexec/docker/cli-plugins")
+
+
+def tool(name: str) -> Path:
+    """Return the path of a program, or skip the test if this machine does not have it."""
+    for directory in (_INSTALLED, _DOCKER_PLUGINS, None):
+        if found := shutil.which(name, path=directory):
+            return Path(found)
+    pytest.skip(f"needs {name}: install it, or install micromamba and run scripts/test")
