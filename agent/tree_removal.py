@@ -1,16 +1,20 @@
-"""Removes directories that containers, builds or images have filled. Blocks."""
+"""Removes directories that containers, builds or images have filled."""
 
+import asyncio
 import contextlib
 import shutil
+import tempfile
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 from shoal.common.programs import run_program
+from shoal.common.uninterrupted import uninterrupted
 
 _SECONDS = 3600.0
 
 
 def remove_tree(directory: Path) -> None:
-    """Remove a directory with its content; one that does not exist is fine.
+    """Remove a directory with its content; one that does not exist is fine. Blocks.
 
     Symbolic links are not followed. Commands can nest directories more deeply than Python's
     functions can follow, and `rm` removes those, too.
@@ -33,3 +37,17 @@ def remove_tree_if_possible(directory: Path) -> None:
     """Remove as much of a directory as can be removed."""
     with contextlib.suppress(OSError):
         remove_tree(directory)
+
+
+@contextlib.asynccontextmanager
+async def temporary_directory(parent: Path) -> AsyncIterator[Path]:
+    """Make a directory and remove it at the end, whenever the caller is cancelled."""
+    made: list[Path] = []
+    try:
+        await uninterrupted(
+            asyncio.to_thread(lambda: made.append(Path(tempfile.mkdtemp(dir=parent))))
+        )
+        yield made[0]
+    finally:
+        for directory in made:
+            await uninterrupted(asyncio.to_thread(remove_tree, directory))

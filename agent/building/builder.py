@@ -7,7 +7,6 @@ are the same as with `docker run`, and a restarted agent finds containers that a
 
 import asyncio
 import itertools
-import tempfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -39,9 +38,8 @@ from agent.images.new_image import ImageMaker
 from agent.images.store import ImageStore
 from agent.runtime.oci import rootfs
 from agent.state_files import empty
-from agent.tree_removal import remove_tree
+from agent.tree_removal import temporary_directory
 from shoal.common.clock import Clock
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument, NotFound
 
 _log = structlog.get_logger(__name__)
@@ -87,11 +85,8 @@ class Builder:
     @asynccontextmanager
     async def temporary_directory(self) -> AsyncIterator[Path]:
         """Make a directory for one build and its context, and remove it at the end."""
-        work = Path(await asyncio.to_thread(tempfile.mkdtemp, dir=self._directory))
-        try:
+        async with temporary_directory(self._directory) as work:
             yield work
-        finally:
-            await uninterrupted(asyncio.to_thread(remove_tree, work))
 
     async def build(
         self, request: BuildRequest, context: Context, work: Path, output: BuildOutput

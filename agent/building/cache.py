@@ -18,6 +18,7 @@ from agent.images.image import HistoryEntry, Image, platform_of
 from agent.images.new_image import Draft, ImageMaker, image_config
 from agent.images.platforms import is_same
 from agent.images.store import ImageStore
+from shoal.common.uninterrupted import open_in_thread
 
 _CHUNK = 1 << 20
 
@@ -129,6 +130,6 @@ def _is_built_on(image: Image, base: Image | None) -> bool:
 
 
 async def _read_chunks(file: Path) -> AsyncIterator[bytes]:
-    with await asyncio.to_thread(file.open, "rb") as content:
+    with await open_in_thread(lambda: file.open("rb")) as content:
         while chunk := await asyncio.to_thread(content.read, _CHUNK):
             yield chunk

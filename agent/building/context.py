@@ -15,6 +15,7 @@ from agent.building.git_context import check_out, parse_repository
 from agent.engine.files import chroot, copy_program
 from agent.images.archive_reader import DecompressingWriter
 from agent.runtime.oci.rootfs import open_inside
+from shoal.common.uninterrupted import open_in_thread
 from shoal.model.errors import InvalidArgument
 from shoal.model.text_encoding import decode_text, has_byte_order_mark
 
@@ -92,7 +93,7 @@ async def receive_files(archive: AsyncIterable[bytes], root: Path) -> None:
     await DecompressingWriter.write_archive(packed, archive, _MAX_SIZE)
     await asyncio.to_thread(_add_end_marker, packed)
     await asyncio.to_thread(root.mkdir, mode=0o700)
-    with await asyncio.to_thread(packed.open, "rb") as source:
+    with await open_in_thread(lambda: packed.open("rb")) as source:
         await unpack(source.fileno(), root, "/")
     await asyncio.to_thread(packed.unlink)
 
@@ -146,7 +147,7 @@ async def fetch_files(url: str, directory: Path) -> Path:
             return directory
         await asyncio.to_thread(directory.mkdir, mode=0o700)
         file = directory / _SINGLE_FILE
-        with await asyncio.to_thread(file.open, "wb") as target:
+        with await open_in_thread(lambda: file.open("wb")) as target:
             async for chunk in _prepend(head, body):
                 await asyncio.to_thread(target.write, chunk)
         modified_at = http_sources.modification_time(response)

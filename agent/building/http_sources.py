@@ -18,6 +18,7 @@ from yarl import URL
 
 from shoal.common.http_client import failure_reason, http_session, send_request
 from shoal.common.masked_urls import mask_passwords
+from shoal.common.uninterrupted import open_in_thread
 from shoal.model.errors import InvalidArgument, NotFound, ResourceExhausted, Unavailable
 
 _CHUNK = 1 << 18
@@ -84,7 +85,7 @@ async def download(url: str, directory: Path, authorization: str = "") -> str:
         name = _file_name(url, response.headers.get("Content-Disposition", ""))
         await asyncio.to_thread(directory.mkdir, mode=0o700, parents=True)
         file = directory / (name or "unnamed")
-        with await asyncio.to_thread(file.open, "wb") as target:
+        with await open_in_thread(lambda: file.open("wb")) as target:
             async for chunk in body_chunks(response):
                 await asyncio.to_thread(target.write, chunk)
         modified_at = modification_time(response)

@@ -23,6 +23,7 @@ from agent.images.progress import run_with_progress
 from agent.images.push import Pusher
 from agent.images.single_image_archive import image_archive, packed_image
 from agent.images.store import ImageStore
+from shoal.common.uninterrupted import open_in_thread
 from shoal.model.errors import ClusterError
 from shoal.model.reference import parse_reference
 
@@ -174,6 +175,6 @@ def _describe(manifest: Descriptor) -> dict[str, str]:
 
 
 async def _write(file: Path, chunks: AsyncIterator[bytes]) -> None:
-    with await asyncio.to_thread(file.open, "wb") as target:
+    with await open_in_thread(lambda: file.open("wb")) as target:
         async for chunk in chunks:
             await asyncio.to_thread(target.write, chunk)

@@ -17,6 +17,7 @@ import grpc
 from agent.buildkit.file_sync import go_mode
 from proto.buildkit import filesync_pb2
 from shoal.common.rpc import from_status
+from shoal.common.uninterrupted import open_in_thread
 from shoal.model.errors import Internal, InvalidArgument, Unavailable
 
 T = TypeVar("T")
@@ -60,7 +61,7 @@ async def send_directory(channel: grpc.aio.Channel, output: int, archive: Path) 
         ClusterError: the client cannot write them.
     """
     call = _open(channel, output, _Packet, (_ALL_AT_ONCE,))
-    with await asyncio.to_thread(archive.open, "rb") as content:
+    with await open_in_thread(lambda: archive.open("rb")) as content:
         files = await asyncio.to_thread(_list_files, content)
         async with _errors_of(call):
             for each in files:

@@ -23,6 +23,7 @@ from agent.images import manifest as documents
 from agent.images import zstd
 from agent.images.manifest import Descriptor, Index, Manifest
 from agent.images.platforms import Platform, fits
+from shoal.common.uninterrupted import open_in_thread
 from shoal.model.errors import InvalidArgument, NotFound, ResourceExhausted
 from shoal.model.reference import parse_reference
 
@@ -88,7 +89,7 @@ class DecompressingWriter:
     @classmethod
     async def write_archive(cls, file: Path, archive: AsyncIterable[bytes], limit: int) -> None:
         """Write a whole archive, decompressed, to a file."""
-        target = await asyncio.to_thread(file.open, "wb")
+        target = await open_in_thread(lambda: file.open("wb"))
         with target:
             writer, buffered = cls(target, limit), list[bytes]()
             async for chunk in archive:

@@ -15,6 +15,7 @@ from agent.images import manifest as documents
 from agent.images.catalog import Catalog, ImageRecord, familiar
 from agent.images.image import unix_seconds
 from agent.images.manifest import Descriptor, Manifest
+from shoal.common.uninterrupted import open_in_thread
 from shoal.model.errors import NotFound
 from shoal.model.reference import parse_reference
 
@@ -152,7 +153,7 @@ def _manifest_entry(image: ImageContent, all_images: Sequence[ImageContent]) -> 
 
 
 async def _file_member(name: str, path: Path, modified_at: int) -> AsyncIterator[bytes]:
-    content = await asyncio.to_thread(path.open, "rb")
+    content = await open_in_thread(lambda: path.open("rb"))
     try:
         size = await asyncio.to_thread(lambda: path.stat().st_size)
         yield _header(name, size, modified_at=modified_at)

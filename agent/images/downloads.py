@@ -24,7 +24,7 @@ from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository
 from shoal.common.clock import Clock
 from shoal.common.engine_http.error_responses import disk_full_error
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.uninterrupted import open_in_thread, uninterrupted
 from shoal.model.errors import InvalidArgument, Unavailable
 
 ATTEMPTS = 5
@@ -78,7 +78,7 @@ class Downloads:
                 try:
                     if (blob := self._find_blob(layer.digest)) is None:
                         await download.attempt()
-                    await asyncio.to_thread(os.link, blob or file, target)
+                    await uninterrupted(asyncio.to_thread(os.link, blob or file, target))
                 except FileNotFoundError:  # pruned in the meantime
                     continue
                 except Unavailable as error:
@@ -191,12 +191,12 @@ class _Download:
     async def _download(self, offset: int) -> str:
         """Append the rest of the layer, and return the digest of the whole file."""
         if offset == self._layer.size:
-            return (await asyncio.to_thread(_HashingFile, self._file, offset)).close()
+            return (await open_in_thread(lambda: _HashingFile(self._file, offset))).close()
         blob = self._repository.blob(self._layer.digest, offset, self._layer.urls or ())
         async with blob as response:
             if response.status != _PARTIAL_CONTENT or not _starts_at(response, offset):
                 offset = 0
-            file = await asyncio.to_thread(_HashingFile, self._file, offset)
+            file = await open_in_thread(lambda: _HashingFile(self._file, offset))
             chunks: list[bytes] = []
             try:
                 size = 0

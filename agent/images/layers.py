@@ -16,7 +16,7 @@ import msgspec
 
 from agent.images import zstd
 from agent.images.blobs import BlobStore, sync_directory, write_synced
-from agent.tree_removal import remove_tree
+from agent.tree_removal import remove_tree, temporary_directory
 from shoal.common.child_processes import child_process
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import Internal, InvalidArgument, ResourceExhausted
@@ -106,8 +106,7 @@ class LayerStore:
                 await self._unpack(diff_id, blob)
 
     async def _unpack(self, diff_id: str, blob: str) -> None:
-        work = Path(await asyncio.to_thread(tempfile.mkdtemp, dir=self._tmp))
-        try:
+        async with temporary_directory(self._tmp) as work:
             target = work / "layer"
             target.mkdir(mode=0o755)
             file = self._blobs.path(blob)
@@ -126,9 +125,8 @@ class LayerStore:
                     f"layer {blob} has diff id {unpacked.diff_id}, "
                     f"but the image's configuration says {diff_id}"
                 )
-            await asyncio.to_thread(self._publish, target, diff_id, unpacked)
-        finally:
-            await uninterrupted(asyncio.to_thread(remove_tree, work))
+            # Otherwise the removal of `work` could empty the layer while it is published.
+            await uninterrupted(asyncio.to_thread(self._publish, target, diff_id, unpacked))
 
     def _publish(self, target: Path, diff_id: str, unpacked: Unpacked) -> None:
         write_synced(self._size_file(diff_id), msgspec.json.encode(unpacked))

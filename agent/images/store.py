@@ -47,9 +47,8 @@ from agent.images.removal import decide_removal
 from agent.images.settings import ImageSettings
 from agent.images.trust.image_trust import ImageTrust
 from agent.state_files import StateFiles, empty
-from agent.tree_removal import remove_tree
+from agent.tree_removal import temporary_directory
 from shoal.common.clock import Clock
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.reference import Reference, parse_reference
 from shoal.model.registry_auth import RegistryAuth
@@ -487,8 +486,5 @@ class ImageStore:
 
     @asynccontextmanager
     async def temporary_directory(self) -> AsyncIterator[Path]:
-        work = Path(await asyncio.to_thread(tempfile.mkdtemp, dir=self._tmp))
-        try:
+        async with temporary_directory(self._tmp) as work:
             yield work
-        finally:
-            await uninterrupted(asyncio.to_thread(remove_tree, work))

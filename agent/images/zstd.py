@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from shoal.common.uninterrupted import open_in_thread
 from shoal.model.errors import InvalidArgument, Unimplemented
 
 _MAGIC = b"\x28\xb5\x2f\xfd"
@@ -26,7 +27,7 @@ async def decompressed(file: Path) -> AsyncIterator[int]:
     Raises:
         InvalidArgument: at the end of the block, if the stream is broken.
     """
-    source = await asyncio.to_thread(os.open, file, os.O_RDONLY | os.O_CLOEXEC)
+    source = await open_in_thread(lambda: file.open("rb"))
     plain, sink = os.pipe()
     try:
         child = await asyncio.create_subprocess_exec(
@@ -44,7 +45,7 @@ async def decompressed(file: Path) -> AsyncIterator[int]:
         os.close(plain)
         raise
     finally:
-        os.close(source)
+        source.close()
         os.close(sink)
     try:
         yield plain

@@ -5,10 +5,16 @@ Otherwise a cancellation would drop work that a thread has not begun yet, and ev
 """
 
 import asyncio
-from collections.abc import Coroutine
-from typing import Any, TypeVar
+from collections.abc import Callable, Coroutine
+from typing import Any, Protocol, TypeVar
+
+
+class _Closable(Protocol):
+    def close(self) -> object: ...
+
 
 T = TypeVar("T")
+C = TypeVar("C", bound=_Closable)
 
 
 async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:
@@ -25,3 +31,19 @@ async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:
             raise cancelled from failure
         raise cancelled
     return task.result()
+
+
+async def open_in_thread(open_file: Callable[[], C]) -> C:
+    """Open a file in a thread. If the caller is cancelled meanwhile, the file is closed.
+
+    With `asyncio.to_thread` it would be opened all the same, perhaps after the caller has
+    cleaned up, and nobody would close it.
+    """
+    opened: list[C] = []
+    try:
+        await uninterrupted(asyncio.to_thread(lambda: opened.append(open_file())))
+    except asyncio.CancelledError:
+        for file in opened:
+            file.close()
+        raise
+    return opened[0]

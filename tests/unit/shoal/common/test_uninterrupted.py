@@ -1,10 +1,11 @@
 """Work that outlives the cancellation of whoever waits for it."""
 
 import asyncio
+import io
 
 import pytest
 
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.uninterrupted import open_in_thread, uninterrupted
 
 
 async def test_the_result_comes_back() -> None:
@@ -38,3 +39,16 @@ async def test_a_cancellation_waits_for_the_end(times: int) -> None:
             task.cancel()
     assert task.cancelled()
     assert told == ["cleared"]
+
+
+async def test_a_file_that_opens_after_the_cancellation_is_closed() -> None:
+    file, loop = io.BytesIO(), asyncio.get_running_loop()
+
+    def open_file() -> io.BytesIO:
+        loop.call_soon_threadsafe(caller.cancel)
+        return file
+
+    async with asyncio.TaskGroup() as group:
+        caller = group.create_task(open_in_thread(open_file))
+    assert caller.cancelled()
+    assert file.closed
