@@ -239,16 +239,19 @@ def in_task(endpoint: Endpoint, *command: str) -> str:
 async def test_a_packet_in_clear_is_dropped_on_arrival(sealed: Sealed) -> None:
     one, _ = await pair(sealed)
     red = await sealed.managers.run("red", "a", 20, "red")
-    for endpoint, vni, number, arrives in (
-        (red, CLEAR_VNI, 20, True),
-        (one, VNI, 10, False),
+    with (
+        inside(one.netns_path, _listener) as encrypted,
+        inside(red.netns_path, _listener) as clear,
+        inside(namespace("c"), lambda: socket.socket(type=socket.SOCK_DGRAM)) as sender,
     ):
-        with (
-            inside(endpoint.netns_path, _listener) as listener,
-            inside(namespace("c"), lambda: socket.socket(type=socket.SOCK_DGRAM)) as sender,
-        ):
-            sender.sendto(_vxlan(vni, number), (ADDRESSES["a"], 4789))
-            assert (await _heard(listener) == b"forged") is arrives, vni
+
+        async def arrives_on_the_clear_network() -> bool:
+            for packet in (_vxlan(VNI, 10), _vxlan(CLEAR_VNI, 20)):
+                sender.sendto(packet, (ADDRESSES["a"], 4789))
+            return await _heard(clear) == b"forged"
+
+        await until(arrives_on_the_clear_network)  # a new bridge port forwards a moment later
+        assert await _heard(encrypted) == b""
 
 
 async def test_a_container_cannot_send_into_the_tunnel(sealed: Sealed) -> None:
