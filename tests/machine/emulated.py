@@ -147,9 +147,7 @@ class Machine:
         return ["ssh", *key, *said, *flags, "root@127.0.0.1", *filter(None, [remote])]
 
 
-_ENVIRONMENT = (
-    f"DOCKER_HOST=unix:///run/shoal/docker.sock PATH=$PATH:{CHECKOUT}/.venv/bin LC_ALL=C.UTF-8"
-)
+_ENVIRONMENT = "DOCKER_HOST=unix:///run/shoal/docker.sock LC_ALL=C.UTF-8"
 
 
 @contextlib.contextmanager

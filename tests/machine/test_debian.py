@@ -28,6 +28,7 @@ def test_the_installer_starts_a_host_that_answers_at_once(machine: Machine) -> N
     said = machine.run("./scripts/install && docker version")  # no wait between them
     assert "shoal.service runs" in said
     assert "Server: Shoal" in said
+    assert "doctor" in machine.run("cd / && shoal --help")
     assert machine.run("systemctl is-enabled shoal; systemctl is-active shoal") == (
         "enabled\nactive"
     )
