@@ -19,6 +19,7 @@ LOCAL_ONLY = "shoal.ingress.local-only"
 JOB_SCHEDULE = "shoal.job.schedule"
 REBALANCE = "shoal.rebalance"
 REPLACE = "shoal.replace"
+PIN_VOLUMES = "shoal.volumes.pin"
 
 
 def update_deadline(labels: Mapping[str, str]) -> timedelta | None:
@@ -30,9 +31,9 @@ def update_deadline(labels: Mapping[str, str]) -> timedelta | None:
     return timedelta(microseconds=nanoseconds / 1000) or None
 
 
-def is_on(labels: Mapping[str, str], name: str) -> bool:
+def is_on(labels: Mapping[str, str], name: str, *, default: bool = False) -> bool:
     """Whether a boolean label is set to true."""
-    return labels.get(name, "").strip().lower() == "true"
+    return labels.get(name, str(default)).strip().lower() == "true"
 
 
 def _deadline_correction(name: str, text: str) -> str:
