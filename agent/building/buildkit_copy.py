@@ -22,7 +22,6 @@ from agent.building.copy_step import (
     resolve_owner,
     unpack,
 )
-from agent.building.dockerignore import IgnorePatterns
 from agent.building.git_context import GitRepository, check_out, parse_source
 from agent.building.mounted_image import CopyItem, CopyRules, MountedImage
 from agent.building.source_credentials import git_authorization, http_authorization
@@ -33,6 +32,7 @@ from agent.dockerfile.heredocs import Heredoc
 from agent.dockerfile.instructions import Instruction
 from agent.runtime.oci import rootfs
 from shoal.common.masked_urls import mask_passwords
+from shoal.model.dockerignore import IgnorePatterns
 from shoal.model.errors import InvalidArgument
 
 _TRUE, _FALSE = "true", "false"

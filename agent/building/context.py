@@ -10,12 +10,13 @@ from typing import Any, Protocol
 
 import msgspec
 
-from agent.building import dockerignore, http_sources
+from agent.building import http_sources
 from agent.building.git_context import check_out, parse_repository
 from agent.engine.files import chroot, copy_program
 from agent.images.archive_reader import DecompressingWriter
 from agent.runtime.oci.rootfs import open_inside
 from shoal.common.uninterrupted import open_in_thread
+from shoal.model import dockerignore
 from shoal.model.errors import InvalidArgument
 from shoal.model.text_encoding import decode_text, has_byte_order_mark
 

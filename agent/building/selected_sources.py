@@ -10,11 +10,11 @@ import re
 from pathlib import Path
 
 from agent.building import sources
-from agent.building.dockerignore import IgnorePatterns, Matched
-from agent.building.path_patterns import PathPattern
 from agent.building.sources import Source
 from agent.runtime.oci.rootfs import open_inside
+from shoal.model.dockerignore import IgnorePatterns, Matched
 from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.path_patterns import PathPattern
 
 _MAX_DEPTH = 400
 _PIVOT = "/./"

@@ -17,9 +17,9 @@ from pathlib import Path
 import msgspec
 from typing_extensions import override
 
-from agent.building.path_patterns import PathPattern
 from agent.runtime.oci.rootfs import open_inside
 from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.path_patterns import PathPattern
 
 _BLOCK = 1 << 20
 _WILDCARD = re.compile(r"(?:[^\\]|^)(?:\\\\)*[*?\[]")

@@ -16,6 +16,7 @@ import grpc
 import msgspec
 
 from proto.buildkit import filesync_pb2
+from shoal.model import go_file_mode
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _Packet = filesync_pb2.Packet
@@ -24,11 +25,6 @@ _REQUESTED_AHEAD = 4 << 20
 """Bytes that may be asked for before the files in front of them have come."""
 
 _MAX_FILES = 1_000_000
-
-# Bits of Go's os.FileMode; the lowest nine are the permissions.
-_DIRECTORY, _SYMLINK, _DEVICE, _FIFO, _SOCKET = 1 << 31, 1 << 27, 1 << 26, 1 << 25, 1 << 24
-_CHARACTER_DEVICE = 1 << 21
-_SPECIAL_BITS = ((1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000))
 
 
 class _File(msgspec.Struct):
@@ -66,7 +62,7 @@ async def _read_list(call: Any) -> list[_File]:
     while (packet := await _next_packet(call)).HasField("stat"):
         if number == _MAX_FILES:
             raise InvalidArgument(f"the directory has more than {_MAX_FILES} files")
-        if not packet.stat.mode & _SOCKET:  # a socket is useless in an image
+        if not packet.stat.mode & go_file_mode.SOCKET:  # a socket is useless in an image
             found.append(_File(number=number, info=_tar_info(packet.stat)))
         number += 1
     return found
@@ -125,19 +121,17 @@ async def _next_packet(call: Any) -> Any:
 
 def _tar_info(stat: Any) -> tarfile.TarInfo:
     info = tarfile.TarInfo(stat.path)
-    info.mode = stat.mode & 0o777
-    for bit, special in _SPECIAL_BITS:
-        info.mode |= special if stat.mode & bit else 0
+    info.mode = go_file_mode.to_permissions(stat.mode)
     info.uid, info.gid = stat.uid, stat.gid
     info.mtime = stat.modTime // 10**9
     info.linkname = stat.linkname
-    if stat.mode & _DIRECTORY:
+    if stat.mode & go_file_mode.DIRECTORY:
         info.type = tarfile.DIRTYPE
-    elif stat.mode & _SYMLINK:
+    elif stat.mode & go_file_mode.SYMLINK:
         info.type = tarfile.SYMTYPE
-    elif stat.mode & _FIFO:
+    elif stat.mode & go_file_mode.FIFO:
         info.type = tarfile.FIFOTYPE
-    elif stat.mode & _DEVICE:
+    elif stat.mode & go_file_mode.DEVICE:
         raise InvalidArgument(f"{stat.path} is a device: it cannot be part of a build context")
     elif stat.linkname:
         info.type = tarfile.LNKTYPE
@@ -149,13 +143,10 @@ def _tar_info(stat: Any) -> tarfile.TarInfo:
 def go_mode(info: tarfile.TarInfo) -> int:
     """Return the mode of a member of an archive, with the bits of Go's os.FileMode."""
     kinds = {
-        tarfile.DIRTYPE: _DIRECTORY,
-        tarfile.SYMTYPE: _SYMLINK,
-        tarfile.FIFOTYPE: _FIFO,
-        tarfile.BLKTYPE: _DEVICE,
-        tarfile.CHRTYPE: _DEVICE | _CHARACTER_DEVICE,
+        tarfile.DIRTYPE: go_file_mode.DIRECTORY,
+        tarfile.SYMTYPE: go_file_mode.SYMLINK,
+        tarfile.FIFOTYPE: go_file_mode.FIFO,
+        tarfile.BLKTYPE: go_file_mode.DEVICE,
+        tarfile.CHRTYPE: go_file_mode.DEVICE | go_file_mode.CHARACTER_DEVICE,
     }
-    mode = kinds.get(info.type, 0) | info.mode & 0o777
-    for bit, special in _SPECIAL_BITS:
-        mode |= bit if info.mode & special else 0
-    return mode
+    return kinds.get(info.type, 0) | go_file_mode.from_permissions(info.mode)

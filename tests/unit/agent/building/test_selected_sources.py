@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.building.dockerignore import IgnorePatterns
 from agent.building.selected_sources import find_sources, find_with_parents
+from shoal.model.dockerignore import IgnorePatterns
 from shoal.model.errors import InvalidArgument, NotFound
 
 FILES = ("a.txt", "x/b.txt", "x/c.md", "x/y/d.txt", "x2/y/d.txt", "!z")

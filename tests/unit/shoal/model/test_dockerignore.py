@@ -2,7 +2,7 @@
 
 import pytest
 
-from agent.building.dockerignore import is_ignored
+from shoal.model.dockerignore import is_ignored
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import posixpath
 import re
 from collections.abc import Iterable
 
-from agent.building.path_patterns import PathPattern
+from shoal.model.path_patterns import PathPattern
 
 _MAX_PATTERN_LENGTH = 1024
 _ESCAPED_OR_BRACKET = re.compile(r"(\\.)|\[", re.DOTALL)

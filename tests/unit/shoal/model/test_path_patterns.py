@@ -2,7 +2,7 @@
 
 import pytest
 
-from agent.building.path_patterns import PathPattern
+from shoal.model.path_patterns import PathPattern
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,18 @@
+"""The bits of Go's `os.FileMode`, as BuildKit's protocol sends them. Pure.
+
+The lowest nine are the permissions, as on Unix.
+"""
+
+DIRECTORY, SYMLINK, DEVICE, FIFO, SOCKET = 1 << 31, 1 << 27, 1 << 26, 1 << 25, 1 << 24
+CHARACTER_DEVICE = 1 << 21
+_SPECIAL_BITS = ((1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000))
+
+
+def from_permissions(mode: int) -> int:
+    """Return Go's bits for the permissions of a Unix mode, with setuid, setgid and sticky."""
+    return mode & 0o777 | sum(bit for bit, special in _SPECIAL_BITS if mode & special)
+
+
+def to_permissions(mode: int) -> int:
+    """Return the Unix permissions of Go's mode, with setuid, setgid and sticky."""
+    return mode & 0o777 | sum(special for bit, special in _SPECIAL_BITS if mode & bit)
