@@ -11,6 +11,7 @@ from datetime import timedelta
 from shoal.model import run_options
 from shoal.model.container import HostConfig
 from shoal.model.errors import InvalidArgument
+from shoal.model.ingress.host_label import HOST_LABEL, parse_hosts
 from shoal.model.units import parse_duration
 
 PREFIX = "shoal."
@@ -58,10 +59,19 @@ def _run_option_correction(name: str, value: str) -> str:
     return ""
 
 
+def _host_correction(_: str, text: str) -> str:
+    try:
+        parse_hosts(text)
+    except ValueError as error:
+        return str(error)
+    return ""
+
+
 Check = Callable[[str, str], str]
 """Takes a label's name and value; returns the correction to show, or "" if valid."""
 
 OF_SERVICES: Mapping[str, Check] = {
+    HOST_LABEL: _host_correction,
     JOB_SCHEDULE: _schedule_correction,
     LOCAL_ONLY: _bool_correction,
     REBALANCE: _bool_correction,

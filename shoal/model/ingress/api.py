@@ -1,0 +1,66 @@
+"""The bodies of `/shoal/v1/ingress`.
+
+`GET` returns an `IngressStatus`, `PUT` takes an `IngressSpec` and turns it on, and `DELETE`
+turns it off.
+"""
+
+import msgspec
+
+from shoal.model.ingress.traefik_source import AUTO
+
+INGRESS_PATH = "/shoal/v1/ingress"
+
+
+class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What `shoal ingress on` sets.
+
+    Attributes:
+        acme_directory: URL of the authority; with an email, Let's Encrypt by default.
+        acme_ca: PEM certificates to trust when calling that URL.
+        dns_hook: absolute path of a program on the managers, for DNS-01.
+        node_label: `KEY=VALUE`; only nodes with it run Traefik.
+        traefik: where the program comes from, see `traefik_source`.
+        traefik_arguments: more of Traefik's own flags.
+    """
+
+    email: str = ""
+    acme_directory: str = ""
+    acme_ca: str = ""
+    dns_hook: str = ""
+    node_label: str = ""
+    traefik: str = AUTO
+    traefik_arguments: tuple[str, ...] = ()
+
+
+class IngressHost(msgspec.Struct, frozen=True, kw_only=True):
+    """A host; `state` is `running`, `starting`, `failed`, `down`, or `forwarding` to others."""
+
+    name: str
+    address: str
+    state: str
+    message: str = ""
+
+
+class RouteStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """An address (or a rule without a host name), and how many tasks get its requests."""
+
+    url: str
+    service: str
+    tasks: int
+
+
+class RouteProblem(msgspec.Struct, frozen=True, kw_only=True):
+    """Why some of a service's routes do not work."""
+
+    service: str
+    message: str
+
+
+class IngressStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """What `shoal ingress status` shows. The spec is kept while the ingress is off."""
+
+    on: bool
+    spec: IngressSpec = IngressSpec()
+    hosts: tuple[IngressHost, ...] = ()
+    routes: tuple[RouteStatus, ...] = ()
+    problems: tuple[RouteProblem, ...] = ()

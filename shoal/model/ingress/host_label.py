@@ -1,0 +1,88 @@
+"""The service label `shoal.ingress.host=HOST[/PATH][:PORT],...`, and host names. Pure."""
+
+import re
+
+import msgspec
+
+HOST_LABEL = "shoal.ingress.host"
+MAX_HOSTS = 100
+_MAX_NAME, _MAX_PORT = 253, 65535
+_WORD = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
+_NAME = re.compile(rf"(\*\.)?{_WORD}(\.{_WORD})*")
+_PATH = re.compile(r"[A-Za-z0-9._~@+=/-]{0,500}")
+_FORM = "give HOST[/PATH][:CONTAINER_PORT], such as app.example.com or example.com/api:8080"
+
+
+class HostRoute(msgspec.Struct, frozen=True):
+    """A host name and path that lead to a container's port; 0 is the one that it exposes."""
+
+    host: str
+    path: str = ""
+    port: int = 0
+
+
+def parse_hosts(text: str) -> tuple[HostRoute, ...]:
+    """Parse the value of the label.
+
+    Raises:
+        ValueError: the message is for the user.
+    """
+    entries = text.removeprefix("\ufeff").replace(",", " ").split()
+    if not entries:
+        raise ValueError(_FORM)
+    if len(entries) > MAX_HOSTS:
+        raise ValueError(f"give at most {MAX_HOSTS} host names, not {len(entries)}")
+    found: dict[tuple[str, str], HostRoute] = {}
+    for route in map(_parse_entry, entries):
+        if found.setdefault((route.host, route.path), route) != route:
+            raise ValueError(f"{route.host}{route.path} is given with two ports: keep one")
+    return tuple(found.values())
+
+
+def _parse_entry(entry: str) -> HostRoute:
+    address, colon, port = entry.partition(":")
+    if "/" in port:
+        raise ValueError(f"{entry!r} looks like a URL: {_FORM}")
+    host, slash, path = address.partition("/")
+    if not _PATH.fullmatch(path):
+        raise ValueError(f"the path of {entry!r} may have 500 letters, digits and ._~@+=/-")
+    return HostRoute(
+        host_name(host), (slash + path).rstrip("/"), port_number(port) if colon else 0
+    )
+
+
+def port_number(text: str) -> int:
+    """Parse a TCP port; raises ValueError with a message for the user."""
+    if not re.fullmatch(r"[0-9]{1,5}", text.strip()) or not 0 < int(text) <= _MAX_PORT:
+        raise ValueError(f"{text!r} is no port: give a number from 1 to {_MAX_PORT}")
+    return int(text)
+
+
+def host_name(text: str) -> str:
+    """Return a host name as browsers send it; it may begin with `*.`.
+
+    >>> host_name("Bücher.Example.com.")
+    'xn--bcher-kva.example.com'
+
+    Raises:
+        ValueError: the message is for the user.
+    """
+    name = text.strip().removesuffix(".").lower()
+    if not name.isascii() and len(name) <= _MAX_NAME:
+        # Python's own codec turns ß into ss, which is another domain. Imported here because
+        # its tables take memory.
+        import idna
+
+        plain = name.removeprefix("*.")
+        try:
+            name = name.removesuffix(plain) + idna.encode(plain, uts46=True).decode()
+        except UnicodeError as error:
+            raise ValueError(f"{text!r} is no host name: {error}") from error
+    if len(name) > _MAX_NAME or not _NAME.fullmatch(name):
+        raise ValueError(f"{text[:_MAX_NAME]!r} is no host name such as app.example.com")
+    return name
+
+
+def wildcard_of(name: str) -> str:
+    """Return the wildcard that covers a host name."""
+    return f"*.{name.partition('.')[2]}"

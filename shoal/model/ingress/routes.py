@@ -1,0 +1,271 @@
+"""The routes that a service's labels ask for: `shoal.ingress.host` and `traefik.*`. Pure.
+
+A wrong label never raises. It is listed in `problems`, and what it belongs to is left out or
+closed, so that a mistake in a password's label does not open a site. References to other
+services' middlewares are resolved by `manager.ingress`.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+
+import msgspec
+from msgspec.structs import replace
+
+from shoal.model.ingress.host_label import HOST_LABEL, HostRoute, parse_hosts, wildcard_of
+from shoal.model.ingress.rules import Rule, parse_rule
+from shoal.model.ingress.traefik_options import LABELS, Options, set_option
+from shoal.model.spec.service import ServiceSpec
+
+HTTP, HTTPS = "http", "https"
+NO_SERVICE = "noop@internal"
+"""Traefik's service for routers that only redirect."""
+_ENTRY_POINTS = {
+    HTTP: re.compile(r"(web|http|insecure|unsecured?|plain|public|external|port|80)+"),
+    HTTPS: re.compile(r"(web|https?|secured?|ssl|tls|public|external|port|443)+"),
+}
+
+
+class Router(msgspec.Struct, frozen=True, kw_only=True):
+    """Requests that match a rule, and where they go.
+
+    Attributes:
+        backend: the name of a Traefik service; "" if a wrong label has closed the router.
+        domains: names to get certificates for, besides those of the rule.
+    """
+
+    name: str
+    rule: Rule
+    priority: int
+    schemes: tuple[str, ...]
+    backend: str
+    middlewares: tuple[str, ...] = ()
+    domains: tuple[str, ...] = ()
+    observability: Options | None = None
+
+    @property
+    def urls(self) -> tuple[str, ...]:
+        scheme = HTTPS if HTTPS in self.schemes else HTTP
+        return tuple(f"{scheme}://{host}{path}" for host, path in self.rule.targets if host)
+
+
+class Routes(msgspec.Struct, frozen=True, kw_only=True):
+    """What one service defines. It is cached: do not change the options.
+
+    Attributes:
+        backends: options of load balancers, by the name of their Traefik service. Here and in
+            `middlewares`, None stands for one with a wrong label.
+    """
+
+    routers: tuple[Router, ...] = ()
+    backends: Mapping[str, Options | None] = {}
+    middlewares: Mapping[str, Options | None] = {}
+    problems: tuple[str, ...] = ()
+
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(host for each in self.routers for host in each.rule.hosts))
+
+
+NO_ROUTES = Routes()
+
+
+def routes_of(spec: ServiceSpec) -> Routes:
+    """Return a service's routes. Labels of its containers count too, as under Compose."""
+    container = spec.task_template.container_spec
+    labels = {
+        name.lower(): value
+        for source in (container.labels if container is not None else {}, spec.labels)
+        for name, value in source.items()
+        if name == HOST_LABEL or name[:8].lower() == "traefik."
+    }
+    return _parse(spec.name.lower(), tuple(sorted(labels.items()))) if labels else NO_ROUTES
+
+
+def urls_of(spec: ServiceSpec) -> tuple[str, ...]:
+    """Return the addresses of a service; with `http` only those that have no `https`."""
+    urls = dict.fromkeys(url for router in routes_of(spec).routers for url in router.urls)
+    return tuple(url for url in urls if HTTPS + url.removeprefix(HTTP) not in urls)
+
+
+def certificate_names(spec: ServiceSpec) -> tuple[str, ...]:
+    """Return the host names and wildcards that a service needs certificates for."""
+    routers = [each for each in routes_of(spec).routers if HTTPS in each.schemes]
+    domains = {name for each in routers for name in each.domains}
+    hosts = {host for each in routers for host in each.rule.hosts}
+    return tuple(sorted(domains | {host for host in hosts if wildcard_of(host) not in domains}))
+
+
+def reference(text: str) -> str:
+    """Return the name of the middleware or Traefik service that a label refers to.
+
+    Raises:
+        ValueError: it is not one that labels define.
+    """
+    name, _, provider = text.lower().partition("@")
+    if text == NO_SERVICE:
+        return text
+    if provider not in ("", "swarm", "docker"):
+        raise ValueError(
+            f"the ingress does not have {text}: define it by labels, and name it without"
+            f" @{provider}"
+        )
+    return name
+
+
+@lru_cache(maxsize=4096)
+def _parse(service: str, labels: tuple[tuple[str, str], ...]) -> Routes:
+    return _LabelReader(service, dict(labels)).routes()
+
+
+class _LabelReader:
+    """Reads the labels of one service."""
+
+    def __init__(self, service: str, labels: Mapping[str, str]) -> None:
+        self._service = service
+        self._problems: list[str] = []
+        self._wrong: set[tuple[str, ...]] = set()
+        self._http = self._traefik_options(labels)
+        self._backends = {
+            name: options and options["loadBalancer"]
+            for name, options in self._section("services").items()
+        }
+        self._declared = tuple(self._backends)
+        self._hosts: tuple[HostRoute, ...] = ()
+        try:
+            self._hosts = parse_hosts(labels[HOST_LABEL]) if HOST_LABEL in labels else ()
+        except ValueError as error:
+            self._problems.append(f"label {HOST_LABEL}: {error}")
+
+    def _traefik_options(self, labels: Mapping[str, str]) -> Options:
+        options: Options = {}
+        for label, value in labels.items():
+            words = label.split(".")[1:]
+            if label == HOST_LABEL or words[0] not in LABELS:
+                continue
+            try:
+                set_option(options, words, value)
+            except ValueError as error:
+                self._problems.append(f"label {label}: {error}")
+                if words[0] in ("http", "enable"):
+                    known = words[2:] and words[1] in ("routers", "services", "middlewares")
+                    self._wrong.add(tuple(words[1:3]) if known else ())
+        if not options.get("enable", True):
+            self._problems, self._wrong = [], set()
+            return {}
+        return dict(options.get("http", {}))
+
+    def _section(self, kind: str) -> dict[str, Options | None]:
+        wrong = sorted(each[1] for each in self._wrong if each[:1] == (kind,))
+        return {**self._http.get(kind, {}), **dict.fromkeys(wrong)}
+
+    def routes(self) -> Routes:
+        middlewares = self._section("middlewares")
+        for name, options in middlewares.items():
+            if options is not None and len(options) > 1:
+                self._problems.append(
+                    f"middleware {name} is both {' and '.join(options)}: give each its own name"
+                )
+                middlewares[name] = None
+        routers = tuple(self._routers())
+        return Routes(
+            routers=routers,
+            backends=self._backends,
+            middlewares=middlewares,
+            problems=tuple(dict.fromkeys(self._problems)),
+        )
+
+    def _routers(self) -> Iterator[Router]:
+        """Yield all routers. Those without a rule get the host label's, like a default rule."""
+        given = self._http.get("routers", {})
+        routers = {name: given.get(name, {}) for name in self._section("routers")}
+        if self._hosts and all("rule" in options for options in routers.values()):
+            routers[""] = {}
+        for name, options in routers.items():
+            try:
+                if "rule" in options:
+                    yield self._router(name, options)
+                elif self._hosts:
+                    yield from (self._host_router(name, options, each) for each in self._hosts)
+                else:
+                    self._problems.append(
+                        f"router {name} has no rule: add the label"
+                        f" traefik.http.routers.{name}.rule or {HOST_LABEL}"
+                    )
+            except ValueError as error:
+                self._problems.append(f"router {name}: {error}")
+
+    def _host_router(self, name: str, options: Options, route: HostRoute) -> Router:
+        rule = usual = f"Host(`{route.host}`)"
+        if route.path:
+            rule += f" && (Path(`{route.path}`) || PathPrefix(`{route.path}/`))"
+            usual += f" && PathPrefix(`{route.path}`)"
+        # Longer rules win. A router with the same address goes first, a wildcard last.
+        priority = len(usual) - 1 - route.host.count("*")
+        defaults: Options = {"rule": rule, "priority": priority}
+        if "entryPoints" not in options:
+            defaults["tls"] = {}
+        router = self._router(name, defaults | options, route)
+        return replace(router, name=f"{name}:{route.host}{route.path}")
+
+    def _router(self, name: str, options: Options, route: HostRoute | None = None) -> Router:
+        domains = options.get("tls", {}).get("domains", {}).values()
+        closed = Router(
+            name=name,
+            rule=parse_rule(options["rule"]),
+            priority=options.get("priority") or len(options["rule"]),
+            schemes=_schemes(options),
+            backend="",
+            domains=tuple(
+                name for each in domains for names in each.values() for name in names
+            ),
+            observability=options.get("observability"),
+        )
+        if self._wrong & {(), ("routers", name)}:
+            return closed
+        try:
+            return replace(
+                closed,
+                middlewares=tuple(map(reference, options.get("middlewares", ()))),
+                backend=self._backend(reference(options.get("service", "")), route),
+            )
+        except ValueError as error:
+            self._problems.append(f"router {name or HOST_LABEL}: {error}")
+            return closed
+
+    def _backend(self, name: str, route: HostRoute | None) -> str:
+        """Return the name of a router's backend, and define it if no label does."""
+        port = route.port if route is not None else 0
+        if not name and len(self._declared) == 1:
+            name = self._declared[0]
+        if not name and self._declared and not port:
+            raise ValueError(
+                f"it could lead to {' or '.join(self._declared)}: name one in the label"
+                " traefik.http.routers.NAME.service"
+            )
+        if route is None or (name and not port):
+            if not name:
+                self._backends[self._service] = {}
+            return name or self._service
+        options = self._backends.get(name, {})
+        if options is not None and port:
+            options = {**options, "server": {**options.get("server", {}), "port": port}}
+        name = f"{self._service}:{route.host}{route.path}"
+        self._backends[name] = options
+        return name
+
+
+def _schemes(options: Options) -> tuple[str, ...]:
+    """Return what a router listens to, whatever its entry points were called before."""
+    named = {_scheme(name) for name in options.get("entryPoints", ())}
+    return (HTTPS,) if "tls" in options else tuple(sorted(named)) or (HTTP, HTTPS)
+
+
+def _scheme(entry_point: str) -> str:
+    # No guess for other names: `internal` or `admin` must not become public.
+    for scheme, names in _ENTRY_POINTS.items():
+        if names.fullmatch(re.sub(r"[-_]", "", entry_point.lower())):
+            return scheme
+    raise ValueError(
+        f"the ingress has no entry point {entry_point!r}: use web (port 80) or websecure (443)"
+    )

@@ -1,0 +1,277 @@
+"""The options that `traefik.http.*` labels may set, and their types. Pure.
+
+Traefik refuses a whole configuration file for one unknown option or one value of a wrong type.
+So nothing gets into the file that is not in these tables; a test gives all of them to Traefik.
+"""
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from shoal.model.ingress.host_label import host_name, port_number
+from shoal.model.numbers import parse_bool
+from shoal.model.units import parse_duration
+
+Options = dict[str, Any]
+"""Part of Traefik's dynamic configuration, as in its files."""
+Parse = Callable[[str], object]
+Schema = Mapping[str, "Parse | Schema | str"]
+"""Option -> its parser, the options below it, or the sentence that refuses it."""
+
+ANY_NAME = "NAME"
+"""In a schema: the user chooses the key, such as a header's name."""
+MAX_VALUE = 65536
+_KEY = re.compile(r"[A-Za-z0-9_-]{1,200}")
+_DOMAIN = re.compile(r"domains\[([0-9]{1,3})\]", re.IGNORECASE)
+_SWITCHES = frozenset({"tls", "sticky", "cookie", "compress", "contentType", "ipStrategy"})
+"""Groups of options that `=true` turns on with their defaults."""
+
+
+def boolean(text: str) -> bool:
+    value = parse_bool(text.strip().lower())
+    if value is None:
+        raise ValueError(f"give true or false, not {text!r}")
+    return value
+
+
+def integer(text: str) -> int:
+    if not re.fullmatch(r"-?[0-9]{1,15}", text.strip()):
+        raise ValueError(f"give a whole number of at most 15 digits, not {text!r}")
+    return int(text)
+
+
+def duration(text: str) -> str:
+    """Parse a duration; a plain number counts seconds."""
+    text = text.strip()
+    return f"{parse_duration(text + 's' if text.isdigit() else text)}ns"
+
+
+def strings(text: str) -> list[str]:
+    found = [each.strip() for each in text.split(",") if each.strip()]
+    if not found:
+        raise ValueError("give at least one value, or remove the label")
+    return found
+
+
+def _users(text: str) -> list[str]:
+    users = strings(text)
+    if not all(re.fullmatch(r"[^:]+:[^:]+", user) for user in users):
+        raise ValueError(
+            "give NAME:HASH as `htpasswd -nB NAME` prints it; in a compose file, write $$ for $"
+        )
+    return users
+
+
+def _host_names(text: str) -> list[str]:
+    return [host_name(each) for each in strings(text)]
+
+
+def _one_of(*words: str) -> Parse:
+    def parse(text: str) -> str:
+        if text.strip().lower() not in words:
+            raise ValueError(f"give {' or '.join(words)}, not {text!r}")
+        return text.strip().lower()
+
+    return parse
+
+
+def _all(parse: Parse, names: str) -> dict[str, Parse]:
+    return dict.fromkeys(names.split(), parse)
+
+
+_HEADERS: Schema = {ANY_NAME: str}
+_NO_FILES = "the ingress has no files of yours"
+_AUTH: Schema = {
+    **_all(str, "realm headerField"),
+    "removeHeader": boolean,
+    "usersFile": f"{_NO_FILES}: list the users in the option `users`",
+}
+_IP_STRATEGY: Schema = {**_all(integer, "depth ipv6Subnet"), "excludedIPs": strings}
+_IP_LIST: Schema = {"sourceRange": strings, "ipStrategy": _IP_STRATEGY}
+_SOURCE: Schema = {"ipStrategy": _IP_STRATEGY, "requestHeaderName": str, "requestHost": boolean}
+
+_ROUTER: Schema = {
+    **_all(str.strip, "rule service"),
+    **_all(strings, "entryPoints middlewares"),
+    "priority": integer,
+    "ruleSyntax": _one_of("v2", "v3", "default"),
+    "observability": _all(boolean, "accessLogs metrics tracing"),
+    "tls": {
+        "certResolver": str,
+        "options": _one_of("default"),
+        "domains": {ANY_NAME: _all(_host_names, "main sans")},
+    },
+}
+_LOAD_BALANCER: Schema = {
+    "server": {
+        "port": port_number,
+        "scheme": _one_of("http", "https", "h2c"),
+        "url": str.strip,
+        "weight": integer,
+        "preservePath": boolean,
+    },
+    "passHostHeader": boolean,
+    "strategy": _one_of("wrr", "p2c", "hrw", "leasttime"),
+    "responseForwarding": {"flushInterval": duration},
+    "sticky": {
+        "cookie": {
+            **_all(str, "name path domain"),
+            **_all(boolean, "secure httpOnly"),
+            "sameSite": _one_of("none", "lax", "strict"),
+            "maxAge": integer,
+        }
+    },
+    "healthCheck": {
+        **_all(str, "scheme mode path method hostname"),
+        **_all(duration, "interval unhealthyInterval timeout"),
+        "status": integer,
+        "port": port_number,
+        "followRedirects": boolean,
+        "headers": _HEADERS,
+    },
+    "passiveHealthCheck": {"failureWindow": duration, "maxFailedAttempts": integer},
+    "serversTransport": f"{_NO_FILES} that could define one: remove the label",
+}
+_HEADERS_MIDDLEWARE: Schema = {
+    "customRequestHeaders": _HEADERS,
+    "customResponseHeaders": _HEADERS,
+    "sslProxyHeaders": _HEADERS,
+    **_all(integer, "accessControlMaxAge stsSeconds"),
+    **_all(
+        strings,
+        "accessControlAllowHeaders accessControlAllowMethods accessControlAllowOriginList"
+        " accessControlAllowOriginListRegex accessControlExposeHeaders allowedHosts"
+        " hostsProxyHeaders",
+    ),
+    **_all(
+        boolean,
+        "accessControlAllowCredentials addVaryHeader stsIncludeSubdomains stsPreload"
+        " forceSTSHeader frameDeny contentTypeNosniff browserXssFilter isDevelopment"
+        " sslRedirect sslTemporaryRedirect sslForceHost",
+    ),
+    **_all(
+        str,
+        "customFrameOptionsValue customBrowserXSSValue contentSecurityPolicy publicKey sslHost"
+        " contentSecurityPolicyReportOnly referrerPolicy permissionsPolicy featurePolicy",
+    ),
+}
+_MIDDLEWARE: Schema = {
+    "addPrefix": {"prefix": str},
+    "basicAuth": {**_AUTH, "users": _users},
+    "buffering": {
+        **_all(integer, "maxRequestBodyBytes memRequestBodyBytes"),
+        **_all(integer, "maxResponseBodyBytes memResponseBodyBytes"),
+        "retryExpression": str,
+    },
+    "chain": {"middlewares": strings},
+    "circuitBreaker": {
+        **_all(duration, "checkPeriod fallbackDuration recoveryDuration"),
+        "expression": str,
+        "responseCode": integer,
+    },
+    "compress": {
+        **_all(strings, "excludedContentTypes includedContentTypes encodings"),
+        "minResponseBodyBytes": integer,
+        "defaultEncoding": str,
+    },
+    "contentType": {"autoDetect": boolean},
+    "digestAuth": {**_AUTH, "users": strings},
+    "errors": {
+        **_all(str.strip, "service query"),
+        "status": strings,
+        "statusRewrites": {ANY_NAME: integer},
+    },
+    "forwardAuth": {
+        **_all(str.strip, "address authResponseHeadersRegex headerField"),
+        **_all(strings, "authResponseHeaders authRequestHeaders addAuthCookiesToResponse"),
+        **_all(boolean, "trustForwardHeader forwardBody"),
+        **_all(boolean, "preserveLocationHeader preserveRequestMethod"),
+        **_all(integer, "maxBodySize maxResponseBodySize"),
+        "tls": {"insecureSkipVerify": boolean},
+    },
+    "grpcWeb": {"allowOrigins": strings},
+    "headers": _HEADERS_MIDDLEWARE,
+    "inFlightReq": {"amount": integer, "sourceCriterion": _SOURCE},
+    "ipAllowList": {**_IP_LIST, "rejectStatusCode": integer},
+    "ipWhiteList": _IP_LIST,
+    "plugin": "the ingress loads no plugins: use one of Traefik's own middlewares",
+    "rateLimit": {
+        **_all(integer, "average burst"),
+        "period": duration,
+        "sourceCriterion": _SOURCE,
+    },
+    "redirectRegex": {**_all(str, "regex replacement"), "permanent": boolean},
+    "redirectScheme": {**_all(str.strip, "scheme port"), "permanent": boolean},
+    "replacePath": {"path": str},
+    "replacePathRegex": _all(str, "regex replacement"),
+    "retry": {"attempts": integer, "initialInterval": duration},
+    "stripPrefix": {"prefixes": strings, "forceSlash": boolean},
+    "stripPrefixRegex": {"regex": strings},
+}
+_HTTP_ONLY = "the ingress routes HTTP only: publish the port instead"
+_PROVIDER: Schema = {"network": str, "lbswarm": boolean}
+"""How Traefik's own providers reach tasks. The ingress needs neither network nor virtual IP."""
+
+LABELS: Schema = {
+    "enable": boolean,
+    "docker": _PROVIDER,
+    "swarm": _PROVIDER,
+    "tcp": _HTTP_ONLY,
+    "udp": _HTTP_ONLY,
+    "tls": "the ingress keeps the certificates: see `shoal ingress --help`",
+    "frontend": "this label is Traefik 1's: use traefik.http.routers.NAME.rule",
+    "http": {
+        "routers": {ANY_NAME: _ROUTER},
+        "services": {ANY_NAME: {"loadBalancer": _LOAD_BALANCER}},
+        "middlewares": {ANY_NAME: _MIDDLEWARE},
+    },
+}
+"""What may follow `traefik.`. Traefik leaves other words there to users, for constraints."""
+
+
+def set_option(options: Options, words: Sequence[str], text: str) -> None:
+    """Set what a label says; `words` are the parts of its name after `traefik`.
+
+    Raises:
+        ValueError: the message is for the user, and `options` are unchanged.
+    """
+    if len(text) > MAX_VALUE:
+        raise ValueError(f"a value may have {MAX_VALUE} characters, not {len(text)}")
+    if "║" in text:
+        raise ValueError("Traefik uses the character ║ for itself: remove it")
+    path, entry = _look_up(_DOMAIN.sub(r"domains.\1", ".".join(words)).split("."))
+    if callable(entry):
+        value = entry(text)
+    elif path[-1] not in _SWITCHES or len(path) < 4 or path[-2] == "forwardAuth":
+        raise ValueError(f"the label's name must go on with one of {_choices(entry)}")
+    elif text.strip() and not boolean(text):
+        return
+    else:
+        value = {}
+    for key in path[:-1]:
+        options = options.setdefault(key, {})
+    options.setdefault(path[-1], value)
+
+
+def _look_up(words: Sequence[str]) -> tuple[list[str], Parse | Schema]:
+    """Return the words as Traefik's files spell them, and what the schema has there."""
+    path: list[str] = []
+    entry: Parse | Schema = LABELS
+    for word in words:
+        if callable(entry):
+            raise ValueError(f"the label's name must end with {path[-1].lower()}")  # noqa: TRY004
+        key = next((each for each in entry if each.lower() == word.lower()), ANY_NAME)
+        if key not in entry:
+            raise ValueError(f"there is no option {word!r} here: use one of {_choices(entry)}")
+        if not _KEY.fullmatch(word):
+            raise ValueError(f"{word!r} is no name: use up to 200 letters, digits, - and _")
+        below = entry[key]
+        if isinstance(below, str):
+            raise ValueError(below)  # noqa: TRY004
+        path.append(word.lower() if key == ANY_NAME else key)
+        entry = below
+    return path, entry
+
+
+def _choices(schema: Schema) -> str:
+    return ", ".join(sorted(key for key, below in schema.items() if not isinstance(below, str)))

@@ -1,0 +1,33 @@
+"""Where an ingress host gets Traefik, and how its agent recognises Traefik's task. Pure."""
+
+from shoal.model.errors import InvalidArgument
+from shoal.model.reference import parse_reference
+
+AUTO, IMAGE, HOST, PYPI = "auto", "image", "host", "pypi"
+OFFICIAL_IMAGE = "traefik:v3.7"
+OLDEST_VERSION = (3, 7)
+"""Earlier ones lack some of `traefik_options`, and would refuse a file that has one."""
+
+PROXY_SERVICE = "shoal-ingress"
+SOURCE_LABEL = "shoal.ingress.traefik"
+"""The container label with the source; only Traefik's tasks have it."""
+CAPABLE_LABEL = "shoal.ingress.capable"
+"""The engine label of agents that can configure Traefik; leaders of any version match it."""
+
+
+def image_of(source: str) -> str:
+    """Return the image that a source names; the official one for all other sources.
+
+    Raises:
+        InvalidArgument: it is no source.
+    """
+    if source in (AUTO, IMAGE, HOST, PYPI) or source.startswith("/"):
+        return OFFICIAL_IMAGE
+    kind, _, name = source.partition(":")
+    if kind != IMAGE:
+        raise InvalidArgument(
+            f"--traefik {source!r}: give {AUTO}, {IMAGE}, {IMAGE}:NAME, {HOST}, {PYPI} or the"
+            " absolute path of the program on the hosts"
+        )
+    parse_reference(name)
+    return name
