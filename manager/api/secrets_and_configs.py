@@ -14,10 +14,10 @@ from manager.control.list_filters import (
     list_secrets,
 )
 from manager.control.lookup import find_config, find_secret
-from manager.control.secrets_and_configs import PayloadSpec
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.model.objects import Config, Secret
+from shoal.model.spec.secrets_and_configs import PayloadSpec
 
 
 class PayloadHandlers:

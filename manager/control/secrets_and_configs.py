@@ -7,7 +7,7 @@ it). The dispatcher sends payloads to tasks. The store prevents the removal of p
 in use.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 
 import msgspec
 
@@ -21,9 +21,9 @@ from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.defaults import secret_and_config_ids
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import ConfigID, IdSource, SecretID
-from shoal.model.json_names import SwarmJSON, always
 from shoal.model.objects import Config, Secret
 from shoal.model.shoal_labels import OF_PAYLOADS, REPLACE, is_on
+from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.template import check_payload_template
 from shoal.model.validate.container_settings import check_label_names, check_shoal_labels
 from shoal.model.validate.limits import check_limits
@@ -40,23 +40,6 @@ from shoal.model.validate.spec_errors import (
     out_of_sequence,
     unimplemented,
 )
-
-
-class Driver(SwarmJSON, frozen=True, kw_only=True):
-    """The name of a driver, and its options."""
-
-    name: str = always("")
-    options: Mapping[str, str] = msgspec.field(default_factory=dict)
-
-
-class PayloadSpec(SwarmJSON, frozen=True, kw_only=True):
-    """`SecretSpec` and `ConfigSpec` of the API; `Data` is base64 in JSON."""
-
-    name: str = always("")
-    labels: Mapping[str, str] = always({})
-    data: bytes = b""
-    driver: Driver | None = None
-    templating: Driver | None = None
 
 
 class Payloads:

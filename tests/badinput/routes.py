@@ -14,11 +14,11 @@ from agent.api.volumes import VolumeCreate
 from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.execs import ExecCreate
-from manager.control.secrets_and_configs import PayloadSpec
 from shoal.model.container import ContainerConfig, ContainerCreate
 from shoal.model.spec.cluster import ClusterSpec, InitRequest, UnlockRequest
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec
+from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
 
 Model = type[msgspec.Struct]

@@ -9,7 +9,6 @@ import msgspec
 
 from agent.runtime.fake_controller import Behaviour
 from manager.control.lookup import visible_payloads
-from manager.control.secrets_and_configs import PayloadSpec
 from manager.control.services import ServiceUpdate
 from manager.view import View
 from shoal.model.assignment import AssignedTask
@@ -19,6 +18,7 @@ from shoal.model.objects import Network, Node, Service
 from shoal.model.shoal_labels import REPLACE, UPDATE_DEADLINE
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec
+from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import (
     EndpointSpec,
     Global,

@@ -19,7 +19,7 @@ from agent.engine import request_validation
 from agent.engine.container_create import config_of
 from agent.engine.limits import Machine
 from manager.api.app import cluster_api
-from manager.control.secrets_and_configs import PayloadSpec, check_spec
+from manager.control.secrets_and_configs import check_spec
 from shoal.common.engine_http.body import decode
 from shoal.common.engine_http.error_responses import status_of
 from shoal.common.engine_http.router import Router
@@ -28,6 +28,7 @@ from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.spec.cluster import ClusterSpec, InitRequest
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec
+from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.cluster import check_cluster, check_init
 from shoal.model.validate.local_network import check_local_network

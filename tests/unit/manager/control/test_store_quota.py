@@ -2,10 +2,10 @@
 
 import pytest
 
-from manager.control.secrets_and_configs import PayloadSpec
 from manager.control.services import ServiceUpdate
 from manager.store import kv
 from shoal.model.errors import ResourceExhausted
+from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import Replicated, ServiceMode, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, TaskSpec
 from shoal.model.store_usage import MIB

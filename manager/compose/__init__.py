@@ -1,0 +1,1 @@
+"""Converts a Compose document to the specs of an app. Pure. See docs/compose.md."""

@@ -1,0 +1,67 @@
+"""What a Compose document becomes: the specs of an app's objects, and their order."""
+
+from collections.abc import Mapping
+from enum import StrEnum
+
+import msgspec
+
+from shoal.model.spec.network import NetworkSpec
+from shoal.model.spec.secrets_and_configs import PayloadSpec
+from shoal.model.spec.service import ServiceSpec
+
+
+class Condition(StrEnum):
+    """What a service waits for in another one."""
+
+    STARTED = "service_started"
+    HEALTHY = "service_healthy"
+    COMPLETED = "service_completed_successfully"
+
+
+class Dependency(msgspec.Struct, frozen=True, kw_only=True):
+    """A service that another one waits for.
+
+    Attributes:
+        service: its key in `AppSpec.services`.
+        restart: the waiting service restarts when a deploy has replaced this one's tasks.
+        required: if false, its failure is only a warning.
+    """
+
+    service: str
+    condition: Condition = Condition.STARTED
+    restart: bool = False
+    required: bool = True
+
+
+class AppService(msgspec.Struct, frozen=True, kw_only=True):
+    """A service of an app.
+
+    Attributes:
+        spec: as a client sends it, except that secrets and configs have no ids yet.
+        pull_policy: `always` asks the registry what the tag means now, `missing` only if the
+            cluster lacks the image, `never` not at all. Empty if the document does not say.
+    """
+
+    spec: ServiceSpec
+    depends_on: tuple[Dependency, ...] = ()
+    pull_policy: str = ""
+
+
+class AppSpec(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything that a deploy creates or updates.
+
+    Attributes:
+        services: by their names in the document; each comes after those that it depends on.
+        external_networks: names of networks that must exist; likewise secrets and configs.
+        notices: sentences for the user on what works otherwise than under Compose.
+    """
+
+    name: str
+    services: Mapping[str, AppService]
+    networks: tuple[NetworkSpec, ...] = ()
+    secrets: tuple[PayloadSpec, ...] = ()
+    configs: tuple[PayloadSpec, ...] = ()
+    external_networks: tuple[str, ...] = ()
+    external_secrets: tuple[str, ...] = ()
+    external_configs: tuple[str, ...] = ()
+    notices: tuple[str, ...] = ()

@@ -1,0 +1,24 @@
+"""The spec of a secret or config; here both are called payloads."""
+
+from collections.abc import Mapping
+
+import msgspec
+
+from shoal.model.json_names import SwarmJSON, always
+
+
+class Driver(SwarmJSON, frozen=True, kw_only=True):
+    """The name of a driver, and its options."""
+
+    name: str = always("")
+    options: Mapping[str, str] = msgspec.field(default_factory=dict)
+
+
+class PayloadSpec(SwarmJSON, frozen=True, kw_only=True):
+    """`SecretSpec` and `ConfigSpec` of the API; `Data` is base64 in JSON."""
+
+    name: str = always("")
+    labels: Mapping[str, str] = always({})
+    data: bytes = b""
+    driver: Driver | None = None
+    templating: Driver | None = None
