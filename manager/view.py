@@ -7,7 +7,7 @@ an await.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 import msgspec
 from msgspec import field
@@ -16,6 +16,7 @@ from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, Ta
 from shoal.model.objects import (
     Cluster,
     Config,
+    KeyedObject,
     Network,
     Node,
     Secret,
@@ -24,6 +25,8 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.states import NodeRole
+
+K = TypeVar("K", bound=KeyedObject)
 
 
 class NodeTotals(msgspec.Struct, kw_only=True, gc=False):
@@ -135,6 +138,12 @@ class View(Protocol):
     def config(self, config: ConfigID) -> Config | None: ...
 
     def configs(self) -> Iterable[Config]: ...
+
+    def keyed(self, kind: type[K], name: str) -> K | None: ...
+
+    def all_keyed(self, kind: type[K], parent: str = "") -> Sequence[K]:
+        """Return the objects of a kind; with `parent`, those named `<parent>/<anything>`."""
+        ...
 
 
 def ingress_of(view: View) -> Network | None:

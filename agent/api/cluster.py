@@ -37,7 +37,7 @@ from shoal.model.routes import RouteConflicts
 from shoal.model.spec.cluster import RemoteManager, RemoteManagers
 
 _OK = 200
-ROOTS = ("swarm", "nodes", "services", "tasks", "secrets", "configs")
+ROOTS = ("swarm", "nodes", "services", "tasks", "secrets", "configs", "shoal")
 
 NOT_IN_SWARM = (
     'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to'

@@ -4,6 +4,7 @@ Serve them with `shoal.common.engine_http.server.EngineServer`, which adds API v
 error responses, on a socket that only processes of this host can open.
 """
 
+from manager.api.apps import AppHandlers
 from manager.api.backend import Backend
 from manager.api.containers import ContainerHandlers
 from manager.api.events import EventHandlers
@@ -31,6 +32,7 @@ def cluster_api(backend: Backend) -> Router:
         SwarmHandlers(backend),
         PayloadHandlers(backend),
         NetworkHandlers(backend),
+        AppHandlers(backend),
         EventHandlers(backend),
         ContainerHandlers(backend),
     ):

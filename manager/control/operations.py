@@ -50,7 +50,9 @@ class Operations:
         self.me = me
         self.memory = memory
         self.barrier = barrier
-        writer = StoreWriter(store, memory, barrier, random_sources.ids)
+        self.sealer = sealer
+        self.ids = random_sources.ids
+        self.writer = writer = StoreWriter(store, memory, barrier, random_sources.ids)
         self.services = Services(
             writer, memory, sealer, clock, random_sources.ids, random_sources.rng
         )

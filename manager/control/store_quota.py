@@ -20,7 +20,7 @@ from manager.store.memory import Memory
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import Mode, job_size, mode_of, replicas_of
 from shoal.model.errors import ResourceExhausted, Unavailable, Unimplemented
-from shoal.model.objects import Config, Network, Secret, Service, StoredObject
+from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
 from shoal.model.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
 
 _log = structlog.get_logger(__name__)
@@ -173,14 +173,14 @@ def growth_of(memory: Memory, group: Group) -> Growth | None:
 def _growth(memory: Memory, change: Change) -> Growth:
     """Return what a change adds; size 0 if it is always allowed."""
     stored = change.object
-    if type(stored) not in _KINDS:
+    if type(stored) not in _KINDS and not isinstance(stored, KeyedObject):
         return Growth("", 0)
     before = memory.find(stored.id)
     had = len(encode_object(before)) if before is not None else 0
     name = (
         stored.spec.name if isinstance(stored, Service) else getattr(stored, "name", stored.id)
     )
-    what = f"{_KINDS[type(stored)]} {name}"
+    what = stored.id if isinstance(stored, KeyedObject) else f"{_KINDS[type(stored)]} {name}"
     if isinstance(change, Delete):
         return Growth(what, -had)
     more = len(encode_object(stored)) - had

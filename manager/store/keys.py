@@ -10,6 +10,7 @@
                                    whether it gets images from other hosts
     applied/<manager>              what the agents of a manager have applied of tasks that stop
     usage/<manager>                how full the manager's etcd member is
+    <table>/<name>                 an object of one of the `keyed_kinds`
     name/<kind>/<name>             guard: the object with this name
     port/<protocol>/<port>         guard: the service that publishes this port
     subnet/<subnet>                guard: the node with this subnet
@@ -25,6 +26,7 @@ from shoal.model.defaults import ingress_ports
 from shoal.model.objects import (
     Cluster,
     Config,
+    KeyedObject,
     Network,
     Node,
     Secret,
@@ -55,6 +57,8 @@ def object_key(obj: StoredObject) -> str:
     """Return the main key of an object, whose revision guards it."""
     if isinstance(obj, Cluster):
         return CLUSTER
+    if isinstance(obj, KeyedObject):
+        return ROOT + obj.id
     return f"{ROOT}{TABLES[type(obj)]}/{obj.id}"
 
 

@@ -16,6 +16,7 @@ import msgspec
 from manager.store import keys
 from manager.store.codec import RoutesRecord, TaskRecord, decode, join_task
 from manager.store.election import Leader
+from manager.store.keyed_kinds import KEYED_KINDS
 from manager.store.tables import Tables
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID, ServiceID
@@ -23,6 +24,7 @@ from shoal.model.objects import (
     Applied,
     Cluster,
     Config,
+    KeyedObject,
     Network,
     Node,
     NodeReport,
@@ -57,6 +59,7 @@ _PARTS: dict[str, type] = {
     "spec": ServiceSpec,
     "usage": StoreUsage,
     **_OBJECT_TYPES,
+    **{kind.table: kind for kind in KEYED_KINDS},
 }
 # Within a revision specs come first, because a task needs the spec that is written with it.
 _APPLY_ORDER = {"spec": 0, "node": 1, "task": 1}
@@ -224,6 +227,8 @@ class Memory(Tables):
                 return self._replace(identity, self._task(identity))
             case "node" | "describe" | "routes" | "session" | "applied":
                 return self._replace(identity, self._node(identity))
+            case _ if issubclass(kind, KeyedObject):
+                return self._replace(kind.id_for(identity), self._single_key_object(entry.key))
             case _:
                 obj = self._single_key_object(entry.key)
                 identity = obj.id if obj is not None else identity or self._cluster_id()

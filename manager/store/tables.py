@@ -17,6 +17,7 @@ from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, Ta
 from shoal.model.objects import (
     Cluster,
     Config,
+    KeyedObject,
     Network,
     Node,
     Secret,
@@ -28,6 +29,7 @@ from shoal.model.objects import (
 from shoal.model.states import TaskState
 
 T = TypeVar("T")
+K = TypeVar("K", bound=KeyedObject)
 _ID = attrgetter("id")
 
 
@@ -77,6 +79,9 @@ def _index_keys(obj: StoredObject) -> list[tuple[str, str]]:
             networks = obj.spec.task_template.networks
             on = [("service on", one.target) for one in networks]
             return [("service", ""), ("name", obj.spec.name), *on]
+        case KeyedObject():
+            parent = obj.id.partition("/")[2].rpartition("/")[0]
+            return [(obj.table, key) for key in dict.fromkeys(("", parent))]
         case _:
             return [(type(obj).__name__.lower(), "")]
 
@@ -208,6 +213,12 @@ class Tables:
 
     def configs(self) -> Iterable[Config]:
         return self.bucket("config")
+
+    def keyed(self, kind: type[K], name: str) -> K | None:
+        return self._typed(kind.id_for(name), kind)
+
+    def all_keyed(self, kind: type[K], parent: str = "") -> Sequence[K]:
+        return self.bucket(kind.table, parent)
 
     def totals(self, node: NodeID) -> NodeTotals:
         layer: Tables | None = self

@@ -1,18 +1,7 @@
 """The objects that managers store: identity, the user's spec, and what was observed.
 
-An object may be stored under several keys, each with a single writer. The store joins them;
-deciders and the REST API see whole objects:
-
-    cluster            Cluster               control API, leader
-    service/<id>       Service               control API, leader
-    spec/<svc>/<n>     ServiceSpec           with its service; deleted after the last task
-    task/<id>          the rest of Task      leader
-    status/<id>        TaskStatus            the dispatcher that has the node's session
-    node/<id>          the rest of Node      control API, leader
-    describe/<id>      NodeReport            the dispatcher
-    routes/<id>        Node's routes         the dispatcher
-    session/<id>       NodeSession           the dispatcher, with its manager's lease
-    applied/<id>       Applied               the dispatcher of that manager, with its lease
+An object may be stored under several keys (`manager.store.keys`), each with a single writer.
+The store joins them; deciders and the REST API see whole objects.
 
 Times are UTC datetimes with a time zone, durations integer nanoseconds, sizes bytes. `version`
 is the highest store revision of all parts; `guard` is the revision of the part that writers
@@ -21,6 +10,7 @@ compare.
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
+from typing import ClassVar
 
 import msgspec
 from msgspec import field
@@ -490,4 +480,17 @@ class Config(Object, frozen=True, kw_only=True, gc=False):
     replaced: bool = False
 
 
-StoredObject = Cluster | Node | Service | ServiceVersion | Task | Network | Secret | Config
+class KeyedObject(Object, frozen=True, kw_only=True, gc=False):
+    """An object whose id is its one key in the store: `<table>/<name>`."""
+
+    table: ClassVar[str]
+    id: str
+
+    @classmethod
+    def id_for(cls, name: str) -> str:
+        return f"{cls.table}/{name}"
+
+
+StoredObject = (
+    Cluster | Node | Service | ServiceVersion | Task | Network | Secret | Config | KeyedObject
+)

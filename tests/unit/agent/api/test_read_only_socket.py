@@ -30,6 +30,7 @@ REFUSED = (
     *("/services/../swarm", "/services/%2e%2e/swarm", "/services/%2Fswarm"),
     *("/services/s/%2e%2e/%2e%2e/swarm", "/networks/n/connect", "/containers/json/"),
     "/containers/web/top?ps_args=-o+pid,args%3DUSER",
+    *("/shoal/versions", "/shoal/v1/apps", "/shoal/v1/apps/a/history", "/shoal/v1/ingress"),
 )
 
 
