@@ -28,6 +28,7 @@ VERBS = (
         "doctor", "shoal.cli.doctor.command", "say what is wrong with this host, and what helps"
     ),
     Verb("sandbox", "shoal.cli.sandbox.command", "several hosts on this machine, to try it on"),
+    Verb("dial-stdio", "shoal.cli.client.dial_stdio", "this host's end of an ssh:// address"),
 )
 
 

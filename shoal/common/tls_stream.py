@@ -1,4 +1,4 @@
-"""The server side of a TLS connection that supports half-close.
+"""A TLS connection that supports half-close.
 
 asyncio's own TLS closes both directions when the client ends its input. `docker run` and
 `docker exec -i` do that early and go on reading, so their output would be lost.
@@ -26,25 +26,31 @@ _NOT_TLS_RESPONSE = (
 
 
 class TlsStream:
-    """A TLS connection over a plain one."""
+    """A TLS connection over a plain one; with `server_name`, the client's side of it."""
 
     def __init__(
         self,
         context: ssl.SSLContext,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
+        server_name: str | None = None,
     ) -> None:
         self._reader = reader
         self._writer = writer
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._tls = context.wrap_bio(
+            self._incoming,
+            self._outgoing,
+            server_side=server_name is None,
+            server_hostname=server_name,
+        )
 
     async def handshake(self) -> None:
-        """Do the TLS handshake, which checks the client's certificate.
+        """Do the TLS handshake, which checks the peer's certificate.
 
         Raises:
-            ssl.SSLError: the client is refused and has been told why.
-            ConnectionError: the client has disconnected.
+            ssl.SSLError: the peer is refused and has been told why.
+            ConnectionError: the peer has disconnected.
         """
 
         def shake() -> bool:
@@ -58,17 +64,17 @@ class TlsStream:
                 self._writer.write(_NOT_TLS_RESPONSE)
             raise
         if not shaken:
-            raise ConnectionResetError("the client left before it had said who it is")
+            raise ConnectionResetError("the peer left before it had said who it is")
 
     async def read(self) -> bytes:
-        """Return the next bytes; b"" when the client has ended its input or disconnected."""
+        """Return the next bytes; b"" when the peer has ended its input or disconnected."""
         try:
             return await self._run_step(lambda: self._tls.read(_CHUNK), default=b"")
         except OSError:
             return b""
 
     async def write(self, data: bytes) -> None:
-        """Send data; wait while the client reads too slowly."""
+        """Send data; wait while the peer reads too slowly."""
         rest = memoryview(data)
         while rest:
             rest = rest[self._tls.write(rest) :]
@@ -98,7 +104,7 @@ class TlsStream:
     async def _run_step(self, step: Callable[[], T], *, default: T) -> T:
         """Run a step of OpenSSL until it has enough input.
 
-        Return `default` if the client disconnects before that.
+        Return `default` if the peer disconnects before that.
         """
         while True:
             try:

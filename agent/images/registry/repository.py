@@ -13,7 +13,6 @@ from yarl import URL
 
 from agent.images import manifest as documents
 from agent.images.registry.connection import Connection, OnWait, Request, open_session
-from agent.images.registry.credential_helpers import ask_helper
 from agent.images.registry.endpoints import (
     NO_PEERS,
     Peers,
@@ -21,6 +20,7 @@ from agent.images.registry.endpoints import (
     endpoints_of,
 )
 from agent.images.registry.errors import RegistryError
+from shoal.common.credential_helper_client import ask_helper
 from shoal.common.credential_helpers import helper_for
 from shoal.common.http_client import read_small_body
 from shoal.model.errors import InvalidArgument

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from agent.images.registry.credential_helpers import ask_helper
 from agent.images.registry.endpoints import RegistrySettings
 from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
+from shoal.common.credential_helper_client import ask_helper
 from shoal.model.errors import FailedPrecondition, NotFound, Unauthenticated
 from shoal.model.registry_auth import RegistryAuth
 from tests.integration.images import small_registry

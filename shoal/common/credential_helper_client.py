@@ -30,7 +30,10 @@ class _Answer(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
 
 
 async def ask_helper(
-    program: str, registry: str, seconds: float = HELPER_SECONDS
+    program: str,
+    registry: str,
+    seconds: float = HELPER_SECONDS,
+    named_by: str = "credential_helpers in host.toml",
 ) -> RegistryAuth | None:
     """Return the credentials for a registry; None if the program has none for it.
 
@@ -43,20 +46,20 @@ async def ask_helper(
             status, output = await _run(program, server)
     except TimeoutError as error:
         reason = f"has not answered within {seconds:g} s"
-        raise _failure(program, server, reason) from error
+        raise _failure(program, server, named_by, reason) from error
     except OSError as error:
         is_missing = isinstance(error, FileNotFoundError)
         reason = "is not installed" if is_missing else f"cannot be run: {error.strerror}"
-        raise _failure(program, server, reason) from error
+        raise _failure(program, server, named_by, reason) from error
     if status:
         if output.strip() == _NOT_FOUND:
             return None
-        raise _failure(program, server, f"has failed with exit status {status}")
+        raise _failure(program, server, named_by, f"has failed with exit status {status}")
     try:
         answer = msgspec.json.decode(output, type=_Answer)
     except (msgspec.MsgspecError, UnicodeDecodeError):  # the error may quote the output
         reason = "has not printed JSON with Username and Secret"
-        raise _failure(program, server, reason) from None
+        raise _failure(program, server, named_by, reason) from None
     if answer.username == _IS_IDENTITY_TOKEN:
         return RegistryAuth(identity_token=answer.secret)
     auth = RegistryAuth(username=answer.username, password=answer.secret)
@@ -89,8 +92,8 @@ async def _exchange(process: Process, request: bytes) -> bytes:
     return bytes(output)
 
 
-def _failure(program: str, server: str, reason: str) -> FailedPrecondition:
+def _failure(program: str, server: str, named_by: str, reason: str) -> FailedPrecondition:
     return FailedPrecondition(
         f"credential helper {program} {reason}. Try on this host:"
-        f" echo {server} | {program} get (credential_helpers in host.toml names it)"
+        f" echo {server} | {program} get ({named_by} names it)"
     )

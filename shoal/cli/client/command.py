@@ -1,0 +1,95 @@
+"""What every verb that talks to a host begins with: its flags, and a connected client."""
+
+import argparse
+import asyncio
+import os
+import signal
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.dial_stdio import open_socket
+from shoal.cli.client.endpoint import Endpoint, SshEndpoint, UnixEndpoint, find_endpoint
+from shoal.cli.client.relay import relay
+from shoal.cli.client.ssh import ssh_dialer
+from shoal.cli.client.tls import tls_dialer
+from shoal.cli.client.version_check import check_version
+
+
+def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add `-H` and `--context`. A verb may add them to its sub-commands, too."""
+    group = parser.add_mutually_exclusive_group()
+    group.add_argument(
+        "-H",
+        dest="docker_host",
+        metavar="ADDRESS",
+        default=argparse.SUPPRESS,
+        help="a manager: ssh://USER@HOST, tcp://HOST or unix:///PATH (default: DOCKER_HOST,"
+        " the current docker context, this host)",
+    )
+    group.add_argument(
+        "--context",
+        dest="docker_context",
+        metavar="NAME",
+        default=argparse.SUPPRESS,
+        help="a docker context that leads to a manager",
+    )
+
+
+def run_with_client(
+    arguments: argparse.Namespace, verb: Callable[[Client, argparse.Namespace], Awaitable[int]]
+) -> int:
+    """Connect, check the version, and run the verb. Ctrl-C and SIGTERM cancel it."""
+    flags = vars(arguments)
+    endpoint = find_endpoint(
+        flags.get("docker_host", ""), flags.get("docker_context", ""), os.environ
+    )
+
+    async def main() -> int:
+        if task := asyncio.current_task():
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+        async with connect(endpoint) as client:
+            await check_version(client)
+            return await verb(client, arguments)
+
+    try:
+        return asyncio.run(main())
+    except KeyboardInterrupt:
+        return 128 + signal.SIGINT
+    except asyncio.CancelledError:
+        return 128 + signal.SIGTERM
+
+
+@asynccontextmanager
+async def connect(endpoint: Endpoint) -> AsyncIterator[Client]:
+    """Yield a client. Of errors that task groups collect in the block, the first is raised."""
+    try:
+        async with (
+            _local_socket(endpoint) as socket,
+            aclosing(Client(endpoint.url, socket)) as client,
+        ):
+            yield client
+    except ExceptionGroup as group:
+        first: Exception = group
+        while isinstance(first, ExceptionGroup):
+            first = first.exceptions[0]
+        raise first from first.__cause__
+
+
+@asynccontextmanager
+async def _local_socket(endpoint: Endpoint) -> AsyncIterator[str]:
+    if isinstance(endpoint, UnixEndpoint):
+        open_socket(endpoint.path).close()
+        yield endpoint.path
+        return
+    async with AsyncExitStack() as stack:
+        # Not in TMPDIR: the path of a socket has about 100 bytes at most.
+        directory = Path(stack.enter_context(TemporaryDirectory(prefix="shoal-", dir="/tmp")))
+        if isinstance(endpoint, SshEndpoint):
+            dial = await stack.enter_async_context(ssh_dialer(endpoint, directory))
+        else:
+            dial = await tls_dialer(endpoint)
+        async with relay(directory / "api", dial):
+            yield str(directory / "api")

@@ -1,0 +1,115 @@
+"""Reads what the docker CLI keeps in `~/.docker`: contexts and registry credentials."""
+
+import base64
+import hashlib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Self, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from shoal.common.credential_helper_client import ask_helper
+from shoal.common.credential_helpers import helper_for
+from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.json_names import fold_keys
+from shoal.model.registry_auth import RegistryAuth, registry_of
+from shoal.model.text_encoding import decode_text
+
+T = TypeVar("T")
+
+
+class _Login(RegistryAuth, frozen=True, kw_only=True):
+    auth: str = ""
+
+
+class _ConfigFile(Struct, frozen=True, rename="camel"):
+    auths: dict[str, _Login] = {}
+    creds_store: str = ""
+    cred_helpers: dict[str, str] = {}
+    current_context: str = ""
+
+
+class _ContextEndpoint(Struct, frozen=True):
+    host: str = ""
+    skip_verify: bool = msgspec.field(name="SkipTLSVerify", default=False)
+
+
+class _ContextFile(Struct, frozen=True):
+    endpoints: dict[str, _ContextEndpoint] = {}
+
+
+class Context(Struct, frozen=True, kw_only=True):
+    """An address that `docker context create` has given a name."""
+
+    host: str
+    certificates: Path
+    skip_verify: bool
+
+
+class DockerConfig:
+    """The user's configuration directory. One that does not exist is empty."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self._path = directory / "config.json"
+        self._file = _read(self._path, _ConfigFile)
+        self.current_context = self._file.current_context
+
+    @classmethod
+    def load(cls, environment: Mapping[str, str]) -> Self:
+        return cls(Path(environment.get("DOCKER_CONFIG") or Path.home() / ".docker"))
+
+    def context(self, name: str) -> Context:
+        contexts = self.directory / "contexts"
+        key = hashlib.sha256(name.encode(errors="surrogateescape")).hexdigest()
+        endpoints = _read(contexts / "meta" / key / "meta.json", _ContextFile).endpoints
+        if "docker" not in endpoints:
+            raise NotFound(f"context {name!r} is not in {contexts}: see docker context ls")
+        return Context(
+            host=endpoints["docker"].host,
+            certificates=contexts / "tls" / key / "docker",
+            skip_verify=endpoints["docker"].skip_verify,
+        )
+
+    async def credentials(self, address: str) -> RegistryAuth | None:
+        """Return what `docker login` has stored for a registry, by its name or URL."""
+        registry = registry_of(address).lower()
+        helpers = {"default": self._file.creds_store, **self._file.cred_helpers}
+        if helper := helper_for(registry, helpers):
+            return await ask_helper(helper, registry, named_by=str(self._path))
+        for key, login in self._file.auths.items():
+            if registry_of(key).lower() == registry:
+                auth = self._decode(key, login)
+                if auth.has_credentials:
+                    return auth
+        return None
+
+    def _decode(self, registry: str, login: _Login) -> RegistryAuth:
+        username, password = login.username, login.password
+        if login.auth:
+            try:
+                username, password = base64.b64decode(login.auth).decode().split(":", 1)
+            except ValueError:  # the error may quote the password
+                raise InvalidArgument(
+                    f"{self._path}: auth of {registry} is not USER:PASSWORD in base64:"
+                    f" run docker login {registry}"
+                ) from None
+        return RegistryAuth(
+            username=username,
+            password=password,
+            identity_token=login.identity_token,
+            registry_token=login.registry_token,
+        )
+
+
+def _read(path: Path, kind: type[T]) -> T:
+    try:
+        text = decode_text(path.read_bytes(), str(path))
+        return msgspec.convert(fold_keys(msgspec.json.decode(text.strip() or "{}"), kind), kind)
+    except FileNotFoundError:
+        return kind()
+    except OSError as error:
+        raise InvalidArgument(f"cannot read {path}: {error.strerror}") from error
+    except (msgspec.MsgspecError, RecursionError) as error:
+        raise InvalidArgument(f"{path}: {error}") from error

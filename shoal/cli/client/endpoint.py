@@ -1,0 +1,89 @@
+"""Which host a command means: flags, then the environment, then the current docker context."""
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from urllib.parse import unquote, urlsplit
+
+from msgspec import Struct
+
+from shoal.cli.client import DEFAULT_SOCKET
+from shoal.cli.client.docker_config import DockerConfig
+from shoal.common.tcp_hosts import DEFAULT_PORT
+from shoal.model.errors import InvalidArgument
+
+_FORMS = "unix:///PATH, ssh://[USER@]HOST[:PORT][/SOCKET] or tcp://HOST[:PORT]"
+_HOST = re.compile(r"[\w:][\w.:%-]*")
+
+
+class UnixEndpoint(Struct, frozen=True, kw_only=True):
+    """A socket of this machine."""
+
+    url: str
+    path: str
+
+
+class SshEndpoint(Struct, frozen=True, kw_only=True):
+    """A host's socket over SSH. What is empty is left to `~/.ssh/config` and to the host."""
+
+    url: str
+    host: str
+    user: str
+    port: int | None
+    path: str
+
+
+class TlsEndpoint(Struct, frozen=True, kw_only=True):
+    """The API on TCP. `certificates` has `ca.pem`, `cert.pem` and `key.pem`."""
+
+    url: str
+    host: str
+    port: int
+    certificates: Path
+    skip_verify: bool
+
+
+Endpoint = UnixEndpoint | SshEndpoint | TlsEndpoint
+
+
+def find_endpoint(url: str, context: str, environment: Mapping[str, str]) -> Endpoint:
+    """Return the endpoint for the values of `-H` and `--context`, which may be empty."""
+    config = DockerConfig.load(environment)
+    if not url and not context:
+        url = environment.get("DOCKER_HOST", "")
+    if not url:
+        context = context or environment.get("DOCKER_CONTEXT") or config.current_context
+        if context not in ("", "default"):
+            found = config.context(context)
+            return _parse(found.host, found.certificates, skip_verify=found.skip_verify)
+        url = environment.get("DOCKER_HOST") or f"unix://{DEFAULT_SOCKET}"
+    certificates = Path(environment.get("DOCKER_CERT_PATH") or config.directory)
+    return _parse(url.strip(), certificates, skip_verify=False)
+
+
+def _parse(url: str, certificates: Path, *, skip_verify: bool) -> Endpoint:
+    if url.lower().startswith("unix://"):
+        return UnixEndpoint(url=url, path=url[len("unix://") :] or DEFAULT_SOCKET)
+    try:
+        parts = urlsplit(url if "://" in url else f"tcp://{url}")
+        host, port = parts.hostname or "", parts.port
+    except ValueError as error:
+        raise InvalidArgument(f"the host's address is not {_FORMS}: {error}") from error
+    if parts.password is not None:
+        raise InvalidArgument("the host's address cannot have a password: ssh asks for it")
+    path = unquote(parts.path).rstrip("/")
+    if _HOST.fullmatch(host) and not parts.query and unquote(url).isprintable():
+        if parts.scheme == "ssh":
+            # Aliases in ~/.ssh/config are case-sensitive; `hostname` is in lower case.
+            start = parts.netloc.lower().index(host.lower(), parts.netloc.rfind("@") + 1)
+            alias, user = parts.netloc[start : start + len(host)], unquote(parts.username or "")
+            return SshEndpoint(url=url, host=alias, user=user, port=port, path=path)
+        if parts.scheme == "tcp" and not path and not parts.username:
+            return TlsEndpoint(
+                url=url,
+                host=host,
+                port=port or DEFAULT_PORT,
+                certificates=certificates,
+                skip_verify=skip_verify,
+            )
+    raise InvalidArgument(f"the host's address {url!r} is not {_FORMS}")

@@ -1,0 +1,48 @@
+"""Checks that a host serves this command's version of `/shoal/`, or says what to install."""
+
+import asyncio
+
+from msgspec import field
+
+from shoal import __version__
+from shoal.cli.client import DEFAULT_SOCKET
+from shoal.cli.client.api import Client
+from shoal.model.app_api import API_VERSION, VERSIONS_PATH, ApiVersions
+from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
+from shoal.model.json_names import SwarmJSON
+
+_ANSWER_SECONDS = 60
+
+
+class _EngineVersion(SwarmJSON, frozen=True, kw_only=True):
+    platform: dict[str, str] = field(default_factory=dict)
+
+
+async def check_version(client: Client) -> None:
+    """Raise FailedPrecondition for a Docker Engine, and for a Shoal that is too old or new."""
+    try:
+        async with asyncio.timeout(_ANSWER_SECONDS):
+            served = await client.get(VERSIONS_PATH, ApiVersions)
+    except TimeoutError as error:
+        raise Unavailable(f"{client.url} has not answered for {_ANSWER_SECONDS} s") from error
+    except NotFound as error:
+        raise FailedPrecondition(await _why_not_served(client)) from error
+    if API_VERSION not in served.versions:
+        raise FailedPrecondition(
+            f"{client.url} serves {', '.join(served.versions)} of Shoal's API, and this command"
+            f" ({__version__}) needs {API_VERSION}: install Shoal {served.release} on this"
+            " machine, with `pipx install --force .` in a checkout of it"
+        )
+
+
+async def _why_not_served(client: Client) -> str:
+    name = (await client.get("/version", _EngineVersion)).platform.get("Name", "")
+    if name.startswith("Shoal"):
+        return (
+            f"{client.url} runs a {name} that is older than this command: run"
+            " ./scripts/install of this command's version on the managers"
+        )
+    return (
+        f"{client.url} is {name or 'another engine'}, not Shoal: set DOCKER_HOST to"
+        f" ssh://USER@MANAGER, or on a manager to unix://{DEFAULT_SOCKET}"
+    )

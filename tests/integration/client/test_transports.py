@@ -1,0 +1,187 @@
+"""The client against the real API server: on its socket, over TLS, and through a real sshd."""
+
+import asyncio
+import os
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterator
+from contextlib import aclosing
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+
+from agent.tcp_access import TcpAccess
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import connect
+from shoal.cli.client.endpoint import find_endpoint
+from shoal.cli.client.version_check import check_version
+from shoal.common.clock import SystemClock
+from shoal.common.config import HostConfig
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.server import EngineServer
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
+from tests.e2e.cluster import eventually
+from tests.loopback import free_port
+from tests.tls_authority import TlsAuthority
+
+needs_sshd = pytest.mark.skipif(
+    os.geteuid() != 0 or not Path("/usr/sbin/sshd").exists(), reason="needs root and sshd"
+)
+
+
+async def echo(call: Call) -> web.StreamResponse:
+    return call.json([call.text("q"), len(await call.raw_body(1 << 22))])
+
+
+async def count(call: Call) -> web.StreamResponse:
+    """Answers only after the end of the input, like `wc -c`."""
+    connection, size = call.hijack(terminal=True), 0
+    while data := await connection.read():
+        size += len(data)
+    await connection.write(b"%d" % size)
+    return connection.close()
+
+
+@pytest.fixture
+def router() -> Router:
+    routes = Router()
+    routes.add("POST", "/echo", echo)
+    routes.add("POST", "/count", count, stream=True)
+    return routes
+
+
+@pytest.fixture
+async def api(tmp_path_factory: pytest.TempPathFactory, router: Router) -> AsyncIterator[Path]:
+    path = tmp_path_factory.mktemp("run") / "shoal" / "docker.sock"
+    path.parent.mkdir()
+    async with EngineServer(router) as server:
+        await server.serve_unix(path)
+        yield path
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def write_program(path: Path, command: str) -> None:
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(f"#!/bin/sh\n{command}\n")
+    path.chmod(0o755)
+
+
+@pytest.fixture
+def sshd(api: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """The address of an sshd whose own /run has the API's socket at its usual place."""
+    port, key, run = free_port(), tmp_path / "key", api.parents[1]
+    subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", key], check=True)
+    (run / "sshd").mkdir(mode=0o755)
+    (tmp_path / "known").write_text(f"[127.0.0.1]:{port} {(tmp_path / 'key.pub').read_text()}")
+    (tmp_path / "sshd_config").write_text(
+        f"ListenAddress 127.0.0.1:{port}\nHostKey {key}\nAuthorizedKeysFile {key}.pub\n"
+        "StrictModes no\nAuthenticationMethods publickey\nDisableForwarding yes\n"
+        f"KexAlgorithms curve25519-sha256\nSetEnv PATH={tmp_path}/host HOME={tmp_path}\n"
+    )
+    write_program(tmp_path / "host" / "shoal", f'exec {sys.executable} -m shoal.cli "$@"')
+    ssh = f"{shutil.which('ssh')} -F none -i {key} -oUserKnownHostsFile={tmp_path}/known"
+    write_program(tmp_path / "laptop" / "ssh", f'exec {ssh} -oIdentityAgent=none "$@"')
+    monkeypatch.setenv("PATH", str(tmp_path / "laptop"), prepend=os.pathsep)
+    daemon = f"/usr/sbin/sshd -D -f {tmp_path}/sshd_config -E {tmp_path}/log"
+    script = f"mount --bind {run} /run && exec {daemon}"
+    with subprocess.Popen(["unshare", "--mount", "sh", "-c", script]) as process:
+        try:
+            eventually(lambda: is_listening(port), bool)
+            yield f"ssh://root@127.0.0.1:{port}"
+        finally:
+            process.terminate()
+
+
+async def use(url: str, config: Path) -> None:
+    async with connect(find_endpoint(url, "", {"DOCKER_CONFIG": str(config)})) as client:
+        body, query = bytes(2_000_000), {"q": "a&b ü"}
+        answer = await client.call("POST", "/echo", tuple[str, int], body=body, query=query)
+        assert answer == ("a&b ü", len(body))
+        async with client.hijack("/count") as (reader, writer):
+            writer.write(body)
+            writer.write_eof()
+            assert await reader.read() == b"2000000"
+        with pytest.raises(NotFound, match="page not found"):
+            await client.send("GET", "/nothing")
+        with pytest.raises(NotFound, match="page not found"):
+            await client.hijack("/nothing").__aenter__()
+
+
+async def test_unix_socket(api: Path, tmp_path: Path) -> None:
+    await use(f"unix://{api}", tmp_path)
+    with pytest.raises(ClusterError, match=r"no such file.*Does Shoal run"):
+        await use(f"unix://{api}x", tmp_path)
+
+
+async def test_tls(api: Path, tmp_path: Path) -> None:
+    port = free_port()
+    url, ours = f"tcp://127.0.0.1:{port}", TlsAuthority(tmp_path)
+    certificate, key = ours.sign("server")
+    config = HostConfig(
+        hosts=(url,), tlscacert=str(ours.file), tlscert=str(certificate), tlskey=str(key)
+    )
+    async with TcpAccess(config, api, SystemClock()):
+        await asyncio.to_thread(eventually, lambda: is_listening(port), bool)
+        with pytest.raises(ClusterError, match=r"needs ca\.pem, cert\.pem and key\.pem"):
+            await use(url, tmp_path)
+        ours.sign("cert")[1].rename(tmp_path / "key.pem")
+        await use(url, tmp_path)
+        ours.sign("cert", days=-1)[1].rename(tmp_path / "key.pem")
+        with pytest.raises(ClusterError, match="with the certificates in"):
+            await use(url, tmp_path)
+        TlsAuthority(tmp_path / "other").sign("cert")[1].rename(tmp_path / "other" / "key.pem")
+        with pytest.raises(ClusterError, match="x509"):
+            await use(url, tmp_path / "other")
+
+
+@needs_sshd
+async def test_ssh_leads_to_shoals_socket_with_one_login(sshd: str, tmp_path: Path) -> None:
+    await use(sshd, tmp_path)
+    log = await asyncio.to_thread(
+        eventually, (tmp_path / "log").read_text, lambda text: "Disconnected from user" in text
+    )
+    assert log.count("Accepted publickey") == 1
+
+
+@needs_sshd
+async def test_ssh_says_what_is_wrong_on_the_host(sshd: str, tmp_path: Path) -> None:
+    with pytest.raises(ClusterError, match="cannot connect to /run/it's a; b: no such file"):
+        await use(f"{sshd}/run/it's a; b", tmp_path)
+    write_program(tmp_path / "host" / "shoal", "echo Welcome")
+    with pytest.raises(ClusterError, match="prints 'Welcome"):
+        await use(sshd, tmp_path)
+    (tmp_path / "host" / "shoal").unlink()
+    with pytest.raises(ClusterError, match=r"has no shoal on its PATH.*scripts/install"):
+        await use(sshd, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("path", "answer", "sentence"),
+    [
+        ("/version", {"Platform": {"Name": "Docker Engine"}}, "is Docker Engine, not Shoal"),
+        ("/version", {"Platform": {"Name": "Shoal 0.0.1"}}, "Shoal 0.0.1.*on the managers"),
+        (
+            "/shoal/versions",
+            {"Release": "9.0", "Versions": ["v8"]},
+            "install Shoal 9.0 on this",
+        ),
+    ],
+)
+async def test_another_version_is_told_what_to_install(
+    api: Path, router: Router, path: str, answer: object, sentence: str
+) -> None:
+    async def respond(call: Call) -> web.StreamResponse:
+        return call.json(answer)
+
+    router.add("GET", path, respond)
+    async with aclosing(Client("there", str(api))) as client:
+        with pytest.raises(FailedPrecondition, match=sentence):
+            await check_version(client)
