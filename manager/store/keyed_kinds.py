@@ -1,8 +1,18 @@
 """The kinds of `KeyedObject` that managers store. A new kind needs only its line here."""
 
 from shoal.model.apps import AppVersion
+from shoal.model.ingress.certificates import (
+    AcmeAccount,
+    Certificate,
+    CertificateOrder,
+    IngressCA,
+)
 from shoal.model.objects import KeyedObject
 
 KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AppVersion,  # app-version/<app>/<number>
+    Certificate,  # certificate/<source>/<digest of its names>
+    CertificateOrder,  # certificate-order/<host name>
+    AcmeAccount,  # acme-account/<digest of the directory's URL>
+    IngressCA,  # ingress-ca/root
 )
