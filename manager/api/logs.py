@@ -18,16 +18,16 @@ from aiohttp import web
 
 from manager.api.agent_http import read_response_body, read_response_head, request_head
 from manager.api.backend import Backend
-from manager.api.log_lines import (
+from manager.control.lookup import find_service, find_task
+from shoal.common.engine_http import frames
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.log_lines import (
     CONTINUATION,
     LineSplitter,
     format_line,
     merge_details,
     split_timestamp,
 )
-from manager.control.lookup import find_service, find_task
-from shoal.common.engine_http import frames
-from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.model.changes import Event
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound

@@ -15,6 +15,7 @@ from shoal.cli.sandbox.lifecycle import Lifecycle
 from shoal.cli.sandbox.plan import HostPlan, SandboxPlan, check_name
 from shoal.cli.sandbox.processes import DAEMONS
 from shoal.cli.sandbox.registry import DEFAULT_BASE, Registry
+from shoal.cli.tables import print_table
 from shoal.model.errors import ClusterError, InvalidArgument
 
 DEFAULT_NAME = "default"
@@ -135,15 +136,8 @@ def _ls(lifecycle: Lifecycle, registry: Registry, args: argparse.Namespace) -> i
     if args.json:
         _print_json(lifecycle, [host for plan in plans for host in plan.hosts])
         return 0
-    rows = [("SANDBOX", "HOST", "ROLE", "ADDRESS", "STATE", "DOCKER_HOST")]
-    rows += [_row(lifecycle, plan, host) for plan in plans for host in plan.hosts]
-    widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
-    for row in rows:
-        print(
-            "  ".join(
-                text.ljust(width) for text, width in zip(row, widths, strict=True)
-            ).rstrip()
-        )
+    rows = [_row(lifecycle, plan, host) for plan in plans for host in plan.hosts]
+    print_table(("SANDBOX", "HOST", "ROLE", "ADDRESS", "STATE", "DOCKER_HOST"), rows)
     return 0
 
 

@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from manager.api.log_lines import LineSplitter
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.frames import STDERR, STDOUT, SYSTEM_ERROR, frame
+from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.changes import Delete, Update

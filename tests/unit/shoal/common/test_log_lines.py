@@ -4,9 +4,9 @@ from itertools import starmap
 
 import pytest
 
-from manager.api.log_lines import CONTINUATION, MAX_LINE_BYTES, LineSplitter
 from manager.api.logs import LogOptions, TaskLogReader
 from shoal.common.engine_http.frames import STDOUT
+from shoal.common.engine_http.log_lines import CONTINUATION, MAX_LINE_BYTES, LineSplitter
 from tests.unit.manager.api.manager_api import WORKER
 from tests.unit.manager.api.test_cluster import service_of, task_of
 

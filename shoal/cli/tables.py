@@ -1,0 +1,12 @@
+"""Prints tables as the docker CLI does: one line a row, for people and for `awk`."""
+
+from collections.abc import Iterable, Sequence
+
+from shoal.common.error_text import printable
+
+
+def print_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
+    lines = [header, *([printable(cell) for cell in row] for row in rows)]
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    for line in lines:
+        print("  ".join(map(str.ljust, line, widths)).rstrip())
