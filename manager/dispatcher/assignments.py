@@ -23,7 +23,8 @@ from manager.dispatcher.secrets_and_configs import (
     ResolvedContainer,
     resolve_secrets_and_configs,
 )
-from manager.dispatcher.task_context import context_of, gets_requests
+from manager.dispatcher.task_context import context_of
+from manager.serving import gets_requests
 from manager.view import View, ingress_of, managers_in
 from shoal.model import shoal_labels
 from shoal.model.assignment import (

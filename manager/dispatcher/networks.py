@@ -9,12 +9,8 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from manager.dispatcher.task_context import (
-    context_of,
-    gets_requests,
-    is_down,
-    is_wanted_and_running,
-)
+from manager.dispatcher.task_context import context_of
+from manager.serving import gets_requests, is_down, is_wanted_and_running
 from manager.view import View
 from shoal.model.addresses import mac_of_endpoint, without_prefix
 from shoal.model.assignment import (

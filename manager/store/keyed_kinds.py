@@ -7,10 +7,13 @@ from shoal.model.ingress.certificates import (
     CertificateOrder,
     IngressCA,
 )
+from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.objects import KeyedObject
 
 KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AppVersion,  # app-version/<app>/<number>
+    ExposedPorts,  # exposed-ports/<service>
+    IngressSettings,  # ingress/settings
     Certificate,  # certificate/<source>/<digest of its names>
     CertificateOrder,  # certificate-order/<host name>
     AcmeAccount,  # acme-account/<digest of the directory's URL>

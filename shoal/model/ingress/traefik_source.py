@@ -2,6 +2,7 @@
 
 from shoal.model.errors import InvalidArgument
 from shoal.model.reference import parse_reference
+from shoal.model.spec.task import ContainerSpec
 
 AUTO, IMAGE, HOST, PYPI = "auto", "image", "host", "pypi"
 OFFICIAL_IMAGE = "traefik:v3.7"
@@ -13,6 +14,13 @@ SOURCE_LABEL = "shoal.ingress.traefik"
 """The container label with the source; only Traefik's tasks have it."""
 CAPABLE_LABEL = "shoal.ingress.capable"
 """The engine label of agents that can configure Traefik; leaders of any version match it."""
+
+
+def is_proxy(service: str, container: ContainerSpec | None) -> bool:
+    """Whether a service is the ingress's own, and not a user's of the same name."""
+    return (
+        service == PROXY_SERVICE and container is not None and SOURCE_LABEL in container.labels
+    )
 
 
 def image_of(source: str) -> str:

@@ -1,0 +1,97 @@
+"""Traefik's flags, and the file with its routes and certificates. Pure."""
+
+import hashlib
+import re
+from collections.abc import Sequence
+
+import msgspec
+
+from shoal.model.ingress.certificates import KeyPair
+from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT, LOCAL_PORT, Routing
+from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE
+from shoal.model.ingress.traefik_options import Options
+
+DIRECTORY = "/run/ingress"
+CHALLENGE_PATH, CHALLENGE_PORT = "/.well-known/acme-challenge/", 8083
+VERSION_PATH = "/api/version"
+FLAGS = (
+    f"--entrypoints.{HTTP}.address=:80",
+    f"--entrypoints.{HTTPS}.address=:443",
+    f"--entrypoints.{HTTPS}.http3=true",
+    f"--entrypoints.{LOCAL_ENTRY_POINT}.address=127.0.0.1:{LOCAL_PORT}",
+    f"--entrypoints.{LOCAL_ENTRY_POINT}.forwardedheaders.insecure=true",
+    f"--providers.file.directory={DIRECTORY}",
+    "--providers.providersthrottleduration=10ms",
+    "--api.dashboard=false",
+    "--global.checknewversion=false",
+    "--log.nocolor=true",
+    # A request for a task on a lost host soon tries another task.
+    "--serverstransport.forwardingtimeouts.dialtimeout=2s",
+    # A stopping task waits for idle connections too. And Traefik closes them before common
+    # servers do, which would fail a request that is just being sent.
+    "--serverstransport.forwardingtimeouts.idleconntimeout=1s",
+)
+_ABOVE_ALL_LABELS = 10**15
+_TOKEN = re.compile(r"[A-Za-z0-9_.=-]+")
+_NOT_PLAIN = re.compile(r"[^ -~]|\{(?=\{)")
+
+
+class Configuration(msgspec.Struct, frozen=True):
+    """A file for Traefik; once that is loaded, the local entry point has a route to `probe`."""
+
+    content: bytes
+    probe: str
+
+
+def flags_with(arguments: Sequence[str]) -> tuple[str, ...]:
+    """Return all flags; the user's replace those of the same name."""
+    given = {each.partition("=")[0].lower() for each in arguments}
+    return (*(each for each in FLAGS if each.partition("=")[0] not in given), *arguments)
+
+
+def configuration_of(
+    routing: Routing, certificates: Sequence[KeyPair], *, stopping: bool = False
+) -> Configuration:
+    """Return the file. If `stopping`, each response tells the client to connect anew."""
+    routers, services, middlewares = (
+        dict(routing.http.get(section, {}))
+        for section in ("routers", "services", "middlewares")
+    )
+    middlewares["close"] = {"headers": {"customResponseHeaders": {"Connection": "close"}}}
+    if stopping:
+        for name, router in routers.items():
+            routers[name] = router | {"middlewares": ["close", *router.get("middlewares", ())]}
+    responder = {"url": f"http://127.0.0.1:{CHALLENGE_PORT}"}
+    services["challenges"] = {"loadBalancer": {"servers": [responder]}}
+    # Only the cluster's own tokens: an app may answer challenges itself, as mail servers do.
+    for number, token in enumerate(filter(_TOKEN.fullmatch, sorted(routing.challenges))):
+        routers[f"challenge-{number}"] = _router(HTTP, CHALLENGE_PATH + token, "challenges")
+    routers["version"] = _router(LOCAL_ENTRY_POINT, VERSION_PATH, "api@internal")
+    file: Options = {
+        "http": {"routers": routers, "services": services, "middlewares": middlewares}
+    }
+    if certificates:
+        pairs = [{"certFile": each.chain, "keyFile": each.key} for each in certificates]
+        file["tls"] = {"certificates": pairs}
+    probe = f"/loaded/{hashlib.sha256(msgspec.json.encode(file)).hexdigest()}"
+    routers["loaded"] = _router(LOCAL_ENTRY_POINT, probe, NO_SERVICE)
+    return Configuration(_as_yaml(file), probe)
+
+
+def _router(entry_point: str, path: str, service: str) -> Options:
+    return {
+        "entryPoints": [entry_point],
+        "rule": f"Path(`{path}`)",
+        "priority": _ABOVE_ALL_LABELS,
+        "service": service,
+    }
+
+
+def _as_yaml(file: Options) -> bytes:
+    """Return YAML without `{{`, because Traefik runs the file as a Go template first.
+
+    JSON is YAML, except for some characters outside ASCII. It has these and `{{` only within
+    strings, where they can be escaped.
+    """
+    text = msgspec.json.encode(file).decode()
+    return _NOT_PLAIN.sub(lambda found: f"\\U{ord(found[0]):08x}", text).encode()

@@ -1,0 +1,1 @@
+"""Decides what the HTTPS ingress serves. Pure. See docs/design/ingress.md."""

@@ -1,0 +1,95 @@
+"""The global service that runs Traefik. The ingress is on while it exists. Pure."""
+
+from manager.serving import gets_requests
+from manager.view import View
+from shoal.model.container import Mount
+from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.settings import SETTINGS, IngressSettings
+from shoal.model.ingress.traefik_source import (
+    CAPABLE_LABEL,
+    PROXY_SERVICE,
+    SOURCE_LABEL,
+    image_of,
+    is_proxy,
+)
+from shoal.model.objects import Node, Service, Task
+from shoal.model.spec.service import (
+    EndpointSpec,
+    Global,
+    PortConfig,
+    ServiceMode,
+    ServiceSpec,
+    UpdateConfig,
+)
+from shoal.model.spec.task import ContainerSpec, Placement, Privileges, RestartPolicy, TaskSpec
+
+PORTS = (("tcp", 80), ("tcp", 443), ("udp", 443))
+_SECOND = 1_000_000_000
+
+
+def proxy_spec(spec: IngressSpec) -> ServiceSpec:
+    """Return the service's spec. Each agent adds the program, its flags and its file."""
+    constraints = [f"engine.labels.{CAPABLE_LABEL}==true"]
+    if spec.node_label:
+        constraints.append(f"node.labels.{spec.node_label.replace('=', '==', 1)}")
+    return ServiceSpec(
+        name=PROXY_SERVICE,
+        mode=ServiceMode(global_=Global()),
+        task_template=TaskSpec(
+            container_spec=ContainerSpec(
+                image=image_of(spec.traefik),
+                labels={SOURCE_LABEL: spec.traefik},
+                args=spec.traefik_arguments,
+                read_only=True,
+                # For the middleware `buffering`.
+                mounts=(Mount(type="tmpfs", target="/tmp"),),  # noqa: S108
+                capability_drop=("ALL",),
+                privileges=Privileges(no_new_privileges=True),
+                sysctls={"net.ipv4.ip_unprivileged_port_start": "0"},
+            ),
+            placement=Placement(constraints=tuple(constraints)),
+            restart_policy=RestartPolicy(condition="any", delay=_SECOND),
+        ),
+        # On all hosts at once: each old task serves until its successor does.
+        update_config=UpdateConfig(parallelism=0, order="start-first"),
+        rollback_config=UpdateConfig(parallelism=0, order="start-first"),
+        endpoint_spec=EndpointSpec(
+            ports=tuple(
+                PortConfig(protocol=protocol, target_port=port, published_port=port)
+                for protocol, port in PORTS
+            )
+        ),
+    )
+
+
+def is_proxy_spec(spec: ServiceSpec) -> bool:
+    return is_proxy(spec.name, spec.task_template.container_spec)
+
+
+def proxy_service(view: View) -> Service | None:
+    """Return Traefik's service; None while the ingress is off."""
+    service = view.service_named(PROXY_SERVICE)
+    return service if service is not None and is_proxy_spec(service.spec) else None
+
+
+def active_settings(view: View) -> IngressSettings | None:
+    """Return the settings; None while the ingress is off."""
+    return view.keyed(IngressSettings, SETTINGS) if proxy_service(view) is not None else None
+
+
+def proxy_tasks(view: View) -> list[Task]:
+    """Return Traefik's tasks that have not ended, be they starting or stopping."""
+    service = proxy_service(view)
+    tasks = view.tasks_of_service(service.id) if service is not None else ()
+    return [task for task in tasks if not task.ended]
+
+
+def ingress_nodes(view: View) -> list[Node]:
+    """Return the nodes whose Traefik gets connections."""
+    serving = {task.node_id for task in proxy_tasks(view) if gets_requests(view, task)}
+    return [node for node in view.nodes() if node.id in serving]
+
+
+def is_capable(node: Node) -> bool:
+    """Whether the node's version of Shoal has the ingress."""
+    return node.description is not None and CAPABLE_LABEL in node.description.engine.labels
