@@ -1,0 +1,197 @@
+"""Makes one document of a project's files, following `include` and `extends`.
+
+Each document is interpolated and put into long form on its own, while its lines are known, and
+merged afterwards.
+"""
+
+import copy
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from shoal.cli.compose.file_paths import Directories
+from shoal.cli.compose.file_reader import FileReader, default_env_files
+from shoal.cli.compose.key_paths import (
+    KeyPath,
+    WrongValue,
+    check_keys,
+    convert_tree,
+    errors_at,
+    format_path,
+)
+from shoal.cli.compose.long_form import LONG_FORM, RESOURCE_KINDS
+from shoal.cli.compose.merging import merge_documents
+from shoal.cli.compose.yaml_documents import YamlDocument
+
+_MAX_CHAIN, _MAX_INCLUDES = 32, 500
+_INCLUDED_KINDS = ("services", "models", *RESOURCE_KINDS)
+
+
+class _Scope(msgspec.Struct, frozen=True, kw_only=True):
+    """The main project or an included one.
+
+    Attributes:
+        including: the files whose `include` leads here.
+        extended: the files that its `extends` have named, in long form.
+    """
+
+    directory: Path
+    variables: Mapping[str, str]
+    including: tuple[Path, ...] = ()
+    extended: dict[Path, YamlDocument] = {}
+
+
+class Assembler:
+    """Assembles the project in `directory`."""
+
+    def __init__(
+        self, reader: FileReader, directory: Path, variables: Mapping[str, str]
+    ) -> None:
+        self._reader = reader
+        self._main = _Scope(directory=directory, variables=variables)
+        self._includes = 0
+
+    def assemble(self, files: Sequence[Path]) -> dict[str, Any]:
+        """Return the merged document.
+
+        Raises:
+            InvalidArgument: with file and line.
+        """
+        return self._project(files, self._main)
+
+    def _project(self, files: Sequence[Path], scope: _Scope) -> dict[str, Any]:
+        merged: dict[str, Any] = {}
+        for file in files:
+            for written in self._reader.documents(file):
+                document = self._long_form(written, scope.directory, scope)
+                document = self._with_includes(document, file, scope)
+                services = {
+                    name: self._service(document, name, scope, ())
+                    for name in document.content.get("services", ())
+                }
+                content = document.content | {"services": services}
+                merged = merge_documents(merged, content, document.replaced)
+        _bind_to_scope(merged, scope)
+        return merged
+
+    def _long_form(self, document: YamlDocument, base: Path, scope: _Scope) -> YamlDocument:
+        def warn(path: KeyPath, text: str) -> None:
+            self._reader.warnings.append(
+                f"{document.position(path)}: {format_path(path)}: {text}"
+            )
+
+        home = scope.variables.get("HOME", "")
+        directories = Directories(base=base, project=self._main.directory, home=home)
+        with self._reader.with_positions(document):
+            written = self._reader.interpolator.tree(document.content, scope.variables)
+            content = convert_tree(written, LONG_FORM, warn)
+            content = convert_tree(content, directories.rules(), warn)
+        # `command: null` goes back to the image's command; any other null changes nothing.
+        cleared = [
+            ("services", name, key)
+            for name, service in (written.get("services") or {}).items()
+            for key in ("command", "entrypoint")
+            if service and service.get(key, "") is None
+        ]
+        return replace(document, content=content, replaced=[*document.replaced, *cleared])
+
+    def _with_includes(self, document: YamlDocument, file: Path, scope: _Scope) -> YamlDocument:
+        own = dict(document.content)
+        included: dict[str, Any] = {}
+        for at, entry in enumerate(own.pop("include", ())):
+            with self._reader.with_positions(document), errors_at("include", at):
+                files, inner = self._included_scope(entry, (*scope.including, file), scope)
+            project = self._project(files, inner)
+            # What two files both include is there once, not with each of its lists doubled.
+            new = {
+                kind: {
+                    name: each
+                    for name, each in project[kind].items()
+                    if included.get(kind, {}).get(name) != each
+                }
+                for kind in _INCLUDED_KINDS
+                if kind in project
+            }
+            included = merge_documents(new, included)
+        return replace(document, content=merge_documents(included, own, document.replaced))
+
+    def _included_scope(
+        self, entry: Mapping[str, Any], including: tuple[Path, ...], outer: _Scope
+    ) -> tuple[list[Path], _Scope]:
+        check_keys(entry, ("path", "project_directory", "env_file"))
+        files = [Path(each) for each in entry["path"]]
+        if not files:
+            raise ValueError("needs a value for `path`")
+        self._includes += 1
+        if self._includes > _MAX_INCLUDES:
+            raise ValueError(f"the project has more than {_MAX_INCLUDES} includes")
+        for file in files:
+            _check_chain([self._reader.name(each) for each in (*including, file)])
+            self._reader.text(file)  # so that a missing file is reported with this line
+        directory = Path(entry.get("project_directory", files[0].parent))
+        env_files = [Path(each) for each in entry.get("env_file", ())]
+        variables = self._reader.add_variables(
+            outer.variables, env_files or default_env_files(directory)
+        )
+        return files, _Scope(directory=directory, variables=variables, including=including)
+
+    def _service(
+        self, document: YamlDocument, name: str, scope: _Scope, chain: tuple[str, ...]
+    ) -> Any:
+        """Return a service merged into a copy of the one that it extends."""
+        service = dict(document.content["services"][name])
+        extends = service.pop("extends", None)
+        if extends is None:
+            return service
+        chain, path = (*chain, f"{name} in {document.file}"), ("services", name, "extends")
+        with self._reader.with_positions(document):
+            with errors_at(*path):
+                check_keys(extends, ("service", "file"))
+                _check_chain(chain)
+                file = extends.get("file")
+                other = self._extended_file(Path(file), scope) if file else document
+            if extends["service"] not in other.content.get("services", ()):
+                raise WrongValue(path, f"{other.file} has no service {extends['service']}")
+        base = copy.deepcopy(self._service(other, extends["service"], scope, chain))
+        replaced = [each for each in document.replaced if each[:2] == path[:2] and each[2:]]
+        merged = merge_documents(
+            {"services": {name: base}}, {"services": {name: service}}, replaced
+        )
+        return merged["services"][name]
+
+    def _extended_file(self, file: Path, scope: _Scope) -> YamlDocument:
+        if file not in scope.extended:
+            merged = YamlDocument(file=self._reader.name(file))
+            for written in self._reader.documents(file):
+                document = self._long_form(written, file.parent, scope)
+                content = merge_documents(merged.content, document.content, document.replaced)
+                merged = replace(document, content=content)
+            scope.extended[file] = merged
+        return scope.extended[file]
+
+
+def _check_chain(names: Sequence[str]) -> None:
+    if names[-1] in names[:-1]:
+        raise ValueError(f"forms a cycle: {' -> '.join(names)}")
+    if len(names) > _MAX_CHAIN:
+        raise ValueError(f"is nested more than {_MAX_CHAIN} levels deep")
+
+
+def _bind_to_scope(document: dict[str, Any], scope: _Scope) -> None:
+    """Fill in what an included project takes from its own directory and variables, too."""
+    for service in document.get("services", {}).values():
+        if "build" in service:
+            service["build"].setdefault("context", str(scope.directory))
+        for entries in (
+            service.get("environment", {}),
+            service.get("build", {}).get("args", {}),
+        ):
+            for name, value in entries.items():
+                entries[name] = scope.variables.get(name) if value is None else value
+    for kind in ("secrets", "configs"):
+        for each in document.get(kind, {}).values():
+            if each.get("environment") in scope.variables and "content" not in each:
+                each["content"] = scope.variables[each.pop("environment")]

@@ -1,0 +1,125 @@
+"""Finds a project's compose files, directory, variables and name."""
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import msgspec
+
+from shoal.cli.compose import values
+from shoal.cli.compose.file_paths import is_remote
+from shoal.cli.compose.file_reader import FileReader, default_env_files
+from shoal.cli.compose.key_paths import errors_at
+from shoal.cli.compose.project import STDIN, ProjectOptions
+from shoal.model.errors import InvalidArgument
+from shoal.model.numbers import parse_bool
+
+_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+_OVERRIDES = (
+    *("compose.override.yml", "compose.override.yaml"),
+    *("docker-compose.override.yml", "docker-compose.override.yaml"),
+)
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
+"""Wider than Compose's rule, because `docker stack deploy` may have given the name."""
+
+
+class Discovered(msgspec.Struct, frozen=True, kw_only=True):
+    """Where a project is. `files` is empty if it has no compose file."""
+
+    name: str
+    directory: Path
+    files: Sequence[Path]
+    variables: Mapping[str, str]
+
+
+def discover(options: ProjectOptions, reader: FileReader) -> Discovered:
+    """Find a project. The first `.env` may name files elsewhere, whose `.env` is read, too."""
+    files = _paths(options, options.files)
+    start = _directory(options, files)
+    shell = {"PWD": str(options.directory), **options.environment}
+    variables = reader.add_variables(shell, _env_files(options, start))
+    if not files:
+        separator = variables.get("COMPOSE_PATH_SEPARATOR") or os.pathsep
+        named = split_list(variables.get("COMPOSE_FILE", ""), separator)
+        files = _paths(options, named) or _search(start, reader.warnings)
+    directory = _directory(options, files)
+    if directory != start:
+        variables = reader.add_variables(variables, _env_files(options, directory))
+    name = (
+        options.name
+        or variables.get("COMPOSE_PROJECT_NAME")
+        or _normalized(_name_in(files, variables, reader))
+        or _normalized(directory.name)
+    )
+    if not _NAME.fullmatch(name):
+        raise InvalidArgument(
+            f"{name or directory.name!r} cannot be the name of an app: give one with --name, of"
+            " letters, digits, - and _, that starts with a letter or digit"
+        )
+    variables["COMPOSE_PROJECT_NAME"] = name
+    return Discovered(name=name, directory=directory, files=files, variables=variables)
+
+
+def split_list(text: str, separator: str = ",") -> list[str]:
+    """Return the items of a variable such as COMPOSE_PROFILES."""
+    return [each.strip() for each in text.split(separator) if each.strip()]
+
+
+def _paths(options: ProjectOptions, names: Sequence[str]) -> list[Path]:
+    if any(is_remote(name) for name in names):
+        raise InvalidArgument("remote compose files are not supported: use a local copy")
+    return [
+        Path(name if name == STDIN else os.path.normpath(options.directory / name))
+        for name in names
+    ]
+
+
+def _directory(options: ProjectOptions, files: Sequence[Path]) -> Path:
+    if options.project_directory is None:
+        return next((each.parent for each in files if each != Path(STDIN)), options.directory)
+    directory = Path(os.path.normpath(options.directory / options.project_directory))
+    if not directory.is_dir():
+        raise InvalidArgument(f"the project directory {directory} does not exist")
+    return directory
+
+
+def _env_files(options: ProjectOptions, directory: Path) -> list[Path]:
+    named = options.env_files or split_list(options.environment.get("COMPOSE_ENV_FILES", ""))
+    if named:
+        return [options.directory / each for each in named]
+    is_disabled = parse_bool(options.environment.get("COMPOSE_DISABLE_ENV_FILE") or "false")
+    if is_disabled is None:
+        raise InvalidArgument("COMPOSE_DISABLE_ENV_FILE must be true or false")
+    return [] if is_disabled else default_env_files(directory)
+
+
+def _search(start: Path, warnings: list[str]) -> list[Path]:
+    """Return the compose file of a directory or the nearest above it, and its override."""
+    for directory in (start, *start.parents):
+        if found := _first_of(directory, _FILES, warnings):
+            if directory != start:
+                warnings.append(f"{start} has no compose file: using {found[0]}")
+            return found + _first_of(directory, _OVERRIDES, warnings)
+    return []
+
+
+def _first_of(directory: Path, names: Sequence[str], warnings: list[str]) -> list[Path]:
+    found = [name for name in names if os.path.lexists(directory / name)]
+    if len(found) > 1:
+        warnings.append(f"found {' and '.join(found)}: using {found[0]}")
+    return [directory / name for name in found[:1]]
+
+
+def _name_in(files: Sequence[Path], variables: Mapping[str, str], reader: FileReader) -> str:
+    named = [
+        each for file in files for each in reader.documents(file) if each.content.get("name")
+    ]
+    if not named:
+        return ""
+    with reader.with_positions(named[-1]), errors_at("name"):
+        return reader.interpolator.text(values.text(named[-1].content["name"]), variables)
+
+
+def _normalized(name: str) -> str:
+    return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")

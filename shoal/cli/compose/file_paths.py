@@ -1,0 +1,80 @@
+"""Resolves the paths in a document, so that documents of several directories can be merged.
+
+What only this machine reads becomes absolute. Sources of binds, secrets and configs stay
+relative, now to the main project: by that the manager tells the user's files from a host's.
+"""
+
+import os
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from shoal.cli.compose.key_paths import Convert, Rules
+
+SERVICE_PREFIX = "service:"
+
+
+def is_remote(path: str) -> bool:
+    """Whether a path is a URL or a git repository."""
+    return "://" in path or path.startswith(("git@", "github.com/"))
+
+
+class Directories(msgspec.Struct, frozen=True, kw_only=True):
+    """What paths refer to: `base` for those of one document, `home` for `~`."""
+
+    base: Path
+    project: Path
+    home: str
+
+    def rules(self) -> Rules[Convert]:
+        return Rules(
+            {
+                "configs.*.file": self._in_project,
+                "secrets.*.file": self._in_project,
+                "include.[].env_file.[]": self._absolute,
+                "include.[].path.[]": self._compose_file,
+                "include.[].project_directory": self._absolute,
+                "services.*.build.additional_contexts.*": self._context,
+                "services.*.build.context": self._context,
+                "services.*.build.ssh.[]": self._ssh,
+                "services.*.develop.watch.[].path": self._absolute,
+                "services.*.env_file.[].path": self._absolute,
+                "services.*.extends.file": self._compose_file,
+                "services.*.label_file.[]": self._absolute,
+                "services.*.volumes.[]": self._mount,
+            }
+        )
+
+    def _absolute(self, path: str) -> str:
+        if "\0" in path:
+            raise ValueError("a path cannot contain a null character")
+        if path.startswith("~"):
+            path = f"{self.home or Path.home()}/{path[1:]}"
+        return os.path.normpath(self.base / path)
+
+    def _in_project(self, path: str) -> str:
+        absolute = self._absolute(path)
+        if path.startswith(("/", "~")):
+            return absolute
+        relative = os.path.relpath(absolute, self.project)
+        return relative if relative.partition("/")[0] in (".", "..") else f"./{relative}"
+
+    def _compose_file(self, path: str) -> str:
+        if is_remote(path):
+            raise ValueError("remote compose files are not supported: use a local copy")
+        return self._absolute(path)
+
+    def _context(self, path: str) -> str:
+        return (
+            path if is_remote(path) or path.startswith(SERVICE_PREFIX) else self._absolute(path)
+        )
+
+    def _ssh(self, entry: str) -> str:
+        name, _, paths = entry.partition("=")
+        return f"{name}={','.join(map(self._absolute, paths.split(',')))}" if paths else name
+
+    def _mount(self, mount: dict[str, Any]) -> dict[str, Any]:
+        if mount["type"] != "bind":
+            return mount
+        return mount | {"source": self._in_project(mount["source"])}

@@ -1,0 +1,106 @@
+"""Replaces `$NAME`, `${NAME:-default}` and their relatives with values. Pure."""
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from shoal.cli.compose.key_paths import KeyPath, errors_at
+
+_NAME = "[A-Za-z_][A-Za-z0-9_]*"
+_REFERENCE = re.compile(
+    rf"\$(?:(?P<dollar>\$)|(?P<bare>{_NAME})|\{{(?:(?P<name>{_NAME})(?P<operator>\}}|:?[-+?]))?)"
+)
+_BRACE_OR_LINE_END = re.compile(r"[{}\n]")
+_MAX_DEPTH, _MAX_CHARACTERS = 32, 16 << 20
+_INVALID = "invalid interpolation: write ${NAME} or ${NAME:-default}, or $$ for a dollar sign"
+
+
+class Interpolator:
+    """Interpolates all texts of one project.
+
+    Attributes:
+        unset: the variables that were used without a value or a default.
+    """
+
+    def __init__(self) -> None:
+        self.unset: set[str] = set()
+        self._inserted = 0
+
+    def tree(self, value: Any, variables: Mapping[str, str], path: KeyPath = ()) -> Any:
+        """Return a copy of a document with its values interpolated. Keys stay as they are."""
+        if isinstance(value, dict):
+            return {
+                key: self.tree(each, variables, (*path, key)) for key, each in value.items()
+            }
+        if isinstance(value, list):
+            return [self.tree(each, variables, (*path, at)) for at, each in enumerate(value)]
+        if isinstance(value, str) and "$" in value:
+            with errors_at(*path):
+                return self.text(value, variables)
+        return value
+
+    def text(self, text: str, variables: Mapping[str, str], depth: int = 0) -> str:
+        """Interpolate a text.
+
+        Raises:
+            ValueError: the syntax is wrong, or a required variable is missing. The message does
+                not repeat the text, which may be a password.
+        """
+        if depth > _MAX_DEPTH:
+            raise ValueError(f"variables are nested more than {_MAX_DEPTH} levels deep")
+        parts, at = [], 0
+        while match := _REFERENCE.search(text, at):
+            parts.append(text[at : match.start()])
+            at = match.end()
+            if match["dollar"]:
+                parts.append("$")
+            elif match["bare"] or match["operator"] == "}":
+                parts.append(self._value(match["bare"] or match["name"], variables))
+            elif match["operator"]:
+                end = _closing_brace(text, at)
+                parts.append(self._choose(match, text[at:end], variables, depth + 1))
+                at = end + 1
+            else:
+                raise ValueError(_INVALID)
+        return "".join(parts) + text[at:]
+
+    def _choose(
+        self, match: re.Match[str], word: str, variables: Mapping[str, str], depth: int
+    ) -> str:
+        name, operator = match["name"], match["operator"]
+        is_set = bool(variables.get(name)) if operator[0] == ":" else name in variables
+        if operator[-1] == "+":
+            return self.text(word, variables, depth) if is_set else ""
+        if is_set:
+            return self._value(name, variables)
+        word = self.text(word, variables, depth)
+        if operator[-1] == "?":
+            hint = word or "set it in the shell or in .env"
+            raise ValueError(f"the required variable {name} has no value: {hint}")
+        return word
+
+    def _value(self, name: str, variables: Mapping[str, str]) -> str:
+        if name not in variables:
+            self.unset.add(name)
+        value = variables.get(name, "")
+        self._inserted += len(value)
+        if self._inserted > _MAX_CHARACTERS:
+            raise ValueError(
+                f"variables expand to more than {_MAX_CHARACTERS >> 20} MiB of text"
+            )
+        return value
+
+
+def _closing_brace(text: str, start: int) -> int:
+    """Return the matching brace; if a default opens more than it closes, the line's last."""
+    opened, last = 1, None
+    for match in _BRACE_OR_LINE_END.finditer(text, start):
+        if match[0] == "\n" or not opened:
+            break
+        if match[0] == "{":
+            opened += 1
+        else:
+            opened, last = opened - 1, match.start()
+    if last is None:
+        raise ValueError(_INVALID)
+    return last

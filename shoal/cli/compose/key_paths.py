@@ -1,0 +1,99 @@
+"""Places in a compose file, such as `services.web.ports[0]`, and rules for them. Pure."""
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, Generic, TypeVar
+
+import msgspec
+
+from shoal.model.errors import InvalidArgument
+
+T = TypeVar("T")
+KeyPath = tuple[str | int, ...]
+Convert = Callable[[Any], Any]
+"""Returns a value in another form, or raises ValueError with a sentence for the user."""
+
+_ANY_KEY, _ANY_ITEM = "*", "[]"
+
+
+def format_path(path: KeyPath) -> str:
+    parts = (f"[{key}]" if isinstance(key, int) else f".{key}" for key in path)
+    return "".join(parts).removeprefix(".")
+
+
+class WrongValue(InvalidArgument):
+    """A value is wrong. Whoever knows the files adds the file and the line."""
+
+    def __init__(self, path: KeyPath, sentence: str) -> None:
+        super().__init__(f"{format_path(path)}: {sentence}", field=format_path(path))
+        self.path = path
+
+
+@contextmanager
+def errors_at(*path: str | int) -> Iterator[None]:
+    """Raise a ValueError or InvalidArgument of the block as a wrong value at a place."""
+    try:
+        yield
+    except (ValueError, InvalidArgument) as error:
+        raise WrongValue(path, str(error)) from error
+
+
+def check_keys(entry: Mapping[str, Any], known: Collection[str]) -> None:
+    """Raise ValueError for a key that is neither known nor an extension."""
+    for key in entry:
+        if key not in known and not key.startswith("x-"):
+            raise ValueError(f"unknown key {key}: use {', '.join(known)}")
+
+
+class WithWarning(msgspec.Struct, frozen=True):
+    """The result of a conversion that the user probably does not expect."""
+
+    value: Any
+    warning: str
+
+
+class Rules(Generic[T]):
+    """A tree of rules by patterns, in which `*` is any key and `[]` any item of a list."""
+
+    def __init__(self, by_pattern: Mapping[str, T]) -> None:
+        self.here = by_pattern.get("")
+        groups: dict[str, dict[str, T]] = {}
+        for pattern, rule in by_pattern.items():
+            if pattern:
+                first, _, rest = pattern.partition(".")
+                groups.setdefault(first, {})[rest] = rule
+        self.children = {key: Rules(group) for key, group in groups.items()}
+
+    def below(self, key: str) -> "Rules[T]":
+        return self.children.get(key) or self.children.get(_ANY_KEY) or Rules({})
+
+
+def convert_tree(
+    value: Any, rules: Rules[Convert], warn: Callable[[KeyPath, str], None], path: KeyPath = ()
+) -> Any:
+    """Apply each rule to its values, outer ones first. A known key without a value is dropped.
+
+    Raises:
+        WrongValue: a rule refuses a value, or expects a list or mapping where there is none.
+    """
+    if rules.here is not None:
+        with errors_at(*path):
+            value = rules.here(value)
+        if isinstance(value, WithWarning):
+            warn(path, value.warning)
+            value = value.value
+    if not rules.children or value is None:
+        return value
+    if items := rules.children.get(_ANY_ITEM):
+        if not isinstance(value, list):
+            raise WrongValue(path, "must be a list, with `- ` before each item")
+        if None in value:
+            raise WrongValue((*path, value.index(None)), "is empty: remove the item")
+        return [convert_tree(each, items, warn, (*path, at)) for at, each in enumerate(value)]
+    if not isinstance(value, dict):
+        raise WrongValue(path, "must be a mapping, with lines such as `key: value`")
+    return {
+        key: convert_tree(each, rules.below(key), warn, (*path, key))
+        for key, each in value.items()
+        if each is not None or key not in rules.children
+    }

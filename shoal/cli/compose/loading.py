@@ -1,0 +1,76 @@
+"""Reads a project: finds its files, merges them, and resolves what depends on this machine."""
+
+from typing import Any
+
+from shoal.cli.compose.assembly import Assembler
+from shoal.cli.compose.defaults import used_resources, with_defaults
+from shoal.cli.compose.discovery import Discovered, discover, split_list
+from shoal.cli.compose.file_reader import FileReader
+from shoal.cli.compose.implied_project import implied_project
+from shoal.cli.compose.long_form import RESOURCE_KINDS
+from shoal.cli.compose.profiles import active_services
+from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.cli.compose.referenced_files import files_for_manager, with_env_and_label_files
+from shoal.model.errors import InvalidArgument
+
+
+def load_project(options: ProjectOptions) -> Project:
+    """Read a project. This blocks while it reads files.
+
+    Raises:
+        InvalidArgument: a file is missing or wrong; with its name and the line.
+        NotFound: there is nothing to deploy, or no service of a given name.
+    """
+    reader = FileReader(options.directory, options.stdin)
+    try:
+        found = discover(options, reader)
+        if not found.files:
+            project = implied_project(found)
+            active_services(project.services, (), options.services)  # checks the names
+            return project
+        merged = Assembler(reader, found.directory, found.variables).assemble(found.files)
+        with reader.with_positions():
+            return _resolve(merged, found, options, reader)
+    except OSError as error:
+        raise InvalidArgument(f"cannot read {error.filename}: {error.strerror}") from error
+
+
+def _resolve(
+    merged: dict[str, Any], found: Discovered, options: ProjectOptions, reader: FileReader
+) -> Project:
+    services = {name: with_defaults(each) for name, each in merged.get("services", {}).items()}
+    if not services:
+        names = ", ".join(map(reader.name, found.files))
+        raise InvalidArgument(f"no services in {names}: define them under the key `services:`")
+    profiles = options.profiles or split_list(found.variables.get("COMPOSE_PROFILES", ""))
+    active = {
+        name: with_env_and_label_files(name, each, found.variables, reader)
+        for name, each in active_services(services, profiles, options.services).items()
+    }
+    document = merged | {"name": found.name, "services": active}
+    document.pop("version", None)  # the specification says that it has no meaning
+    for kind in RESOURCE_KINDS:
+        document[kind] = used_resources(document, kind)
+        if not document[kind]:
+            del document[kind]
+    for_builds = {
+        secret["source"]
+        for each in services.values()
+        for secret in each.get("build", {}).get("secrets", ())
+    }
+    unset = [
+        f"the variable {name} is not set: using an empty text"
+        for name in sorted(reader.interpolator.unset)
+    ]
+    return Project(
+        name=found.name,
+        directory=found.directory,
+        document=document,
+        files=files_for_manager(document, found.directory),
+        warnings=tuple(dict.fromkeys((*reader.warnings, *unset))),
+        environment=found.variables,
+        inactive_services={name: each for name, each in services.items() if name not in active},
+        build_secrets={
+            name: each for name, each in merged.get("secrets", {}).items() if name in for_builds
+        },
+    )

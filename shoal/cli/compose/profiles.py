@@ -1,0 +1,58 @@
+"""Selects the services whose profiles are active. Pure."""
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from shoal.cli.compose.key_paths import WrongValue
+from shoal.model.errors import InvalidArgument, NotFound
+
+
+def active_services(
+    services: Mapping[str, Any], profiles: Collection[str], named: Collection[str]
+) -> dict[str, Any]:
+    """Return the services without profiles, of `profiles`, and of those of `named` services.
+
+    Raises:
+        NotFound: a named service does not exist.
+        InvalidArgument: none is active, or one requires another that is not.
+    """
+    enabled = set(profiles)
+    for name in named:
+        if name not in services:
+            raise NotFound(f"no such service: {name}; the project has {', '.join(services)}")
+        if not _is_active(services[name], profiles):
+            enabled.update(services[name]["profiles"])
+    inactive = {name: each for name, each in services.items() if not _is_active(each, enabled)}
+    if len(inactive) == len(services):
+        known = sorted({profile for each in services.values() for profile in each["profiles"]})
+        raise InvalidArgument(
+            f"no service is active: add --profile with one of {', '.join(known)}"
+        )
+    return {
+        name: _without_dependencies(name, each, inactive)
+        for name, each in services.items()
+        if name not in inactive
+    }
+
+
+def _is_active(service: Mapping[str, Any], profiles: Collection[str]) -> bool:
+    own = service.get("profiles")
+    return not own or any(each in profiles for each in ("*", *own))
+
+
+def _without_dependencies(
+    name: str, service: dict[str, Any], inactive: Mapping[str, Any]
+) -> dict[str, Any]:
+    if "depends_on" not in service:
+        return service
+    kept = {}
+    for other, dependency in service["depends_on"].items():
+        if other not in inactive:
+            kept[other] = dependency
+        elif dependency["required"]:
+            raise WrongValue(
+                ("services", name, "depends_on", other),
+                f"{other} is not active: add --profile {inactive[other]['profiles'][0]}, or set"
+                " `required: false`",
+            )
+    return service | {"depends_on": kept}

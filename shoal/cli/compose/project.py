@@ -1,0 +1,61 @@
+"""A Compose project that was read, and the options that say where to find it."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+STDIN = "-"
+
+
+class ProjectOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """What the command line and the shell say about a project.
+
+    Attributes:
+        directory: the absolute working directory, to which the other paths are relative.
+        files: `-f`; `-` stands for `stdin`.
+        services: those that the user has named. They must exist, and their profiles are active.
+    """
+
+    directory: Path
+    environment: Mapping[str, str]
+    files: Sequence[str] = ()
+    stdin: bytes = b""
+    name: str = ""
+    project_directory: Path | None = None
+    env_files: Sequence[str] = ()
+    profiles: Sequence[str] = ()
+    services: Sequence[str] = ()
+
+
+class Project(msgspec.Struct, frozen=True, kw_only=True):
+    """A project with everything resolved that depends on the user's machine.
+
+    Attributes:
+        document: in the long form of `docker compose config`. Relative sources of binds,
+            secrets and configs stay relative to `directory`; paths of builds are absolute.
+        files: contents of the files that the manager needs, by their paths in `document`.
+        environment: the shell's variables, and those of `.env`.
+        inactive_services: those whose profiles are not active, by name; not in `document`.
+        build_secrets: definitions of the secrets that builds use; managers never get them.
+        private_files: patterns of files that no build gets, whatever `.dockerignore` says.
+        is_implied: there is no compose file, only a Dockerfile or a static site.
+    """
+
+    name: str
+    directory: Path
+    document: dict[str, Any]
+    files: Mapping[str, bytes] = {}
+    warnings: tuple[str, ...] = ()
+    environment: Mapping[str, str] = {}
+    inactive_services: Mapping[str, Any] = {}
+    build_secrets: Mapping[str, Any] = {}
+    private_files: tuple[str, ...] = ()
+    is_implied: bool = False
+
+    @property
+    def services(self) -> Mapping[str, Any]:
+        """The active services by name."""
+        found: Mapping[str, Any] = self.document["services"]
+        return found

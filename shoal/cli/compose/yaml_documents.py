@@ -1,0 +1,222 @@
+"""YAML as Compose reads it, with the line of each value. Pure.
+
+PyYAML only parses. Its own values follow YAML 1.1, in which the port `22:22` is the number 1342
+and `restart: no` is false, and it neither limits nesting nor notices a key that is there twice.
+"""
+
+import math
+import re
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+import yaml
+
+from shoal.cli.compose.key_paths import KeyPath
+from shoal.model.errors import InvalidArgument
+from shoal.model.text_encoding import no_break_space_hint
+
+_MAX_DEPTH, _MAX_VALUES, _MAX_CHARACTERS = 64, 200_000, 16 << 20
+_PARSER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+_RESET, _OVERRIDE, _STANDARD = "!reset", "!override", "tag:yaml.org,2002:"
+_TEXT_TAGS = ("!", f"{_STANDARD}str", f"{_STANDARD}timestamp")
+_TYPE_TAGS = tuple(_STANDARD + name for name in ("int", "float", "bool", "null"))
+_OTHER_TAGS = (None, _RESET, _OVERRIDE, *(_STANDARD + name for name in ("map", "seq", "merge")))
+_WORDS = {
+    **dict.fromkeys(("", "~", "null", "Null", "NULL")),
+    **dict.fromkeys(("true", "True", "TRUE"), True),
+    **dict.fromkeys(("false", "False", "FALSE"), False),
+}
+_OCTAL = re.compile(r"[-+]?0[0-7]{1,21}")
+_INTEGER = re.compile(
+    r"[-+]?(0x[0-9a-f]{1,16}|0o[0-7]+|0b[01]+|0|[1-9][0-9]{0,19})", re.IGNORECASE
+)
+_FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
+
+
+class YamlDocument(msgspec.Struct, kw_only=True):
+    """One document of a file.
+
+    Attributes:
+        replaced: places with `!reset` or `!override`: what earlier files have there is dropped.
+    """
+
+    file: str
+    content: dict[str, Any] = {}
+    lines: dict[KeyPath, int] = {}
+    replaced: list[KeyPath] = []
+
+    def known_part(self, path: KeyPath) -> KeyPath:
+        """Return the longest beginning of a path that the document has."""
+        while path and path not in self.lines:
+            path = path[:-1]
+        return path
+
+    def position(self, path: KeyPath) -> str:
+        return f"{self.file}, line {self.lines.get(self.known_part(path), 1)}"
+
+
+class _Node(msgspec.Struct):
+    """The event that starts a value, and its items: for a mapping, keys and values in turn."""
+
+    event: Any
+    items: list["_Node"] = []
+
+
+def parse_documents(text: str, file: str) -> list[YamlDocument]:
+    """Return the documents of a file, without empty ones.
+
+    Raises:
+        InvalidArgument: it is no YAML, no mapping, or too large; with the line.
+    """
+    try:
+        return list(_Reader(text, file).documents())
+    except yaml.MarkedYAMLError as error:
+        raise InvalidArgument(_syntax_error(error, text, file)) from error
+    except yaml.reader.ReaderError as error:
+        line = text.count("\n", 0, text.find(chr(error.character))) + 1
+        raise InvalidArgument(
+            f"{file}, line {line}: remove the control character U+{error.character:04X}"
+        ) from error
+
+
+def _syntax_error(error: Any, text: str, file: str) -> str:
+    number = error.problem_mark.line
+    line = "".join(text.split("\n")[number : number + 1])
+    sentence = f"{file}, line {number + 1}: invalid YAML: {error.problem}"
+    if error.context_mark is not None and error.context_mark.line != number:
+        sentence += f" {error.context} that starts in line {error.context_mark.line + 1}"
+    if line.lstrip(" ").startswith("\t"):
+        sentence += ": indent with spaces, not with tabs"
+    return sentence + no_break_space_hint(line)
+
+
+class _Reader:
+    def __init__(self, text: str, file: str) -> None:
+        self._events: Iterator[Any] = yaml.parse(text, _PARSER)
+        self._document = YamlDocument(file=file)
+        self._anchors: dict[str, _Node] = {}
+        self._nodes = self._values = self._characters = 0
+
+    def documents(self) -> Iterator[YamlDocument]:
+        for event in self._events:
+            if not isinstance(event, yaml.NodeEvent):
+                continue
+            content = self._value(self._node(event, 0), ())
+            if isinstance(content, dict):
+                self._document.content = content
+                yield self._document
+            elif content is not None:
+                raise self._error(event, "a compose file is a mapping with the key `services:`")
+            self._document = YamlDocument(file=self._document.file)
+
+    def _node(self, event: Any, depth: int) -> _Node:
+        self._nodes += 1
+        self._check_limits(event, depth)
+        if isinstance(event, yaml.AliasEvent):
+            if event.anchor not in self._anchors:
+                raise self._error(
+                    event,
+                    f"*{event.anchor} needs a value with &{event.anchor} that ends before it",
+                )
+            return self._anchors[event.anchor]
+        if event.tag not in (*_OTHER_TAGS, *_TEXT_TAGS, *_TYPE_TAGS):
+            raise self._error(
+                event,
+                "unknown tag: use !reset or !override, or quote text that starts with `!`",
+            )
+        node = _Node(event)
+        if isinstance(event, yaml.CollectionStartEvent):
+            while not isinstance(inner := next(self._events), yaml.CollectionEndEvent):
+                node.items.append(self._node(inner, depth + 1))
+        if event.anchor:
+            self._anchors[event.anchor] = node
+        return node
+
+    def _value(self, node: _Node, path: KeyPath) -> Any:
+        """Return a node's value. Each use of an alias gets a copy of its own."""
+        event = node.event
+        self._count(event, len(path))
+        if isinstance(event, yaml.ScalarEvent):
+            return _scalar(event)
+        if isinstance(event, yaml.SequenceStartEvent):
+            items = [item for item in node.items if item.event.tag != _RESET]
+            for at, item in enumerate(items):
+                self._document.lines[*path, at] = _line(item.event)
+            return [self._value(item, (*path, at)) for at, item in enumerate(items)]
+        found = {}
+        for key, (line, item) in self._entries(node, len(path)).items():
+            self._document.lines[*path, key] = line
+            if item.event.tag in (_RESET, _OVERRIDE):
+                self._document.replaced.append((*path, key))
+            if item.event.tag != _RESET:
+                found[key] = self._value(item, (*path, key))
+        return found
+
+    def _entries(self, node: _Node, depth: int) -> dict[str, tuple[int, _Node]]:
+        """Return the lines and values of a mapping by key, with those that `<<` adds."""
+        self._count(node.event, depth)
+        if not isinstance(node.event, yaml.MappingStartEvent):
+            raise self._error(node.event, "`<<` takes a mapping or a list of mappings")
+        own: dict[str, tuple[int, _Node]] = {}
+        merged: dict[str, tuple[int, _Node]] = {}
+        for key, item in zip(node.items[::2], node.items[1::2], strict=True):
+            name = self._key(key.event, depth)
+            if name == "<<" and not key.event.style:
+                is_list = isinstance(item.event, yaml.SequenceStartEvent)
+                for source in item.items if is_list else [item]:
+                    for other, entry in self._entries(source, depth + 1).items():
+                        merged.setdefault(other, entry)
+            elif name in own:
+                raise self._error(
+                    key.event, f"the key {name} is already in line {own[name][0]}"
+                )
+            else:
+                own[name] = _line(key.event), item
+        return merged | own
+
+    def _key(self, event: Any, depth: int) -> str:
+        self._count(event, depth)
+        if not isinstance(event, yaml.ScalarEvent):
+            raise self._error(event, "a key must be text: quote a value that starts with `{{`")
+        if event.value.startswith("\u00a0"):
+            raise self._error(event, f"indent with spaces{no_break_space_hint(event.value)}")
+        return str(event.value)
+
+    def _count(self, event: Any, depth: int) -> None:
+        self._values += 1
+        self._characters += len(getattr(event, "value", ""))
+        self._check_limits(event, depth)
+
+    def _check_limits(self, event: Any, depth: int) -> None:
+        if depth > _MAX_DEPTH:
+            raise self._error(event, f"values are nested more than {_MAX_DEPTH} levels deep")
+        if max(self._nodes, self._values) > _MAX_VALUES or self._characters > _MAX_CHARACTERS:
+            raise self._error(
+                event,
+                f"with its aliases expanded, the file has more than {_MAX_VALUES} keys and"
+                f" values or {_MAX_CHARACTERS >> 20} MiB of text",
+            )
+
+    def _error(self, event: Any, sentence: str) -> InvalidArgument:
+        return InvalidArgument(f"{self._document.file}, line {_line(event)}: {sentence}")
+
+
+def _line(event: Any) -> int:
+    return int(event.start_mark.line) + 1
+
+
+def _scalar(event: Any) -> Any:
+    text = event.value
+    if event.tag in _TEXT_TAGS or (event.style and event.tag not in _TYPE_TAGS):
+        return text
+    if text in _WORDS:
+        return _WORDS[text]
+    digits = text[0] + text[1:].replace("_", "")
+    if _OCTAL.fullmatch(digits):
+        return int(digits, 8)
+    if _INTEGER.fullmatch(digits) and -(1 << 63) <= int(digits, 0) < 1 << 64:
+        return int(digits, 0)
+    if _FLOAT.fullmatch(digits) and math.isfinite(float(digits)):
+        return float(digits)
+    return text

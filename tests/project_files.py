@@ -1,0 +1,23 @@
+"""Writes the files of a Compose project for a test, and loads it."""
+
+import textwrap
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from shoal.cli.compose.loading import load_project
+from shoal.cli.compose.project import Project, ProjectOptions
+
+
+def write_files(directory: Path, files: Mapping[str, str | bytes]) -> None:
+    for name, content in files.items():
+        path = directory / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        if isinstance(content, str):
+            content = textwrap.dedent(content).removeprefix("\n").encode()
+        path.write_bytes(content)
+
+
+def project_of(directory: Path, files: Mapping[str, str | bytes], /, **options: Any) -> Project:
+    write_files(directory, files)
+    return load_project(ProjectOptions(**{"directory": directory, "environment": {}} | options))
