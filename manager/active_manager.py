@@ -7,13 +7,14 @@ would have agents stop theirs. Built by `manager.__main__`.
 import asyncio
 import random
 import shutil
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 
 from manager.agent_connections import AgentConnections
 from manager.ca.root_rotation import RootRotation
 from manager.ca.service import ACCESS as CA_ACCESS
 from manager.ca.service import CertificateService
+from manager.certificates.duty import keep_certificates
 from manager.control.attachments import Attachments
 from manager.control.credentials import registry_auth_of
 from manager.control.secrets_and_configs import secret_bytes
@@ -166,6 +167,9 @@ class ActiveManager:
                 self.memory, self._clock, me, is_listening, lambda: self._manager_lease.seconds
             ),
             {
+                "certificates": partial(
+                    keep_certificates, self.memory, self.sealer, self._clock
+                ),
                 "demotions": Demotions(self.memory, self.managers).run,
                 "manager addresses": ManagerAddresses(self.memory, self._agents).run,
                 "image copies": ImageCopies(self.memory, self._image_hosts, self._agents).run,

@@ -6,6 +6,7 @@ error responses, on a socket that only processes of this host can open.
 
 from manager.api.apps import AppHandlers
 from manager.api.backend import Backend
+from manager.api.certificates import CertificateHandlers
 from manager.api.containers import ContainerHandlers
 from manager.api.events import EventHandlers
 from manager.api.logs import LogHandlers
@@ -33,6 +34,7 @@ def cluster_api(backend: Backend) -> Router:
         PayloadHandlers(backend),
         NetworkHandlers(backend),
         AppHandlers(backend),
+        CertificateHandlers(backend),
         EventHandlers(backend),
         ContainerHandlers(backend),
     ):

@@ -1,6 +1,6 @@
-"""Signs certificates with the cluster's two CAs: one for nodes, one for etcd peers.
+"""Signs certificates with the cluster's CAs: for nodes, for etcd peers, and for the ingress.
 
-There are two because etcd 3.4 accepts every certificate that its trusted CA has signed. Only
+etcd has its own because 3.4 accepts every certificate that its trusted CA has signed. Only
 managers get certificates of the etcd CA, so a worker's certificate never opens a peer port.
 Both use nothing but the public key of a signing request. Callers pass the time and decide what
 may be signed; changing a root is in `rotation_steps`.
@@ -9,7 +9,7 @@ may be signed; changing a root is in `rotation_steps`.
 import ipaddress
 from collections.abc import Sequence
 from datetime import datetime, timedelta
-from typing import Self
+from typing import ClassVar, Self
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -132,17 +132,19 @@ class _Root:
         return to_pem([builder.sign(self.key, hashes.SHA256())])
 
 
-class ClusterAuthority:
-    """The CA that signs the certificates of nodes."""
+class _Authority:
+    """A CA with one root, whose common name is `NAME`."""
+
+    NAME: ClassVar[str]
 
     def __init__(self, certificate_pem: bytes, key_pem: bytes) -> None:
         """Raise InvalidArgument if certificate and key are not those of a CA."""
         self._root = _Root(certificate_pem, key_pem)
 
     @classmethod
-    def create(cls, now: datetime) -> Self:
-        """Create a new root."""
-        root = _Root.create("swarm-ca", now)
+    def create(cls, now: datetime, suffix: str = "") -> Self:
+        """Create a new root; `suffix` is added to its name."""
+        root = _Root.create(cls.NAME + suffix, now)
         return cls(to_pem([root.certificate]), root.key_pem)
 
     @property
@@ -157,6 +159,12 @@ class ClusterAuthority:
     def key_pem(self) -> bytes:
         """The key, which must be encrypted before it is stored."""
         return self._root.key_pem
+
+
+class ClusterAuthority(_Authority):
+    """The CA that signs the certificates of nodes."""
+
+    NAME = "swarm-ca"
 
     def sign(
         self,
@@ -176,28 +184,10 @@ class ClusterAuthority:
         )
 
 
-class EtcdAuthority:
+class EtcdAuthority(_Authority):
     """The CA for connections between etcd members; only managers have its certificates."""
 
-    def __init__(self, certificate_pem: bytes, key_pem: bytes) -> None:
-        """Raise InvalidArgument if certificate and key are not those of a CA."""
-        self._root = _Root(certificate_pem, key_pem)
-
-    @classmethod
-    def create(cls, now: datetime) -> Self:
-        """Create a new root."""
-        root = _Root.create("swarm-etcd-ca", now)
-        return cls(to_pem([root.certificate]), root.key_pem)
-
-    @property
-    def roots_pem(self) -> bytes:
-        """The root, for etcd's flag `--peer-trusted-ca-file`."""
-        return to_pem([self._root.certificate])
-
-    @property
-    def key_pem(self) -> bytes:
-        """The key, which must be encrypted before it is stored."""
-        return self._root.key_pem
+    NAME = "swarm-etcd-ca"
 
     def sign(
         self,
@@ -222,6 +212,24 @@ class EtcdAuthority:
             _alternative_names((subject.node_id,), subject.addresses),
             now,
             ROOT_LIFETIME,
+        )
+
+
+class IngressAuthority(_Authority):
+    """The CA for host names that no public authority signs; nodes do not trust it."""
+
+    NAME = "Shoal ingress CA"
+
+    def sign(
+        self, key_pem: bytes, names: Sequence[str], addresses: Sequence[str], now: datetime
+    ) -> bytes:
+        """Return a server's certificate. A host name may be too long for a common name."""
+        return self._root.issue(
+            load_key(key_pem).public_key(),
+            x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "Shoal ingress")]),
+            _alternative_names(names, addresses),
+            now,
+            DEFAULT_LIFETIME,
         )
 
 

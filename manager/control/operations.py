@@ -3,6 +3,7 @@
 import random
 
 from manager.ca.tokens import RandomBytes
+from manager.control.certificates import Certificates
 from manager.control.cluster import ClusterSettings
 from manager.control.networks import Networks
 from manager.control.nodes import Nodes
@@ -56,6 +57,7 @@ class Operations:
         self.services = Services(
             writer, memory, sealer, clock, random_sources.ids, random_sources.rng
         )
+        self.certificates = Certificates(writer, memory, sealer, clock)
         self.nodes = Nodes(writer, memory, clock)
         self.settings = ClusterSettings(
             writer, memory, sealer, clock, random_sources.random_bytes

@@ -162,9 +162,9 @@ def find_root(
 
     Each certificate of the chain must be signed by the next, the last one by the root.
     """
-    if not all(_signed_by(signed, signer) for signed, signer in pairwise(chain)):
+    if not all(signed_by(signed, signer) for signed, signer in pairwise(chain)):
         return None
-    return next((root for root in roots if _signed_by(chain[-1], root)), None)
+    return next((root for root in roots if signed_by(chain[-1], root)), None)
 
 
 def trust_fingerprint(issuer: x509.Certificate, roots: Sequence[x509.Certificate]) -> str:
@@ -176,7 +176,7 @@ def _fingerprint(certificate: x509.Certificate) -> str:
     return certificate.fingerprint(hashes.SHA256()).hex()[:16]
 
 
-def _signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+def signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
     except (ValueError, TypeError, InvalidSignature):

@@ -43,9 +43,13 @@ async def http_session(
     headers: Mapping[str, str] | None = None,
     *,
     auto_decompress: bool = True,
+    extra_roots: str = "",
 ) -> AsyncIterator[aiohttp.ClientSession]:
-    """Open a session for a few requests."""
+    """Open a session for a few requests; it also trusts the CAs in the PEM `extra_roots`."""
     trust = await asyncio.to_thread(public_tls_context)
+    if extra_roots:
+        # Text between the blocks may be in any language, but `cadata` must be ASCII.
+        trust.load_verify_locations(cadata=extra_roots.encode("ascii", "ignore").decode())
     async with aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(ssl=trust),
         timeout=timeout,

@@ -15,6 +15,7 @@ from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.execs import ExecCreate
 from shoal.model.container import ContainerConfig, ContainerCreate
+from shoal.model.ingress.certificates import CA_ROUTE, CERTIFICATES_ROUTE, OwnCertificate
 from shoal.model.spec.cluster import ClusterSpec, InitRequest, UnlockRequest
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec
@@ -174,6 +175,11 @@ CLUSTER = (
     _post("/networks/prune", filters=True),
     _get("/networks/{id}", "/networks/nosuch"),
     _delete("/networks/{id}", "/networks/nosuch"),
+    _get(CA_ROUTE),
+    _get(CERTIFICATES_ROUTE),
+    _post(CERTIFICATES_ROUTE, model=OwnCertificate, body={"Pem": "none"}),
+    _delete(CERTIFICATES_ROUTE + "/{name}", CERTIFICATES_ROUTE + "/nosuch"),
+    _post(CERTIFICATES_ROUTE + "/{name}/retry", CERTIFICATES_ROUTE + "/nosuch/retry"),
     _get("/events", "/events?until=1", query=("since",), filters=True),
     _get("/internal/info"),
 )

@@ -1,0 +1,1 @@
+"""Certificates for the ingress: who signs which name (docs/design/certificates.md)."""

@@ -1,0 +1,274 @@
+"""The requests of ACME (RFC 8555). Their order, and what is stored between, is in `ordering`.
+
+certbot's `acme` library does not fit a leader: it blocks a thread that cannot be cancelled when
+the epoch ends, and its errors drop `Retry-After`. Its JOSE library is used for the signatures.
+"""
+
+import hashlib
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime, timedelta
+from email.utils import parsedate_to_datetime
+from typing import TypeVar
+
+import aiohttp
+import josepy
+import msgspec
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from msgspec import Struct
+from yarl import URL
+
+from shoal import __version__
+from shoal.common.certificates import load_key
+from shoal.common.clock import Clock
+from shoal.common.http_client import (
+    failure_reason,
+    http_session,
+    read_small_body,
+    send_request,
+)
+from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.ingress.certificates import MAX_PEM_BYTES
+from shoal.model.objects import EPOCH
+
+T = TypeVar("T")
+
+_TIMEOUT = aiohttp.ClientTimeout(total=30)
+_NONCE_TRIES = 10
+# Let's Encrypt's longest limit is per week; a later time is taken for a mistake.
+_LONGEST_RETRY_AFTER = timedelta(days=7)
+
+
+class Problem(Struct, frozen=True):
+    """An error as the authority states it."""
+
+    type: str = ""
+    detail: str = ""
+
+    @property
+    def kind(self) -> str:
+        return self.type.rpartition(":")[2]
+
+
+class Challenge(Struct, frozen=True):
+    """One way to prove control of a name."""
+
+    type: str
+    url: str
+    status: str
+    token: str = ""
+    error: Problem | None = None
+
+
+class Authorization(Struct, frozen=True):
+    """Whether the account may have certificates for a name."""
+
+    status: str
+    challenges: tuple[Challenge, ...] = ()
+
+    @property
+    def error(self) -> Problem | None:
+        return next((one.error for one in self.challenges if one.error is not None), None)
+
+
+class Order(Struct, frozen=True):
+    """A request for a certificate, with the URLs of its steps."""
+
+    status: str
+    finalize: str
+    authorizations: tuple[str, ...] = ()
+    certificate: str = ""
+    error: Problem | None = None
+
+
+class _Directory(Struct, frozen=True, rename="camel"):
+    new_nonce: str
+    new_account: str
+    new_order: str
+
+
+class _Response(Struct, frozen=True):
+    url: str
+    body: bytes
+    location: str
+
+    def parsed(self, model: type[T]) -> T:
+        try:
+            return msgspec.json.decode(self.body, type=model)
+        except ValueError as error:
+            raise Unavailable(
+                f"{self.url} does not answer as an ACME server: {error}"
+            ) from error
+
+    def created(self) -> str:
+        if not self.location:
+            raise Unavailable(f"{self.url} does not answer as an ACME server: no Location")
+        return self.location
+
+
+class Refused(Exception):
+    """The authority will not do this, however often it is asked; the order is over."""
+
+    def __init__(self, problem: Problem) -> None:
+        kind = f" ({problem.kind})" if problem.kind else ""
+        super().__init__(f"the authority refused: {problem.detail}{kind}")
+        self.kind = problem.kind
+
+
+class Busy(Unavailable):
+    """The authority cannot serve before `until`, which is past if it names none."""
+
+    def __init__(self, detail: str, until: datetime) -> None:
+        super().__init__(f"the authority cannot serve now: {detail}")
+        self.until = until
+
+
+class AcmeClient:
+    """Calls one authority with one account key.
+
+    Methods raise `Refused`, or `Unavailable` if the same request may work later.
+
+    Attributes:
+        account_url: set by the caller, or by `register`.
+        retry_after: what the last response asked to wait for; long past if nothing.
+    """
+
+    def __init__(
+        self, session: aiohttp.ClientSession, directory: str, key_pem: bytes, clock: Clock
+    ) -> None:
+        self._session = session
+        self._directory_url = directory
+        self._directory: _Directory | None = None
+        self._key = josepy.JWKEC(key=load_key(key_pem))
+        self._clock = clock
+        self._nonce = ""
+        self.account_url = ""
+        self.retry_after = EPOCH
+
+    async def directory(self) -> _Directory:
+        if self._directory is None:
+            response = await self._send("GET", self._directory_url)
+            self._directory = response.parsed(_Directory)
+        return self._directory
+
+    async def register(self, email: str) -> None:
+        """Create or find the key's account; if its URL is known, change its address."""
+        contact = {"contact": [f"mailto:{email}"] if email else []}
+        if self.account_url:
+            await self._post(self.account_url, contact)
+            return
+        url = (await self.directory()).new_account
+        response = await self._post(url, {**contact, "termsOfServiceAgreed": True})
+        self.account_url = response.created()
+
+    async def place_order(self, name: str) -> str:
+        """Order a certificate, and return the order's URL."""
+        payload = {"identifiers": [{"type": "dns", "value": name}]}
+        return (await self._post((await self.directory()).new_order, payload)).created()
+
+    async def read(self, url: str, model: type[T]) -> T:
+        return (await self._post(url, None)).parsed(model)
+
+    async def accept(self, challenge: Challenge) -> None:
+        """Ask the authority to look for the response now."""
+        await self._post(challenge.url, {})
+
+    async def finalize(self, order: Order, name: str, key_pem: bytes) -> None:
+        request = (
+            x509.CertificateSigningRequestBuilder()
+            .subject_name(x509.Name([]))
+            .add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=True)
+            .sign(load_key(key_pem), hashes.SHA256())
+        )
+        encoded = josepy.encode_b64jose(request.public_bytes(serialization.Encoding.DER))
+        await self._post(order.finalize, {"csr": encoded})
+
+    async def download(self, order: Order) -> bytes:
+        return (await self._post(order.certificate, None)).body
+
+    def http_response(self, challenge: Challenge) -> str:
+        return f"{challenge.token}.{josepy.encode_b64jose(self._key.thumbprint())}"
+
+    def dns_response(self, challenge: Challenge) -> str:
+        digest = hashlib.sha256(self.http_response(challenge).encode()).digest()
+        return josepy.encode_b64jose(digest)
+
+    async def _post(self, url: str, payload: Mapping[str, object] | None) -> _Response:
+        """Send a signed request. Without a payload it only reads."""
+        for _ in range(_NONCE_TRIES):
+            if not self._nonce:
+                await self._send("HEAD", (await self.directory()).new_nonce)
+            try:
+                return await self._send("POST", url, self._signed(url, payload))
+            except Refused as error:
+                if error.kind != "badNonce":
+                    raise
+        raise Unavailable(f"{url} rejected {_NONCE_TRIES} of its own nonces in a row")
+
+    def _signed(self, url: str, payload: Mapping[str, object] | None) -> bytes:
+        header: dict[str, object] = {"alg": "ES256", "nonce": self._nonce, "url": url}
+        if self.account_url:
+            header["kid"] = self.account_url
+        else:
+            header["jwk"] = self._key.public_key().to_partial_json()
+        protected = josepy.encode_b64jose(msgspec.json.encode(header))
+        body = "" if payload is None else josepy.encode_b64jose(msgspec.json.encode(payload))
+        signed = josepy.ES256.sign(self._key.key, f"{protected}.{body}".encode())
+        return msgspec.json.encode(
+            {
+                "protected": protected,
+                "payload": body,
+                "signature": josepy.encode_b64jose(signed),
+            }
+        )
+
+    async def _send(self, method: str, url: str, body: bytes | None = None) -> _Response:
+        self._nonce, self.retry_after = "", EPOCH
+        headers = {"Content-Type": "application/jose+json"} if body else {}
+        try:
+            answer = await send_request(self._session, method, URL(url), headers, data=body)
+            async with answer:
+                content = await read_small_body(answer, MAX_PEM_BYTES)
+        except (aiohttp.ClientError, OSError, ValueError, ClusterError) as error:
+            raise Unavailable(f"cannot reach {url}: {failure_reason(error)}") from error
+        self._nonce = answer.headers.get("Replay-Nonce", "")
+        asked = answer.headers.get("Retry-After", "")
+        self.retry_after = parse_retry_after(asked, self._clock.now())
+        if answer.ok:
+            return _Response(url, content, answer.headers.get("Location", ""))
+        problem = _problem(content) or Problem(detail=f"status {answer.status} from {url}")
+        if answer.status >= 500 or answer.status == 429 or problem.kind == "rateLimited":
+            raise Busy(problem.detail, self.retry_after)
+        raise Refused(problem)
+
+
+@asynccontextmanager
+async def acme_client(
+    directory: str, extra_roots: str, key_pem: bytes, clock: Clock
+) -> AsyncIterator[AcmeClient]:
+    """Open a client that trusts the system's CAs and those in the PEM `extra_roots`."""
+    headers = {"User-Agent": f"shoal/{__version__}"}
+    async with http_session(_TIMEOUT, headers, extra_roots=extra_roots) as session:
+        yield AcmeClient(session, directory, key_pem, clock)
+
+
+def parse_retry_after(header: str, now: datetime) -> datetime:
+    """Return the time that a `Retry-After` means, in seconds or as a date; else `EPOCH`."""
+    try:
+        if header.strip().isdecimal():
+            return now + timedelta(
+                seconds=min(int(header), _LONGEST_RETRY_AFTER.total_seconds())
+            )
+        moment = parsedate_to_datetime(header)
+    except ValueError:
+        return EPOCH
+    return min(moment.replace(tzinfo=moment.tzinfo or UTC), now + _LONGEST_RETRY_AFTER)
+
+
+def _problem(content: bytes) -> Problem | None:
+    try:
+        problem = msgspec.json.decode(content, type=Problem)
+    except ValueError:
+        return None
+    return problem if problem.type else None

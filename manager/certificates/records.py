@@ -1,0 +1,58 @@
+"""The leader's writes of certificates, orders and accounts, fenced by its epoch."""
+
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from manager.store.commit import Commit
+from manager.store.memory import Memory
+from shoal.model.changes import Change, Create, Group, Update
+from shoal.model.errors import ClusterError
+from shoal.model.ingress.certificates import AcmeAccount, Certificate, CertificateOrder
+
+Record = TypeVar("Record", CertificateOrder, AcmeAccount)
+
+_TRIES = 5
+
+
+class NotStored(Exception):
+    """A write failed, so the step that depends on it must not be taken."""
+
+
+class Records:
+    """Writes through the commit of one epoch."""
+
+    def __init__(self, memory: Memory, commit: Commit) -> None:
+        self.memory = memory
+        self._commit = commit
+
+    def read(self, kind: type[Record], name: str) -> Record:
+        found = self.memory.keyed(kind, name)
+        if found is None:
+            raise NotStored(f"{kind.id_for(name)} has been deleted")
+        return found
+
+    async def update(self, kind: type[Record], name: str, **fields: Any) -> None:
+        await self.write(lambda: [Update(replace(self.read(kind, name), **fields))])
+
+    async def write(self, decide: Callable[[], Iterable[Change]]) -> None:
+        """Write changes together, decided anew after a conflict; memory shows them after."""
+        for _ in range(_TRIES):
+            changes = tuple(decide())
+            if not changes:
+                return
+            try:
+                outcome = await self._commit.commit([Group(changes, "certificates")])
+            except ClusterError as error:
+                raise NotStored(str(error)) from error
+            await self.memory.wait_for(outcome.revision)
+            if not outcome.conflicts:
+                return
+        raise NotStored("this manager no longer leads, or others write the same objects")
+
+
+def put(memory: Memory, obj: Certificate | CertificateOrder) -> Change:
+    """Return the change that creates an object, or replaces the one with its id."""
+    before = memory.find(obj.id)
+    return Create(obj) if before is None else Update(replace(obj, guard=before.guard))

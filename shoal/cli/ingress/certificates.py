@@ -1,0 +1,121 @@
+"""`shoal ingress ca` and `shoal ingress certificates`."""
+
+import argparse
+import sys
+from collections.abc import Sequence
+from contextlib import nullcontext
+from pathlib import Path
+
+import msgspec
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments
+from shoal.cli.tables import print_table
+from shoal.model.errors import InvalidArgument
+from shoal.model.ingress.certificates import (
+    CA_ROUTE,
+    CERTIFICATES_ROUTE,
+    MAX_PEM_BYTES,
+    AddedCertificate,
+    CertificateStatus,
+    IngressRoot,
+    OwnCertificate,
+)
+from shoal.model.text_encoding import decode_text
+
+
+def add_commands(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+    """Add the sub-commands; each sets `action`."""
+    ca = commands.add_parser("ca", help="print the certificate of the cluster's own CA")
+    ca.set_defaults(action=_print_root)
+    listing = commands.add_parser("certificates", help="list, add and remove certificates")
+    listing.add_argument("--json", action="store_true", help="print the list as JSON")
+    listing.set_defaults(action=_list)
+    verbs = listing.add_subparsers(metavar="[COMMAND]")
+    add = verbs.add_parser("add", help="serve a certificate of your own")
+    add.add_argument(
+        "files",
+        nargs="+",
+        metavar="FILE",
+        help="certificate, chain and key as PEM, in any order; - is standard input",
+    )
+    add.set_defaults(action=_add)
+    remove = verbs.add_parser("rm", help="remove a certificate; a name in use gets a new one")
+    remove.set_defaults(action=_remove)
+    retry = verbs.add_parser("retry", help="try a failed order again now")
+    retry.set_defaults(action=_retry)
+    for parser in (remove, retry):
+        parser.add_argument("name", metavar="NAME", help="a host name or wildcard of the list")
+    for parser in (ca, listing, add, remove, retry):
+        add_connection_arguments(parser)
+
+
+def read_pem_files(names: Sequence[str]) -> str:
+    """Return the text of all files; the manager sorts out the blocks."""
+    return "\n".join(map(_read_pem_file, names))
+
+
+def _read_pem_file(name: str) -> str:
+    try:
+        with nullcontext(sys.stdin.buffer) if name == "-" else Path(name).open("rb") as file:
+            content = file.read(MAX_PEM_BYTES + 1)
+    except OSError as error:
+        raise InvalidArgument(f"cannot read {name}: {error.strerror}") from error
+    if len(content) > MAX_PEM_BYTES:
+        raise InvalidArgument(f"{name} is larger than {MAX_PEM_BYTES // 1024} KiB")
+    text = decode_text(content, name, replace=True)
+    if "-----BEGIN" not in text:
+        raise InvalidArgument(
+            f"{name} is not PEM: it has no line -----BEGIN. Convert a .pfx or .p12 file with"
+            " `openssl pkcs12 -nodes -in FILE`, DER with `openssl x509 -inform der -in FILE`"
+        )
+    return text
+
+
+async def _print_root(client: Client, _: argparse.Namespace) -> int:
+    print((await client.get(CA_ROUTE, IngressRoot)).certificate, end="")
+    return 0
+
+
+async def _list(client: Client, arguments: argparse.Namespace) -> int:
+    found = await client.get(CERTIFICATES_ROUTE, list[CertificateStatus])
+    if arguments.json:
+        print(msgspec.json.encode(found).decode())
+    else:
+        print_table(("NAME", "STATE", "SOURCE", "EXPIRES", "MESSAGE"), list(map(_row, found)))
+    return 0
+
+
+def _row(status: CertificateStatus) -> tuple[str, ...]:
+    expires = f"{status.not_after:%Y-%m-%d}" if status.not_after else ""
+    retry = f"; next try {status.retry_at:%Y-%m-%d %H:%M} UTC" if status.retry_at else ""
+    return status.name, status.state, status.source or "", expires, status.message + retry
+
+
+async def _add(client: Client, arguments: argparse.Namespace) -> int:
+    body = OwnCertificate(pem=read_pem_files(arguments.files))
+    added = await client.call("POST", CERTIFICATES_ROUTE, AddedCertificate, body=body)
+    print(
+        f"Added the certificate for {', '.join(added.names)}, valid until {added.not_after:%F}."
+    )
+    for warning in added.warnings:
+        print(f"warning: {warning}", file=sys.stderr)
+    return 0
+
+
+async def _remove(client: Client, arguments: argparse.Namespace) -> int:
+    await client.send("DELETE", _path(arguments.name))
+    print(f"Removed the certificate for {arguments.name}.")
+    return 0
+
+
+async def _retry(client: Client, arguments: argparse.Namespace) -> int:
+    await client.send("POST", f"{_path(arguments.name)}/retry")
+    print("The leader tries again; `shoal ingress certificates` shows the result.")
+    return 0
+
+
+def _path(name: str) -> str:
+    if "/" in name or not name.strip("."):
+        raise InvalidArgument(f"{name!r} is no host name such as app.example.com")
+    return f"{CERTIFICATES_ROUTE}/{name}"

@@ -1,0 +1,119 @@
+"""A leader's work on certificates, with a clock that tests move, and an ingress host."""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable
+from datetime import datetime, timedelta
+
+from aiohttp import web
+from msgspec.structs import replace
+from typing_extensions import override
+
+from manager.certificates.challenge_check import ChallengeCheck
+from manager.certificates.delivery import certificate_delivery
+from manager.certificates.inventory import Inventory
+from manager.certificates.issuer import Issuer
+from manager.certificates.status import status_of
+from manager.store import keys
+from manager.store.codec import encode
+from manager.store.commit import Commit
+from manager.store.kv import DeleteRange, Put
+from shoal.common.clock import SystemClock
+from shoal.common.random_values import SystemIds
+from shoal.model.changes import Update
+from shoal.model.ids import NodeID
+from shoal.model.ingress.certificates import (
+    CertificateDelivery,
+    CertificateOrder,
+    CertificateStatus,
+    Source,
+)
+from shoal.model.ingress.settings import IngressSettings
+from shoal.model.objects import NodeDescription, NodeReport, Object
+from tests.unit.manager.api.manager_api import HOSTNAMES, Manager
+
+HTTP_PORT = 15002
+_EPOCH_KEY = b"epoch"
+
+
+class MovableClock(SystemClock):
+    offset = timedelta()
+
+    @override
+    def now(self) -> datetime:
+        return super().now() + self.offset
+
+
+class Leader:
+    """`hides_from_authority`: the name leads to another server than the ingress host."""
+
+    def __init__(self, manager: Manager) -> None:
+        self.manager = manager
+        self.memory = manager.memory
+        self.clock = MovableClock()
+        self.check = ChallengeCheck(self.memory, HTTP_PORT, seconds=0)
+        self.hides_from_authority = False
+
+    async def new_epoch(self) -> tuple[bytes, int]:
+        await self.manager.kv.txn((), (DeleteRange(_EPOCH_KEY),))
+        result = await self.manager.kv.txn((), (Put(_EPOCH_KEY, b""),))
+        await self.memory.wait_for(result.revision)
+        return _EPOCH_KEY, result.revision
+
+    @contextlib.asynccontextmanager
+    async def leading(self) -> AsyncIterator[None]:
+        commit = Commit(self.manager.kv, self.memory, SystemIds(), await self.new_epoch())
+        issuer = Issuer(self.memory, commit, self.check, self.manager.sealer, self.clock)
+        async with asyncio.TaskGroup() as group:
+            running = group.create_task(issuer.run())
+            yield
+            running.cancel()
+
+    async def answer(self, request: web.BaseRequest) -> web.Response:
+        response = self.delivery().challenges.get(request.url.name)
+        hidden = self.hides_from_authority and "Pebble" in request.headers["User-Agent"]
+        return web.Response(status=404 if hidden or not response else 200, text=response)
+
+    async def move_host(self, node: NodeID, address: str) -> None:
+        report = NodeReport(description=NodeDescription(hostname=HOSTNAMES[node]), addr=address)
+        put = Put(keys.describe_key(node).encode(), encode(report))
+        await self.memory.wait_for((await self.manager.kv.txn((), (put,))).revision)
+
+    async def configure(self, **fields: str) -> None:
+        (settings,) = self.memory.all_keyed(IngressSettings)
+        await self.manager.write(
+            Update(replace(settings, spec=replace(settings.spec, **fields)))
+        )
+
+    async def jump_to(self, moment: datetime) -> None:
+        self.clock.offset += max(moment - self.clock.now(), timedelta())
+        await self.configure()  # wakes the leader
+
+    async def until(self, condition: Callable[[], object]) -> None:
+        with self.memory.woken_by(Object) as woken, contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(60):
+                while not condition():
+                    woken.clear()
+                    await woken.wait()
+        assert condition(), self.memory.all_keyed(CertificateOrder)
+
+    async def issued(self, name: str) -> None:
+        await self.until(lambda: self.status(name).source is Source.ACME)
+
+    async def failed(self, name: str, times: int = 1) -> datetime:
+        """Wait for that many failures in a row, and return the time of the next try."""
+
+        def failures() -> int:
+            order = self.memory.keyed(CertificateOrder, name)
+            return order.failures + order.failed_checks if order is not None else 0
+
+        await self.until(lambda: failures() >= times)
+        retry_at = self.status(name).retry_at
+        assert retry_at is not None
+        return retry_at
+
+    def status(self, name: str) -> CertificateStatus:
+        return status_of(Inventory(self.memory), name, self.clock.now())
+
+    def delivery(self) -> CertificateDelivery:
+        return certificate_delivery(self.memory, self.manager.sealer)

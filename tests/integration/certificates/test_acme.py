@@ -1,0 +1,255 @@
+"""The leader against a real ACME server, which really looks for the challenges' responses."""
+
+import base64
+import contextlib
+import os
+from collections.abc import AsyncIterator, Iterator, Sequence
+from datetime import timedelta
+from ipaddress import IPv4Address
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
+from typing_extensions import override
+
+from manager.certificates.accounts import Accounts
+from manager.certificates.inventory import Inventory
+from manager.certificates.ordering import OrderAttempt
+from manager.certificates.records import NotStored, Records
+from manager.store.commit import Commit, Outcome
+from manager.store.kv import Prefix
+from shoal.common.certificates import find_root, load_chain
+from shoal.common.random_values import SystemIds
+from shoal.model.changes import Delete, Group
+from shoal.model.errors import Conflict
+from shoal.model.ingress.certificates import Source
+from tests.acme_server import ACCOUNTS, ISSUED, ORDERS, Pebble
+from tests.integration.certificates.leader import HTTP_PORT, Leader
+from tests.unit.manager.api.manager_api import HOSTNAMES, WORKER, running_manager
+from tests.unit.manager.certificates.builders import ingress_on, routed
+
+NAME = "shop.example.com"
+HOUR, DAY = timedelta(hours=1), timedelta(days=1)
+# Loopback addresses of this process alone, so that fixed ports are free.
+ADDRESS, SILENT = (str(IPv4Address("127.64.0.0") + 2 * os.getpid() + n) for n in (0, 1))
+
+
+@pytest.fixture(scope="module")
+def shared_pebble(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pebble]:
+    place = tmp_path_factory.mktemp("pebble")
+    with contextlib.closing(Pebble(place, ADDRESS, ADDRESS, HTTP_PORT)) as pebble:
+        pebble.start()
+        yield pebble
+
+
+@pytest.fixture
+def pebble(shared_pebble: Pebble, monkeypatch: pytest.MonkeyPatch) -> Pebble:
+    monkeypatch.setenv("SSL_CERT_FILE", os.devnull)  # loading the public roots takes longest
+    shared_pebble.reset_counts()
+    return shared_pebble
+
+
+@pytest.fixture
+async def leader(pebble: Pebble) -> AsyncIterator[Leader]:
+    async with running_manager() as manager:
+        leader = Leader(manager)
+        for node in HOSTNAMES:
+            await leader.move_host(node, ADDRESS)
+        on = ingress_on(
+            *HOSTNAMES, acme_directory=pebble.directory, acme_ca=pebble.ca_file.read_text()
+        )
+        await manager.create(*on, routed(NAME))
+        async with RawTestServer(leader.answer, host=ADDRESS, port=HTTP_PORT):
+            yield leader
+
+
+async def test_a_certificate_is_issued_sealed_and_renewed(
+    leader: Leader, pebble: Pebble
+) -> None:
+    async with leader.leading():
+        await leader.issued(NAME)
+        (first,) = leader.delivery().certificates
+        assert find_root(load_chain(first.chain.encode()), load_chain(pebble.root().encode()))
+        assert not leader.delivery().challenges
+        stored = b"".join(kv.value for kv in (await leader.manager.kv.range(Prefix(b""))).kvs)
+        assert b"PRIVATE KEY" not in stored
+        assert base64.b64encode(b"-----BEGIN PRIVATE") not in stored
+
+        await leader.configure(email="ops@example.com")
+        await leader.jump_to(leader.clock.now() + 61 * DAY)
+        await leader.until(lambda: first not in leader.delivery().certificates)
+    (second,) = leader.delivery().certificates
+    assert second.key != first.key
+    assert (leader.status(NAME).state, leader.status(NAME).source) == ("ready", Source.ACME)
+    assert (pebble.count(ACCOUNTS), pebble.count(ORDERS)) == (1, 2)
+
+
+async def test_hosts_apps_and_leaders_come_and_go_without_an_order(
+    leader: Leader, pebble: Pebble
+) -> None:
+    async with leader.leading():
+        await leader.issued(NAME)
+        (first,) = leader.delivery().certificates
+        service, node = leader.memory.find(routed(NAME).id), leader.memory.node(WORKER)
+        assert service is not None
+        assert node is not None
+        await leader.manager.write(Delete(service), Delete(node))
+        assert not leader.delivery().certificates
+    async with leader.leading():
+        await leader.manager.create(node, routed(NAME), routed("z.example.com"))
+        await leader.issued("z.example.com")
+    assert first in leader.delivery().certificates
+    assert pebble.count(ORDERS) == 2
+
+
+class DeposedAfter(Commit):
+    """The commit of a leader that is replaced after so many writes, and does not know it."""
+
+    def __init__(self, leader: Leader, epoch: tuple[bytes, int], writes: int) -> None:
+        super().__init__(leader.manager.kv, leader.memory, SystemIds(), epoch)
+        self._leader, self._writes = leader, writes
+
+    @override
+    async def commit(self, groups: Sequence[Group]) -> Outcome:
+        if self._writes == 0:
+            await self._leader.new_epoch()
+        self._writes -= 1
+        return await super().commit(groups)
+
+
+@pytest.mark.parametrize("writes", range(9))
+async def test_the_next_leader_goes_on_after_any_step(
+    leader: Leader, pebble: Pebble, writes: int
+) -> None:
+    records = Records(leader.memory, DeposedAfter(leader, await leader.new_epoch(), writes))
+    sealer, clock, spec = leader.manager.sealer, leader.clock, Inventory(leader.memory).spec
+    accounts = Accounts(records, sealer, clock)
+    with pytest.raises(NotStored):
+        await OrderAttempt(NAME, spec, records, accounts, leader.check, sealer, clock).run()
+    assert pebble.count(ISSUED) == (writes == 8)
+    async with leader.leading():
+        await leader.issued(NAME)
+    assert (pebble.count(ACCOUNTS), pebble.count(ISSUED)) == (1, 1)
+    # The sixth write has the order's URL; without it that order is left to expire.
+    assert pebble.count(ORDERS) == (2 if writes == 5 else 1)
+
+
+async def test_the_authority_is_away_for_a_day(leader: Leader, pebble: Pebble) -> None:
+    async with leader.leading():
+        await leader.issued(NAME)
+        served = leader.delivery().certificates
+        pebble.close()
+        began = next_try = leader.clock.now() + 61 * DAY
+        tries = 0
+        while next_try < began + DAY:
+            await leader.jump_to(next_try)
+            tries += 1
+            next_try = await leader.failed(NAME, tries)
+        assert tries < 60
+        assert leader.delivery().certificates == served
+        assert leader.status(NAME).state == "failing"
+        assert "connection refused" in leader.status(NAME).message
+
+        pebble.start()  # and has forgotten the account
+        await leader.jump_to(next_try)
+        await leader.until(lambda: leader.status(NAME).state == "ready")
+    assert leader.delivery().certificates != served
+
+
+async def test_nothing_is_ordered_until_every_host_answers(
+    leader: Leader, pebble: Pebble
+) -> None:
+    await leader.move_host(WORKER, SILENT)
+    async with leader.leading():
+        next_try = await leader.failed(NAME)
+        assert f"w1 ({SILENT}): dial tcp" in leader.status(NAME).message
+        assert leader.status(NAME).source is Source.CLUSTER
+        assert (pebble.count(ACCOUNTS), pebble.count(ORDERS)) == (0, 0)
+        await leader.move_host(WORKER, ADDRESS)
+        await leader.jump_to(next_try)
+        await leader.issued(NAME)
+
+
+async def test_neither_users_nor_new_leaders_cause_five_failures_in_an_hour(
+    leader: Leader, pebble: Pebble
+) -> None:
+    leader.hides_from_authority = True
+    began, retry = leader.clock.now(), leader.manager.operations.certificates.retry
+    async with leader.leading():
+        for failures in (1, 2, 3):
+            await leader.failed(NAME, failures)
+            await retry(NAME.upper())
+        next_try = await leader.failed(NAME, 4)
+    assert "404" in leader.status(NAME).message
+    assert next_try > began + HOUR
+    with pytest.raises(Conflict, match="limits allow no try"):
+        await retry(NAME)
+    leader.hides_from_authority = False
+    async with leader.leading():
+        await leader.configure(email="other@example.com")
+        await leader.manager.create(routed("z.example.com"))
+        await leader.issued("z.example.com")
+        assert pebble.count(ORDERS) == 4 + 1
+        await leader.jump_to(next_try)
+        await leader.issued(NAME)
+
+
+async def test_retry_after_holds_back_all_names(leader: Leader) -> None:
+    requests = []
+
+    async def overloaded(request: web.BaseRequest) -> web.Response:
+        requests.append(request.path)
+        return web.Response(status=503, headers={"Retry-After": "7200"})
+
+    began = leader.clock.now()
+    async with RawTestServer(overloaded) as server:
+        await leader.configure(acme_directory=str(server.make_url("/dir")))
+        for name in (NAME, "z.example.com"):
+            async with leader.leading():
+                if name != NAME:
+                    await leader.manager.create(routed(name))
+                assert await leader.failed(name) >= began + 2 * HOUR
+    assert requests == ["/dir"]
+
+
+async def test_a_directory_that_is_not_trusted_is_named(leader: Leader, pebble: Pebble) -> None:
+    await leader.configure(acme_ca="")
+    async with leader.leading():
+        await leader.failed(NAME)
+        assert f"cannot reach {pebble.directory}: x509" in leader.status(NAME).message
+        await leader.configure(acme_ca=pebble.ca_file.read_text())
+        await leader.issued(NAME)
+
+
+async def test_a_wildcard_is_issued_through_the_dns_hook(
+    leader: Leader, pebble: Pebble
+) -> None:
+    leader.hides_from_authority = True
+    await leader.configure(dns_hook=str(pebble.dns_hook))
+    await leader.manager.create(routed("*.example.com"), routed("example.com"))
+    async with leader.leading():
+        for name in ("*.example.com", "example.com", NAME):
+            await leader.issued(name)
+    assert pebble.count(ORDERS) == len(leader.delivery().certificates) == 2
+    calls = pebble.dns_hook.with_suffix(".calls").read_text().splitlines()
+    assert (
+        calls == [f"{verb} _acme-challenge.example.com." for verb in ("present", "cleanup")] * 2
+    )
+
+
+async def test_a_failing_hook_is_quoted_and_other_names_use_http(
+    leader: Leader, pebble: Pebble, tmp_path: Path
+) -> None:
+    hook, wildcard = tmp_path / "hook", "*.example.org"
+    hook.write_text("#!/bin/sh\necho no such zone >&2; exit 3\n")
+    await leader.configure(dns_hook=str(hook))
+    await leader.manager.create(routed(wildcard))
+    async with leader.leading():
+        next_try = await leader.failed(wildcard)
+        assert "cannot be started: Permission denied" in leader.status(wildcard).message
+        hook.chmod(0o755)
+        await leader.jump_to(next_try)
+        await leader.until(lambda: "status 3: no such zone" in leader.status(wildcard).message)
+        await leader.issued(NAME)
+    assert pebble.count(ORDERS) == 2
