@@ -12,6 +12,9 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from shoal.model.lifecycle_hooks import POST_START, PRE_STOP
+from shoal.model.run_options import PREFIX
+
 MASKED = "xxxxx"
 """The text that Docker itself shows instead of a proxy's password."""
 
@@ -27,6 +30,7 @@ UID USER PID PPID PGID SID C PRI NI STIME START STARTED TTY TT TIME ELAPSED %CPU
 STAT S F ADDR WCHAN LWP NLWP PSR CLS
 """
 _PLAIN_COLUMNS = frozenset(_COLUMNS.split())
+_HOOK_LABELS = (PREFIX + POST_START, PREFIX + PRE_STOP)
 _UNMASKED_FIELDS = frozenset({"labels", "attributes"})
 
 
@@ -43,9 +47,16 @@ def masked(value: Any) -> Any:
 
 def _field(key: str, value: Any) -> Any:
     if key in _UNMASKED_FIELDS:
-        return value
+        return _labels(value)
     rule = _RULES.get(key)
     return masked(value) if rule is None else rule(value)
+
+
+def _labels(value: Any) -> Any:
+    """Mask only the labels of hooks, which hold commands and variables."""
+    if not isinstance(value, dict) or value.keys().isdisjoint(_HOOK_LABELS):
+        return value
+    return {name: MASKED if name in _HOOK_LABELS else each for name, each in value.items()}
 
 
 def _assignments(value: Any) -> Any:

@@ -1,11 +1,12 @@
 """Stop a task's container without losing requests. Used by `controller`.
 
 By now no host sends it new connections (`agent.task.manager` has waited for that). Open
-connections get up to half of the stop grace period to end. Then the container gets its stop
-signal, and the whole grace period.
+connections get up to half of the stop grace period to end. Then its `pre_stop` hooks run, and
+it gets its stop signal and the whole grace period.
 """
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from agent.engine.container import Container
@@ -16,12 +17,15 @@ from shoal.model.defaults import DRAIN_FRACTION
 _POLL_SECONDS = 0.05
 
 
-async def stop(lifecycle: Lifecycle, container: Container) -> None:
+async def stop(
+    lifecycle: Lifecycle, container: Container, pre_stop: Callable[[], Awaitable[None]]
+) -> None:
     """Stop the container when its connections have ended or their time is over. Idempotent."""
     timeout = container.record.config.stop_timeout
     grace = DEFAULT_GRACE_PERIOD if timeout is None else timeout
     deadline = asyncio.get_running_loop().time() + grace * DRAIN_FRACTION
     await _wait_for_connections(container, deadline)
+    await pre_stop()
     await lifecycle.stop(container)
 
 

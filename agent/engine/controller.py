@@ -6,9 +6,10 @@ creates a controller for each task of the worker.
 """
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Protocol
 
-from agent.engine import connection_draining
+from agent.engine import connection_draining, lifecycle_hooks
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.from_task import attachments_of, container_of
@@ -17,7 +18,7 @@ from agent.engine.records import MountPoint
 from agent.engine.trusted_images import check_images
 from agent.images.image import Image, Progress
 from agent.images.progress import PullProgress
-from agent.network.desired_state import GWBRIDGE
+from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
 from agent.runtime.task_controller import ContainerState, RuntimeFailure
 from agent.secrets_and_configs import SecretsAndConfigs
 from shoal.model.assignment import AssignedTask, Assignments
@@ -30,6 +31,7 @@ from shoal.model.errors import (
 )
 from shoal.model.ids import TaskID
 from shoal.model.registry_auth import RegistryAuth, decode_auth
+from shoal.model.run_options import PUBLISH
 
 
 class ImagePuller(Protocol):
@@ -150,6 +152,7 @@ class EngineController:
             raise RuntimeFailure(
                 f"starting container failed: {error}", retryable=True
             ) from error
+        await self._post_start(container)
         while _is_running(container):
             health = container.health
             if container.state.running and (health is None or health.status == "healthy"):
@@ -161,6 +164,7 @@ class EngineController:
     async def wait(self) -> bool:
         container = self._existing_container()
         started_at = container.state.started_at
+        await self._post_start(container)  # due again if a user has restarted the container
         while _is_running(container):
             if container.state.running and container.state.started_at != started_at:
                 return False
@@ -176,16 +180,34 @@ class EngineController:
         health = container.health
         if health is None or health.status != "unhealthy" or container.restarting_by_user:
             return
+        await self._stop_failed(container)
+        raise RuntimeFailure("dockerexec: unhealthy container")
+
+    async def _post_start(self, container: Container) -> None:
+        """Run the hooks; stop the container and fail the task if one fails."""
+        started_at = container.state.started_at
+        try:
+            await lifecycle_hooks.post_start(self._engine.execs, self._task, container)
+        except RuntimeFailure:
+            if container.restarting_by_user or container.state.started_at != started_at:
+                return  # the restart has killed the hook; `wait` runs it again
+            if not container.state.running:  # its own failure explains the hook's
+                self._check_exit(container)
+            await self._stop_failed(container)
+            raise
+
+    async def _stop_failed(self, container: Container) -> None:
         container.task_over = True
+        await lifecycle_hooks.pre_stop(self._engine.execs, self._task, container)
         await self._engine.lifecycle.stop(container)
         await self._secrets_and_configs.remove(self._task.id)
-        raise RuntimeFailure("dockerexec: unhealthy container")
 
     async def shutdown(self) -> None:
         container = self._find_container()
         if container is not None:
             container.task_over = True
-            await connection_draining.stop(self._engine.lifecycle, container)
+            hooks = partial(lifecycle_hooks.pre_stop, self._engine.execs, self._task, container)
+            await connection_draining.stop(self._engine.lifecycle, container, hooks)
         await self._secrets_and_configs.remove(self._task.id)
 
     async def remove(self) -> None:
@@ -207,6 +229,9 @@ class EngineController:
             return ContainerState()
         state, endpoint = container.state, container.record.endpoint
         ports = endpoint.ports if endpoint is not None else ()
+        if PUBLISH in self._task.run_options:
+            # A status has no addresses: clients would show these ports as open to everybody.
+            ports = tuple(port for port in ports if port.host_ip == ANY_ADDRESS)
         gateway = endpoint.on(GWBRIDGE) if endpoint is not None else None
         return ContainerState(
             container_id=container.id,

@@ -10,7 +10,7 @@ from agent.network.desired_state import GWBRIDGE, Attachment
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, LogConfig, PortBinding, Ulimit
 from shoal.model.ids import ServiceID
-from shoal.model.run_options import with_run_options
+from shoal.model.run_options import DOMAINNAME, PUBLISH, with_run_options
 from shoal.model.spec.task import ContainerSpec, Limit
 
 _SECOND = 1_000_000_000
@@ -19,9 +19,11 @@ _SECOND = 1_000_000_000
 def container_of(task: AssignedTask) -> ContainerCreate:
     """Return the request for a task's container, without the task's labels."""
     spec = task.container
+    host = with_run_options(_host_config(task, spec), task.run_options)
     return ContainerCreate(
         image=spec.image,
         hostname=spec.hostname,
+        domainname=task.run_options.get(DOMAINNAME, ""),
         user=spec.user,
         env=spec.env or None,
         entrypoint=spec.command or None,
@@ -32,8 +34,8 @@ def container_of(task: AssignedTask) -> ContainerCreate:
         healthcheck=spec.healthcheck,
         stop_signal=spec.stop_signal,
         stop_timeout=_seconds(spec.stop_grace_period),
-        exposed_ports={_port_key(port.target_port, port.protocol): {} for port in task.ports},
-        host_config=with_run_options(_host_config(task, spec), task.run_options),
+        exposed_ports={port: {} for port in host.port_bindings},
+        host_config=host,
     )
 
 
@@ -46,7 +48,8 @@ def attachments_of(task: AssignedTask) -> tuple[Attachment, ...]:
     """
     if task.host_network:
         return ()
-    service = ServiceID("") if task.ports or not task.networks else task.service_id
+    publishes = bool(task.ports) or PUBLISH in task.run_options
+    service = ServiceID("") if publishes or not task.networks else task.service_id
     return (
         *(
             Attachment(

@@ -19,26 +19,19 @@ from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.defaults import secret_and_config_ids
-from shoal.model.errors import InvalidArgument
 from shoal.model.ids import ConfigID, IdSource, SecretID
 from shoal.model.objects import Config, Secret
-from shoal.model.shoal_labels import OF_PAYLOADS, REPLACE, is_on
-from shoal.model.spec.secrets_and_configs import PayloadSpec
-from shoal.model.template import check_payload_template
-from shoal.model.validate.container_settings import check_label_names, check_shoal_labels
-from shoal.model.validate.limits import check_limits
+from shoal.model.shoal_labels import REPLACE, is_on
+from shoal.model.spec.secrets_and_configs import PayloadSpec, templating_of
 from shoal.model.validate.secrets_and_configs import (
     CONFIG_BYTES,
     SECRET_BYTES,
-    check_payload,
-    check_payload_name,
+    check_spec,
 )
 from shoal.model.validate.spec_errors import (
-    SWARM_WORDING,
     already_exists,
     invalid,
     out_of_sequence,
-    unimplemented,
 )
 
 
@@ -115,7 +108,7 @@ class Payloads:
             name=name,
             labels=spec.labels,
             sealed=sealed,
-            templating=_templating(spec),
+            templating=templating_of(spec),
         )
 
     def _config_maker(self, spec: PayloadSpec) -> Callable[[str], Config]:
@@ -127,7 +120,7 @@ class Payloads:
             name=name,
             labels=spec.labels,
             data=spec.data,
-            templating=_templating(spec),
+            templating=templating_of(spec),
         )
 
     def _updated(
@@ -173,37 +166,9 @@ def secret_seal_name(secret: SecretID) -> str:
     return f"secret/{secret}"
 
 
-def check_spec(spec: PayloadSpec, kind: str, limit: int) -> None:
-    """Refuse a secret or config that is not valid."""
-    check_payload_name(spec.name)
-    check_label_names(spec.labels, "Labels", SWARM_WORDING)
-    check_shoal_labels(spec.labels, OF_PAYLOADS)
-    if spec.driver is not None and spec.driver.name:
-        raise unimplemented("Driver", f"{kind} drivers are not supported")
-    check_payload(spec.data, kind, limit)
-    check_limits(msgspec.structs.replace(spec, data=b""))
-    if _templating(spec) not in ("", "golang"):
-        raise invalid("Templating.Name", f"{_templating(spec)!r} is not golang")
-    if _templating(spec):
-        _check_template(spec.data, kind)
-
-
-def _check_template(data: bytes, kind: str) -> None:
-    try:
-        check_payload_template(data.decode())
-    except UnicodeDecodeError as error:
-        raise invalid("Data", f"a {kind} with templates must be UTF-8 text") from error
-    except InvalidArgument as error:
-        raise unimplemented("Data", str(error)) from error
-
-
 def secret_bytes(sealer: Sealer, secret: Secret) -> bytes:
     """Return the secret's data, decrypted."""
     return sealer.open(secret.sealed, secret_seal_name(secret.id))
-
-
-def _templating(spec: PayloadSpec) -> str:
-    return spec.templating.name if spec.templating is not None else ""
 
 
 def _has_new_data(spec: PayloadSpec, old_data: bytes) -> bool:

@@ -18,7 +18,14 @@ from manager.store.memory import Memory
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.changes import Create, Delete, Group, Update
-from shoal.model.defaults import endpoint_of, is_host_port, is_job, job_schedule, mode_of
+from shoal.model.defaults import (
+    endpoint_of,
+    host_ports,
+    is_host_port,
+    is_job,
+    job_schedule,
+    mode_of,
+)
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Endpoint, JobStatus, Service, UpdateStatus
 from shoal.model.spec.service import PortConfig, ServiceSpec
@@ -231,7 +238,7 @@ def check_ports_free(view: View, spec: ServiceSpec, owner: ServiceID) -> None:
     """Refuse published ports that another service uses."""
     wanted = {
         (port.protocol, port.published_port, port.publish_mode): port
-        for port in endpoint_of(spec).ports
+        for port in (*endpoint_of(spec).ports, *host_ports(spec))
         if port.published_port
     }
     if not wanted:
@@ -239,7 +246,7 @@ def check_ports_free(view: View, spec: ServiceSpec, owner: ServiceID) -> None:
     for service in view.services():
         if service.id == owner:
             continue
-        for taken in service.endpoint.ports:
+        for taken in (*service.endpoint.ports, *host_ports(service.spec)):
             _check_port(taken, wanted, service)
 
 

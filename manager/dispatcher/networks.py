@@ -12,6 +12,7 @@ import msgspec
 from manager.dispatcher.task_context import context_of
 from manager.serving import gets_requests, is_down, is_wanted_and_running
 from manager.view import View
+from shoal.model import shoal_labels
 from shoal.model.addresses import mac_of_endpoint, without_prefix
 from shoal.model.assignment import (
     AssignedNetwork,
@@ -375,6 +376,7 @@ def network_service(service: Service, network: NetworkID) -> NetworkService:
         if one.target == network
         for alias in one.aliases
     ]
+    aliases += shoal_labels.aliases(service.spec.labels)
     return NetworkService(
         network_id=network,
         service_id=service.id,

@@ -221,7 +221,7 @@ def _earliest_start(view: View, task: Task, now: datetime) -> datetime:
     before = view.task(task.replaces) if task.replaces is not None else None
     if before is None or not stopping(before) or unreachable(view, before):
         return earliest
-    return max(earliest, task.created_at + longest_stop_time(before.spec) + STOP_MARGIN)
+    return max(earliest, task.created_at + longest_stop_time(before.service_spec) + STOP_MARGIN)
 
 
 def _start(task: Task, now: datetime) -> Update:

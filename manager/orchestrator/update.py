@@ -34,8 +34,7 @@ from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import (
     UpdateRule,
-    endpoint_of,
-    is_host_port,
+    host_ports,
     is_job,
     longest_stop_time,
     update_rule,
@@ -93,8 +92,7 @@ def _starts_first(service: Service, slot_key: SlotKey) -> bool:
     """
     if _rule_of(service).order is not UpdateOrder.START_FIRST:
         return False
-    ports = endpoint_of(service.spec).ports
-    return not (slot_key[1] and any(is_host_port(p) and p.published_port for p in ports))
+    return not (slot_key[1] and any(p.published_port for p in host_ports(service.spec)))
 
 
 def _is_in_progress(service: Service) -> bool:
@@ -303,7 +301,7 @@ class _Step:
             return slot.begun_at + self._rule.deadline
         before = self._make.view.task(task.replaces) if task.replaces is not None else None
         since = max(slot.begun_at, _last_progress_at(task))
-        return since + self._rule.deadline + longest_stop_time((before or task).spec)
+        return since + self._rule.deadline + longest_stop_time((before or task).service_spec)
 
     def _watch_duration(self) -> timedelta:
         return max(self._rule.delay, self._rule.monitor)

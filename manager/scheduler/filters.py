@@ -11,7 +11,7 @@ import msgspec
 
 from manager.scheduler.nodeinfo import Load
 from shoal.model.constraints import Constraint, first_unmet, parse_all
-from shoal.model.defaults import endpoint_of, is_host_port, protocol_of
+from shoal.model.defaults import host_ports, protocol_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, NodeDescription
@@ -57,8 +57,8 @@ def demand_of(spec: ServiceSpec, tasks_per_node: Mapping[NodeID, int]) -> Demand
         platforms=placement.platforms,
         host_ports=frozenset(
             (protocol_of(port), port.published_port)
-            for port in endpoint_of(spec).ports
-            if is_host_port(port) and port.published_port
+            for port in host_ports(spec)
+            if port.published_port
         ),
         max_replicas=placement.max_replicas,
         tasks_per_node=tasks_per_node,

@@ -12,7 +12,7 @@ from typing import Any, TypeVar, cast
 
 from manager.store.network_use import NO_CLAIMS, NetworkClaims, add_claims, add_count, claims_of
 from manager.view import NO_TOTALS, NO_USE, NetworkUse, NodeTotals
-from shoal.model.defaults import endpoint_of, is_host_port
+from shoal.model.defaults import host_ports
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.objects import (
     Cluster,
@@ -354,6 +354,6 @@ def _add_exclusive(totals: NodeTotals, task: Task, sign: int) -> None:
         if generic.named_resource_spec is not None:
             named = generic.named_resource_spec
             add_count(totals.named, (named.kind, named.value), sign)
-    for port in endpoint_of(task.service_spec).ports:
-        if is_host_port(port) and port.published_port:
+    for port in host_ports(task.service_spec):
+        if port.published_port:
             add_count(totals.host_ports, (port.protocol or "tcp", port.published_port), sign)

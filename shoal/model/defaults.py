@@ -12,7 +12,8 @@ from typing import Any, get_args
 
 import msgspec
 
-from shoal.model import shoal_labels
+from shoal.model import run_options, shoal_labels
+from shoal.model.lifecycle_hooks import PRE_STOP
 from shoal.model.objects import Cluster, Endpoint
 from shoal.model.spec.cluster import ClusterSpec, EncryptionConfig, InitRequest
 from shoal.model.spec.network import HOST_NETWORK
@@ -185,9 +186,10 @@ def stop_grace_period(spec: TaskSpec) -> timedelta:
     return from_nanoseconds(container.stop_grace_period)
 
 
-def longest_stop_time(spec: TaskSpec) -> timedelta:
-    """Return how long a task may take to stop, including the time for its open connections."""
-    return stop_grace_period(spec) * (1 + DRAIN_FRACTION)
+def longest_stop_time(spec: ServiceSpec) -> timedelta:
+    """Return how long a task may take to stop, with its open connections and its hooks."""
+    periods = 2 if run_options.PREFIX + PRE_STOP in spec.labels else 1
+    return stop_grace_period(spec.task_template) * (periods + DRAIN_FRACTION)
 
 
 def secret_and_config_ids(spec: TaskSpec) -> frozenset[str]:
@@ -212,6 +214,20 @@ def protocol_of(port: PortConfig) -> str:
 def is_host_port(port: PortConfig) -> bool:
     """Whether a port is published only on the host that runs the task."""
     return port.publish_mode == "host"
+
+
+def host_ports(spec: ServiceSpec) -> tuple[PortConfig, ...]:
+    """Return the ports that a task takes on its host, on all addresses or on one."""
+    of_addresses = (
+        PortConfig(
+            protocol=one.protocol,
+            target_port=one.target,
+            published_port=one.published,
+            publish_mode="host",
+        )
+        for one in run_options.address_ports(spec.labels)
+    )
+    return (*filter(is_host_port, endpoint_of(spec).ports), *of_addresses)
 
 
 def ingress_ports(ports: Iterable[PortConfig]) -> tuple[PortConfig, ...]:

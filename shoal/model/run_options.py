@@ -1,26 +1,56 @@
 """`docker run` flags that service specs lack, as labels `shoal.run.FLAG=VALUE`. Pure.
 
 Examples: `shoal.run.privileged=true`, `shoal.run.device=/dev/dri,/dev/kvm`. The label has the
-name of the flag; several values are separated by commas. Labels work with the stock CLI and in
-stack files. The manager checks them with the spec and sends them on unchanged; the agent
-applies them like the flags of `docker run`.
+name of the flag; several values are separated by commas, or are a JSON list of strings. Labels
+work with the stock CLI and in stack files. The manager checks them with the spec and sends them
+on unchanged; the agent applies them like the flags of `docker run`, and rejects a task with a
+flag that it does not know.
 """
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from ipaddress import ip_address
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
-from shoal.model.container import DeviceMapping, DeviceRequest, HostConfig
+from shoal.model.container import (
+    DeviceMapping,
+    DeviceRequest,
+    HostConfig,
+    PortBinding,
+    ThrottleDevice,
+    WeightDevice,
+)
 from shoal.model.errors import InvalidArgument
-from shoal.model.numbers import parse_integer
+from shoal.model.lifecycle_hooks import POST_START, PRE_STOP, parse_hooks
+from shoal.model.numbers import parse_integer, parse_integer_in_range
 from shoal.model.units import parse_size
 
 PREFIX = "shoal.run."
+DOMAINNAME = "domainname"
+PUBLISH = "publish"
+_PORT = re.compile(r"\[?([0-9a-fA-F.:]+)\]?:(\d{0,5}):(\d{1,5})(?:/(tcp|udp|sctp))?", re.ASCII)
+_DOMAIN = re.compile(r"[\w.-]{1,64}", re.ASCII)
+_MAX_PORT = 65535
+_MAX_GPUS = 1024
 _CDI_DEVICE = re.compile(r"[a-zA-Z0-9][\w.-]*/[\w.-]+=[\w.:-]+", re.ASCII)
 
 Change = Callable[[HostConfig, str], HostConfig]
+
+
+class AddressPort(msgspec.Struct, frozen=True):
+    """A port that is published on one address of a task's host; `published` 0 is a free one.
+
+    It is no part of the endpoint spec, so whatever loses or ignores the label closes the port
+    instead of opening it on all addresses.
+    """
+
+    address: str
+    published: int
+    target: int
+    protocol: str
 
 
 def run_options(labels: Mapping[str, str]) -> Mapping[str, str]:
@@ -44,6 +74,38 @@ def with_run_options(host: HostConfig, options: Mapping[str, str]) -> HostConfig
             raise InvalidArgument(f"there is no {PREFIX}{flag}: {', '.join(sorted(_FLAGS))}")
         host = change(host, value)
     return host
+
+
+def address_ports(labels: Mapping[str, str]) -> tuple[AddressPort, ...]:
+    """Return the ports of the label `shoal.run.publish` of a valid spec."""
+    value = labels.get(PREFIX + PUBLISH)
+    return tuple(map(_address_port, _split_values(value))) if value else ()
+
+
+def join_values(values: Sequence[str]) -> str:
+    """Return the value of a label for a flag that is given several times."""
+    if any("," in one or one.startswith('["') for one in values):
+        return msgspec.json.encode(values).decode()
+    return ",".join(values)
+
+
+def _split_values(value: str) -> list[str]:
+    if not value.startswith('["'):
+        return value.split(",")
+    try:
+        return msgspec.json.decode(value, type=list[str])
+    except msgspec.DecodeError as error:
+        raise InvalidArgument(f"give a JSON list of strings: {error}") from error
+
+
+def _outside_host_config(check: Callable[[str], object]) -> Change:
+    """Return a function that only checks a flag, which the agent reads by its name."""
+
+    def change(host: HostConfig, value: str) -> HostConfig:
+        check(value)
+        return host
+
+    return change
 
 
 def _bool_flag(name: str) -> Change:
@@ -82,15 +144,17 @@ def _list_flag(name: str, read: Callable[[str], Any]) -> Change:
 
     def change(host: HostConfig, value: str) -> HostConfig:
         present: Iterable[Any] = getattr(host, name) or ()
-        return replace(host, **{name: (*present, *(read(one) for one in value.split(",")))})
+        return replace(host, **{name: (*present, *(read(one) for one in _split_values(value)))})
 
     return change
 
 
 def _devices(host: HostConfig, value: str) -> HostConfig:
     """Add devices given by path, or by their CDI name (`vendor.com/kind=name`)."""
-    named = tuple(one.strip() for one in value.split(",") if _CDI_DEVICE.fullmatch(one.strip()))
-    plain = [one for one in value.split(",") if one.strip() not in named]
+    named = tuple(
+        one.strip() for one in _split_values(value) if _CDI_DEVICE.fullmatch(one.strip())
+    )
+    plain = [one for one in _split_values(value) if one.strip() not in named]
     mapped = (*host.devices, *(_device(one) for one in plain))
     asked = host.device_requests
     if named:
@@ -115,6 +179,61 @@ def _device(text: str) -> DeviceMapping:
     )
 
 
+def _gpus(host: HostConfig, value: str) -> HostConfig:
+    count = -1 if value == "all" else parse_integer_in_range(value, 1, _MAX_GPUS)
+    if count is None:
+        raise InvalidArgument(f"give all or a number from 1 to {_MAX_GPUS}, not {value!r}")
+    request = DeviceRequest(count=count, capabilities=(("gpu",),))
+    return replace(host, device_requests=(*(host.device_requests or ()), request))
+
+
+def _publish(host: HostConfig, value: str) -> HostConfig:
+    bindings = dict(host.port_bindings)
+    for port in map(_address_port, _split_values(value)):
+        key = f"{port.target}/{port.protocol}"
+        binding = PortBinding(host_ip=port.address, host_port=str(port.published or ""))
+        bindings[key] = (*bindings.get(key, ()), binding)
+    return replace(host, port_bindings=bindings)
+
+
+def _address_port(text: str) -> AddressPort:
+    sentence = f"{text!r} is no port of an address: give 127.0.0.1:8080:80 or [::1]:53:53/udp"
+    found = _PORT.fullmatch(text.strip())
+    if found is None or int(found[2] or 0) > _MAX_PORT or not 0 < int(found[3]) <= _MAX_PORT:
+        raise InvalidArgument(sentence)
+    try:
+        address = ip_address(found[1])
+    except ValueError as error:
+        raise InvalidArgument(sentence) from error
+    return AddressPort(str(address), int(found[2] or 0), int(found[3]), found[4] or "tcp")
+
+
+def _annotations(host: HostConfig, value: str) -> HostConfig:
+    pairs = (one.partition("=") for one in _split_values(value))
+    return replace(host, annotations={_non_empty(name): text for name, _, text in pairs})
+
+
+def _throttle(text: str) -> ThrottleDevice:
+    path, _, rate = text.strip().rpartition(":")
+    sentence = f"{text!r} is no device with a number: give /dev/sda:500"
+    if not path.startswith("/"):
+        raise InvalidArgument(sentence)
+    try:
+        return ThrottleDevice(path=path, rate=parse_size(rate))
+    except ValueError as error:
+        raise InvalidArgument(sentence) from error
+
+
+def _weight(text: str) -> WeightDevice:
+    device = _throttle(text)
+    return WeightDevice(path=device.path, weight=device.rate)
+
+
+def _check_domain(text: str) -> None:
+    if not _DOMAIN.fullmatch(text):
+        raise InvalidArgument(f"give a domain name of at most 64 characters, not {text!r}")
+
+
 def _non_empty(text: str) -> str:
     if not text.strip():
         raise InvalidArgument("a value is missing")
@@ -136,4 +255,22 @@ _FLAGS: Mapping[str, Change] = {
     "ipc": _string_flag("ipc_mode", "host", "private", "shareable", "none"),
     "uts": _string_flag("uts_mode", "host"),
     "cgroupns": _string_flag("cgroupns_mode", "host", "private"),
+    "cgroup-parent": _string_flag("cgroup_parent"),
+    "cpu-period": _number_flag("cpu_period", parse_integer),
+    "cpu-quota": _number_flag("cpu_quota", parse_integer),
+    "cpu-rt-period": _number_flag("cpu_realtime_period", parse_integer),
+    "cpu-rt-runtime": _number_flag("cpu_realtime_runtime", parse_integer),
+    "blkio-weight-device": _list_flag("blkio_weight_device", _weight),
+    "device-read-bps": _list_flag("blkio_device_read_bps", _throttle),
+    "device-write-bps": _list_flag("blkio_device_write_bps", _throttle),
+    "device-read-iops": _list_flag("blkio_device_read_iops", _throttle),
+    "device-write-iops": _list_flag("blkio_device_write_iops", _throttle),
+    "oom-kill-disable": _bool_flag("oom_kill_disable"),
+    "runtime": _string_flag("runtime", "runc", "crun"),
+    "annotation": _annotations,
+    "gpus": _gpus,
+    PUBLISH: _publish,
+    DOMAINNAME: _outside_host_config(_check_domain),
+    POST_START: _outside_host_config(parse_hooks),
+    PRE_STOP: _outside_host_config(parse_hooks),
 }

@@ -12,12 +12,14 @@ from shoal.model import run_options
 from shoal.model.container import HostConfig
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.host_label import HOST_LABEL, parse_hosts
+from shoal.model.spec.network import is_alias
 from shoal.model.units import parse_duration
 
 PREFIX = "shoal."
 UPDATE_DEADLINE = "shoal.update.deadline"
 LOCAL_ONLY = "shoal.ingress.local-only"
 JOB_SCHEDULE = "shoal.job.schedule"
+ALIASES = "shoal.network.aliases"
 REBALANCE = "shoal.rebalance"
 REPLACE = "shoal.replace"
 PIN_VOLUMES = "shoal.volumes.pin"
@@ -32,6 +34,14 @@ def update_deadline(labels: Mapping[str, str]) -> timedelta | None:
     return timedelta(microseconds=nanoseconds / 1000) or None
 
 
+def aliases(labels: Mapping[str, str]) -> list[str]:
+    """Return further names of a service on all its networks.
+
+    Unlike the aliases in its task template, they change without a restart.
+    """
+    return labels.get(ALIASES, "").replace(",", " ").split()
+
+
 def is_on(labels: Mapping[str, str], name: str, *, default: bool = False) -> bool:
     """Whether a boolean label is set to true."""
     return labels.get(name, str(default)).strip().lower() == "true"
@@ -41,6 +51,13 @@ def _deadline_correction(name: str, text: str) -> str:
     if update_deadline({name: text}) is not None:
         return ""
     return "give a length of time of at most 292 years, such as 90s or 10m"
+
+
+def _aliases_correction(name: str, text: str) -> str:
+    names = aliases({name: text})
+    if names and all(map(is_alias, names)):
+        return ""
+    return "give host names with commas between them, such as db,db.internal"
 
 
 def _bool_correction(_: str, text: str) -> str:
@@ -74,6 +91,7 @@ OF_SERVICES: Mapping[str, Check] = {
     HOST_LABEL: _host_correction,
     JOB_SCHEDULE: _schedule_correction,
     LOCAL_ONLY: _bool_correction,
+    ALIASES: _aliases_correction,
     REBALANCE: _bool_correction,
     run_options.PREFIX: _run_option_correction,
     UPDATE_DEADLINE: _deadline_correction,

@@ -1,5 +1,6 @@
 """The spec of a network: the body of `POST /networks/create`."""
 
+import re
 from collections.abc import Mapping
 
 import msgspec
@@ -14,6 +15,8 @@ ENABLE_IPV4 = "com.docker.network.enable_ipv4"
 ENABLE_IPV6 = "com.docker.network.enable_ipv6"
 TRUE = ("true", "1", "t", "T", "True", "TRUE")
 FALSE = ("false", "0", "f", "F", "False", "FALSE")
+_LABEL = r"[a-zA-Z0-9_](?:[-_a-zA-Z0-9]{0,61}[a-zA-Z0-9_])?"
+_ALIAS = re.compile(rf"(?=.{{1,253}}$){_LABEL}(?:\.{_LABEL})*", re.ASCII)
 
 
 HOST = "host"
@@ -86,6 +89,11 @@ def ignored_subnets(spec: NetworkSpec) -> tuple[str, ...]:
         for position, config in enumerate(spec.ipam.config)
         if ":" in config.subnet and not spec.enable_ipv6
     )
+
+
+def is_alias(name: str) -> bool:
+    """Whether a network's DNS can resolve this name."""
+    return _ALIAS.fullmatch(name) is not None
 
 
 def is_encrypted(spec: NetworkSpec) -> bool:

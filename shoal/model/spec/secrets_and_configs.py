@@ -22,3 +22,8 @@ class PayloadSpec(SwarmJSON, frozen=True, kw_only=True):
     data: bytes = b""
     driver: Driver | None = None
     templating: Driver | None = None
+
+
+def templating_of(spec: PayloadSpec) -> str:
+    """Return the name of the template driver; empty if the data is no template."""
+    return spec.templating.name if spec.templating is not None else ""

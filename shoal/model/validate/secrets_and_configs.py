@@ -1,12 +1,44 @@
-"""Validate name and size of secrets and configs. Pure."""
+"""Validate secrets and configs. Pure."""
 
 import re
 
-from shoal.model.validate.spec_errors import invalid
+import msgspec
+
+from shoal.model.errors import InvalidArgument
+from shoal.model.shoal_labels import OF_PAYLOADS
+from shoal.model.spec.secrets_and_configs import PayloadSpec, templating_of
+from shoal.model.template import check_payload_template
+from shoal.model.validate.container_settings import check_label_names, check_shoal_labels
+from shoal.model.validate.limits import check_limits
+from shoal.model.validate.spec_errors import SWARM_WORDING, invalid, unimplemented
 
 SECRET_BYTES = 500 * 1024
 CONFIG_BYTES = 1000 * 1024
 _NAME = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9-_.]{0,62}[a-zA-Z0-9])?", re.ASCII)
+
+
+def check_spec(spec: PayloadSpec, kind: str, limit: int) -> None:
+    """Refuse a secret or config that is not valid."""
+    check_payload_name(spec.name)
+    check_label_names(spec.labels, "Labels", SWARM_WORDING)
+    check_shoal_labels(spec.labels, OF_PAYLOADS)
+    if spec.driver is not None and spec.driver.name:
+        raise unimplemented("Driver", f"{kind} drivers are not supported")
+    check_payload(spec.data, kind, limit)
+    check_limits(msgspec.structs.replace(spec, data=b""))
+    if templating_of(spec) not in ("", "golang"):
+        raise invalid("Templating.Name", f"{templating_of(spec)!r} is not golang")
+    if templating_of(spec):
+        _check_template(spec.data, kind)
+
+
+def _check_template(data: bytes, kind: str) -> None:
+    try:
+        check_payload_template(data.decode())
+    except UnicodeDecodeError as error:
+        raise invalid("Data", f"a {kind} with templates must be UTF-8 text") from error
+    except InvalidArgument as error:
+        raise unimplemented("Data", str(error)) from error
 
 
 def check_payload_name(name: str) -> None:

@@ -3,11 +3,11 @@
 Called by `service`. The container spec is checked by `container`.
 """
 
-import re
 from collections.abc import Mapping, Sequence
 
 from shoal.model.constraints import parse
 from shoal.model.errors import InvalidArgument
+from shoal.model.spec.network import is_alias
 from shoal.model.spec.task import (
     GenericResource,
     Limit,
@@ -27,8 +27,6 @@ from shoal.model.validate.spec_errors import SWARM_WORDING, invalid, unimplement
 MIN_NANO_CPUS = 1_000_000
 MIN_MEMORY = 4 << 20
 _TEMPLATE = "TaskTemplate"
-_LABEL = r"[a-zA-Z0-9_](?:[-_a-zA-Z0-9]{0,61}[a-zA-Z0-9_])?"
-_ALIAS = re.compile(rf"(?=.{{1,253}}$){_LABEL}(?:\.{_LABEL})*", re.ASCII)
 _SPREAD_PREFIXES = ("node.labels.", "engine.labels.")
 
 
@@ -81,7 +79,7 @@ def check_networks(networks: Sequence[NetworkAttachmentConfig], path: str) -> No
                 f"{name!r}: a task's place on a network has no such option yet",
             )
         for index, alias in enumerate(network.aliases):
-            if not _ALIAS.fullmatch(alias):
+            if not is_alias(alias):
                 raise invalid(
                     f"{path}[{position}].Aliases[{index}]",
                     f"{alias!r} is not valid as a host name",

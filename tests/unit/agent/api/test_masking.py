@@ -68,6 +68,15 @@ def test_no_secret_leaves_however_an_answer_is_cut(answer: Any, size: int) -> No
     assert json.loads(told) == [masked(answer)] * 2
 
 
+def test_labels_of_hooks_are_masked_like_other_commands() -> None:
+    hook = '[{"command": ["login", "hunter2"]}]'
+    seen = masked(
+        {"Labels": {**KEPT, "shoal.run.post-start": hook, "shoal.run.pre-stop": hook}}
+    )
+    assert "hunter2" not in str(seen)
+    assert KEPT.items() <= seen["Labels"].items()
+
+
 def test_names_labels_and_networks_stay() -> None:
     seen = masked(SPEC)
     task = seen["TaskTemplate"]

@@ -33,7 +33,15 @@ async def test_open_connections_take_nothing_of_the_grace_after_the_signal(
     container = SimpleNamespace(record=record, state=SimpleNamespace(running=True, pid=1))
     stops = Stops()
     begun = asyncio.get_running_loop().time()
-    await connection_draining.stop(cast("Lifecycle", stops), cast("Container", container))
+    hooks_at = []
+
+    async def hooks() -> None:
+        assert not stops.asked
+        hooks_at.append(asyncio.get_running_loop().time())
+
+    await connection_draining.stop(
+        cast("Lifecycle", stops), cast("Container", container), hooks
+    )
     ((at, seconds),) = stops.asked
-    assert at - begun >= waits
+    assert at - begun >= hooks_at[0] - begun >= waits
     assert seconds is None, "the container's own"

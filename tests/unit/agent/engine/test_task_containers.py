@@ -90,6 +90,7 @@ class Bench:
 
     def __init__(self, path: Path) -> None:
         self.process = Process()
+        self.execs = None  # the task has no hooks
         self.registry = Registry(random.Random(1))
         self.lifecycle = Lifecycle(
             cast("Runtime", self.process),

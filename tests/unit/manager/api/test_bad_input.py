@@ -19,7 +19,6 @@ from agent.engine import request_validation
 from agent.engine.container_create import config_of
 from agent.engine.limits import Machine
 from manager.api.app import cluster_api
-from manager.control.secrets_and_configs import check_spec
 from shoal.common.engine_http.body import decode
 from shoal.common.engine_http.error_responses import status_of
 from shoal.common.engine_http.router import Router
@@ -34,6 +33,7 @@ from shoal.model.validate.cluster import check_cluster, check_init
 from shoal.model.validate.local_network import check_local_network
 from shoal.model.validate.network import check_network
 from shoal.model.validate.node import check_node
+from shoal.model.validate.secrets_and_configs import check_spec
 from shoal.model.validate.service import check_service
 from tests.badinput.routes import CLUSTER, HOST, UNBUILT, Entry
 from tests.badinput.spoiling import Spoiled, spoil

@@ -146,6 +146,14 @@ def test_two_services_share_what_a_node_has_and_its_ports() -> None:
     assert "host-mode port 8080/tcp in use" in updated(decision)["b1"].status.err
 
 
+def test_a_port_of_one_address_is_taken_like_a_host_port() -> None:
+    service = make_service(spec=make_spec(labels={"shoal.run.publish": "127.0.0.1:8080:80"}))
+    running = make_task("a1", service, state=S.RUNNING, node="n1")
+    waiting = make_task("a2", service, state=S.PENDING, node=None)
+    decision = decide(make_node("n1"), running, waiting)
+    assert "port 8080/tcp in use" in updated(decision)["a2"].status.err
+
+
 def test_generic_resources_are_given_by_name() -> None:
     service = make_service(
         spec=make_spec(reserve=make_resources(0, 0, generic={"gpu": 1, "ssd": 2}))

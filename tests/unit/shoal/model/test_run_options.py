@@ -74,6 +74,18 @@ def test_devices_by_their_vendors_names() -> None:
         ("device", "/dev/a:/dev/b:rx", "is no device"),
         ("device", "/dev/a:/dev/b:/dev/c:r", "is no device"),
         ("security-opt", "", "a value is missing"),
+        ("annotation", '["a=b", 1]', "give a JSON list of strings"),
+        ("device-read-bps", "/dev/sda", "is no device with a number"),
+        ("device-read-bps", "/dev/sda:fast", "is no device with a number"),
+        ("domainname", "a b", "give a domain name"),
+        ("gpus", "some", "give all or a number"),
+        ("post-start", "touch /ready", "give JSON such as"),
+        ("pre-stop", '[{"command": []}]', "length >= 1"),
+        ("pre-stop", '[{"command": ["a"], "usr": "b"}]', "unknown field `usr`"),
+        ("pre-stop", '[{"command": ["\\u0000"]}]', "NUL"),
+        ("publish", "8080:80", "is no port of an address"),
+        ("publish", "127.0.0:8080:80", "is no port of an address"),
+        ("publish", "127.0.0.1:80800:80", "is no port of an address"),
     ],
 )
 def test_a_wrong_value_is_refused(flag: str, value: str, sentence: str) -> None:
