@@ -1,0 +1,126 @@
+"""Converts a loaded Compose document to an app, or refuses it with every reason. Pure.
+
+The client has merged and interpolated the document and brought it into the long form. What
+depends on the cluster's state (ids, free ports, external objects) is left to `manager.apps`.
+"""
+
+from collections.abc import Mapping
+
+from manager.compose.app_spec import AppService, AppSpec, Condition
+from manager.compose.dependencies import ordered_dependencies
+from manager.compose.document import Document, is_external
+from manager.compose.element import MAX_REFUSALS, Element, Findings, TooManyRefusals
+from manager.compose.mounts import volume_options
+from manager.compose.networks import DEFAULT, further_names, network_spec
+from manager.compose.secrets_and_configs import payload_specs
+from manager.compose.service import NO_MODELS, UNRESOLVED, as_job, convert_service, pull_policy
+from manager.compose.spec_checks import check_converted_service
+from shoal.model.errors import InvalidArgument
+from shoal.model.spec.network import PREDEFINED_IDS, NetworkSpec
+
+MAX_SERVICES = 500
+
+
+def convert(
+    name: str,
+    document: Mapping[str, object],
+    files: Mapping[str, bytes],
+    images: Mapping[str, str],
+) -> AppSpec:
+    """Return the app. `images` has the references of images that were built, by service.
+
+    Raises:
+        InvalidArgument: with one line for each element that is refused.
+    """
+    findings = Findings()
+    root = Element(document, "", findings)
+    try:
+        _check_top_level(root)
+        app = _app(Document(name, root, files), images, findings)
+        root.refuse_unknown_keys()
+    except TooManyRefusals:
+        last = f"only the first {MAX_REFUSALS} faults are shown"
+        raise InvalidArgument("\n".join((*findings.refusals, last))) from None
+    if findings.refusals:
+        raise InvalidArgument("\n".join(findings.refusals))
+    return app
+
+
+def _check_top_level(root: Element) -> None:
+    root["name"].settle()  # the client has chosen the app's name
+    root["version"].settle()  # without meaning, by the specification
+    root["include"].refuse_if_set(UNRESOLVED)
+    root["models"].refuse_if_set(NO_MODELS)
+    count = len(root["services"].entries())
+    if count > MAX_SERVICES:
+        raise InvalidArgument(
+            f"services: an app has at most {MAX_SERVICES}, not {count}: split it"
+        )
+    if not count:
+        root["services"].refuse("there are none: add one, or enable a profile")
+
+
+def _app(document: Document, images: Mapping[str, str], findings: Findings) -> AppSpec:
+    dependencies, aliases = ordered_dependencies(document), further_names(document)
+    jobs = {
+        one.service
+        for waits in dependencies.values()
+        for one in waits
+        if one.condition is Condition.COMPLETED
+    }
+    for key in document.root["volumes"].entries():
+        volume_options(document, key)  # checks those that no service mounts, too
+    secrets = payload_specs(document, "secrets")
+    configs = {one.name: one for one in payload_specs(document, "configs")}
+    networks = _declared_networks(document)
+    services: dict[str, AppService] = {}
+    keys_by_name: dict[str, str] = {}
+    for key, waits in dependencies.items():
+        service, refused_before = document.root["services"][key], len(findings.refusals)
+        converted = convert_service(document, key, images.get(key, ""), aliases.get(key, ()))
+        spec = as_job(service, converted.spec) if key in jobs else converted.spec
+        if len(findings.refusals) == refused_before:  # else the spec has gaps
+            check_converted_service(service, spec)
+        if (first := keys_by_name.setdefault(spec.name.lower(), key)) != key:
+            service.refuse(f"{first} is named {spec.name} too: rename one of the two")
+        services[key] = AppService(
+            spec=spec, depends_on=waits, pull_policy=pull_policy(service)
+        )
+        configs.update({one.name: one for one in converted.configs})
+        if converted.network is not None:
+            networks[converted.network.name] = converted.network
+    used = {
+        one.target for each in services.values() for one in each.spec.task_template.networks
+    }
+    return AppSpec(
+        name=document.app,
+        services=services,
+        networks=tuple(networks[name] for name in sorted(used & networks.keys())),
+        secrets=secrets,
+        configs=tuple(configs.values()),
+        external_networks=tuple(sorted(used - networks.keys() - PREDEFINED_IDS.keys())),
+        external_secrets=_external(document, "secrets"),
+        external_configs=_external(document, "configs"),
+        notices=tuple(findings.notices),
+    )
+
+
+def _declared_networks(document: Document) -> dict[str, NetworkSpec]:
+    found: dict[str, NetworkSpec] = {}
+    section = document.root["networks"]
+    for key in section.entries():
+        spec = network_spec(document, key)
+        if spec is not None and found.setdefault(spec.name, spec) != spec:
+            section[key].refuse(
+                f"another one is named {spec.name!r} too: give each its own name"
+            )
+    if (default := network_spec(document, DEFAULT)) is not None:
+        found.setdefault(default.name, default)
+    return found
+
+
+def _external(document: Document, section: str) -> tuple[str, ...]:
+    declared = document.root[section].entries().items()
+    return tuple(
+        sorted({document.name_of(section, key) for key, one in declared if is_external(one)})
+    )

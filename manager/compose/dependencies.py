@@ -1,0 +1,43 @@
+"""Converts `depends_on`, and orders the services by it. Pure."""
+
+from collections.abc import Iterator, Mapping
+from graphlib import CycleError, TopologicalSorter
+
+from manager.compose.app_spec import Condition, Dependency
+from manager.compose.document import Document
+from manager.compose.element import Element
+
+
+def ordered_dependencies(document: Document) -> dict[str, tuple[Dependency, ...]]:
+    """Return what each service waits for; each comes after its dependencies."""
+    services = document.root["services"].entries()
+    found = {key: tuple(_dependencies(document, services, key)) for key in sorted(services)}
+    graph = {key: [one.service for one in waits] for key, waits in found.items()}
+    try:
+        return {key: found[key] for key in TopologicalSorter(graph).static_order()}
+    except CycleError as error:
+        circle = error.args[1][::-1]
+        services[circle[0]]["depends_on"].refuse(
+            f"{' -> '.join(circle)} wait for each other: remove one of these dependencies"
+        )
+        return found
+
+
+def _dependencies(
+    document: Document, services: Mapping[str, Element], key: str
+) -> Iterator[Dependency]:
+    for other, given in sorted(services[key]["depends_on"].entries().items()):
+        dependency = Dependency(
+            service=other,
+            condition=Condition(given["condition"].choice(*Condition) or Condition.STARTED),
+            restart=given["restart"].flag(),
+            required=given["required"].flag() or not given["required"].is_given,
+        )
+        if other not in services and not dependency.required:
+            given.notice("not waited for: it is optional and no part of this deploy")
+        elif document.check_declared("services", other, given):
+            check = services[other]["healthcheck"]
+            is_off = check["disable"].flag() or check["test"].texts()[:1] == ("NONE",)
+            if is_off and dependency.condition is Condition.HEALTHY:
+                given.refuse("its health check is disabled: enable it, or use service_started")
+            yield dependency

@@ -1,0 +1,203 @@
+"""A value in a Compose document, with its path and typed access to it. Pure.
+
+Faults are collected, not raised, so that users see all of them at once. Invariant: a key that
+no code has asked for is refused by `refuse_unknown_keys`, so none is ignored in silence.
+"""
+
+import difflib
+import re
+from collections.abc import Callable, Iterable, Mapping
+from decimal import Decimal
+
+import msgspec
+
+from shoal.model.units import parse_duration, parse_size
+
+MAX_REFUSALS = 100
+_MAX_SHOWN = 80
+_INTEGER = re.compile(r"[-+]?\d{1,18}", re.ASCII)
+_DECIMAL = re.compile(r"(\d{1,9}(\.\d*)?|\.\d+)(e-?\d{1,2})?", re.ASCII)
+_BOOLEANS = {
+    **dict.fromkeys(("true", "yes", "on", "y"), True),
+    **dict.fromkeys(("false", "no", "off", "n"), False),
+}
+
+
+class Findings(msgspec.Struct):
+    """Sentences for the user, each beginning with a path; the dicts are ordered sets."""
+
+    refusals: dict[str, None] = {}
+    notices: dict[str, None] = {}
+
+
+class TooManyRefusals(Exception):
+    """Ends the conversion of a document that is wrong all over."""
+
+
+class Element:
+    """One value. If it is absent or of the wrong type, the accessors return an empty result."""
+
+    def __init__(self, value: object, path: str, findings: Findings) -> None:
+        self.value = value
+        self.path = path
+        self._findings = findings
+        self._children: dict[str, Element] = {}
+        self._items: list[Element] = []
+        self._is_settled = False
+
+    @property
+    def is_given(self) -> bool:
+        return self.value is not None
+
+    def __getitem__(self, key: str) -> "Element":
+        if key not in self._children:
+            path = f"{self.path}.{_shown(key)}".removeprefix(".")
+            self._children[key] = Element(self._mapping().get(key), path, self._findings)
+        return self._children[key]
+
+    def entries(self) -> dict[str, "Element"]:
+        """Return the values of a mapping whose keys the user chooses."""
+        return {key: self[key] for key in self._mapping()}
+
+    def items(self) -> list["Element"]:
+        """Return the values of a list."""
+        if not isinstance(self.value, list | tuple):
+            self._refuse_type("a list")
+        elif not self._items:
+            self._items = [
+                Element(value, f"{self.path}[{position}]", self._findings)
+                for position, value in enumerate(self.value)
+            ]
+        return self._items
+
+    def text(self) -> str:
+        if isinstance(self.value, bool):
+            return str(self.value).lower()
+        if isinstance(self.value, str | int | float):
+            return str(self.value)
+        self._refuse_type("a single value")
+        return ""
+
+    def required_text(self, what: str) -> str:
+        if self.value in (None, ""):
+            self.refuse(f"is missing: give {what}")
+        return self.text()
+
+    def texts(self) -> tuple[str, ...]:
+        """Return a list of strings; a single string counts as a list of one."""
+        if isinstance(self.value, str):
+            return (self.value,) if self.value else ()
+        return tuple(item.text() for item in self.items())
+
+    def text_map(self) -> dict[str, str]:
+        return {key: value.text() for key, value in sorted(self.entries().items())}
+
+    def choice(self, *known: str) -> str:
+        word = self.text().lower()
+        if word and word not in known:
+            self._refuse_type(" or ".join(known))
+            return ""
+        return word
+
+    def flag(self) -> bool:
+        word = self.text().lower()
+        if word and word not in _BOOLEANS:
+            self._refuse_type("true or false")
+        return _BOOLEANS.get(word, False)
+
+    def integer(self) -> int | None:
+        return self._number(_parse_integer, "a whole number")
+
+    def size(self) -> int | None:
+        """Return bytes; -1 stands for no limit."""
+        return -1 if self.text() == "-1" else self._number(parse_size, "a size such as 512m")
+
+    def duration(self) -> int | None:
+        """Return nanoseconds."""
+        return self._number(parse_duration, "a duration with a unit, such as 30s or 1m30s")
+
+    def billionths(self) -> int | None:
+        return self._number(_parse_billionths, "a number such as 0.5")
+
+    def file_mode(self) -> int | None:
+        """Return a mode: YAML has converted a number already, and a string is octal."""
+        if isinstance(self.value, str):
+            return self._number(lambda text: int(text, 8), "a file mode such as 0440")
+        return self.integer()
+
+    def refuse(self, sentence: str) -> None:
+        """Record why this cannot be deployed, and what to do instead."""
+        self._findings.refusals[f"{self.path}: {sentence}"] = None
+        if len(self._findings.refusals) >= MAX_REFUSALS:
+            raise TooManyRefusals
+
+    def refuse_if_set(self, sentence: str) -> None:
+        if self.value:
+            self.refuse(sentence)
+
+    def notice(self, sentence: str) -> None:
+        """Record how this works otherwise than under Compose."""
+        self._findings.notices[f"{self.path}: {sentence}"] = None
+
+    def settle(self) -> None:
+        """Accept this with the keys that were not read: they are dealt with in another way."""
+        self._is_settled = True
+
+    def refuse_unknown_keys(self) -> None:
+        """Refuse the keys that nobody has read, in all mappings that were read at all."""
+        if self._is_settled:
+            return
+        for key in self._mapping() if self._children else ():
+            is_extension = key.startswith("x-") and not key.lower().startswith("x-shoal")
+            if key not in self._children and not is_extension:
+                path = f"{self.path}.{_shown(key)}".removeprefix(".")
+                hint = (
+                    did_you_mean(key, self._children) or "remove it, or check its indentation"
+                )
+                Element(None, path, self._findings).refuse(f"there is no such key: {hint}")
+        for child in (*self._children.values(), *self._items):
+            child.refuse_unknown_keys()
+
+    def _mapping(self) -> Mapping[str, object]:
+        if isinstance(self.value, Mapping):
+            return self.value
+        self._refuse_type("a mapping")
+        return {}
+
+    def _number(self, parse: Callable[[str], int], expected: str) -> int | None:
+        text = self.text().strip()
+        try:
+            return parse(text) if text else None
+        except ValueError:
+            self._refuse_type(expected)
+            return None
+
+    def _refuse_type(self, expected: str) -> None:
+        if isinstance(self.value, Mapping):
+            self.refuse(f"give {expected}, not a mapping")
+        elif isinstance(self.value, list | tuple):
+            self.refuse(f"give {expected}, not a list")
+        elif self.is_given:
+            self.refuse(f"give {expected}, not {self.text()[:_MAX_SHOWN]!r}")
+
+
+def did_you_mean(word: str, known: Iterable[str]) -> str:
+    """Return the question for the closest known word; empty if none is close."""
+    close = difflib.get_close_matches(word[:_MAX_SHOWN].lower(), list(known), n=1, cutoff=0.7)
+    return f"did you mean {close[0]}?" if close else ""
+
+
+def _shown(key: str) -> str:
+    return key[:_MAX_SHOWN] if key.isprintable() else ascii(key[:_MAX_SHOWN])
+
+
+def _parse_integer(text: str) -> int:
+    if not _INTEGER.fullmatch(text):
+        raise ValueError(text)
+    return int(text)
+
+
+def _parse_billionths(text: str) -> int:
+    if not _DECIMAL.fullmatch(text):
+        raise ValueError(text)
+    return round(Decimal(text).scaleb(9))

@@ -1,0 +1,186 @@
+"""Converts `volumes`, `volumes_from` and `tmpfs` of a service, and top-level volumes. Pure."""
+
+import posixpath
+from collections.abc import Iterator
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.compose.document import Document, is_external, note_settings_of_external
+from manager.compose.element import Element
+from manager.compose.secrets_and_configs import config_of_bind
+from shoal.model.container import BindOptions, DriverConfig, Mount, TmpfsOptions, VolumeOptions
+from shoal.model.spec.secrets_and_configs import PayloadSpec
+from shoal.model.spec.task import ConfigReference
+
+_REFUSED_TYPES = {
+    "cluster": "there are no CSI volumes: use a named volume, with NFS in its driver_opts",
+    "image": "services cannot mount images: use COPY --from=IMAGE in a Dockerfile",
+    "npipe": "named pipes are for Windows: bind a Unix socket",
+}
+_OF_EVERY_HOST = ("/dev/", "/etc/", "/lib/", "/proc/", "/run/", "/sys/", "/var/run/")
+
+
+class Mounts(msgspec.Struct):
+    """The mounts of a service, and the configs that stand in for binds of project files."""
+
+    mounts: list[Mount] = []
+    configs: list[PayloadSpec] = []
+    references: list[ConfigReference] = []
+
+
+def mounts_of(document: Document, service: Element) -> Mounts:
+    """Return all that a service mounts."""
+    found = Mounts()
+    own = [(item, _mount(document, item)) for item in service["volumes"].items()]
+    inherited = {mount.target: (item, mount) for item, mount in _inherited(document, service)}
+    for _, mount in own:
+        inherited.pop(mount.target, None)
+    for item, mount in (*own, *inherited.values()):
+        if mount.type != "bind" or mount.source.startswith("/"):
+            found.mounts.append(mount)
+        elif mount.read_only and mount.source in document.files:
+            config, reference = config_of_bind(document, item)
+            found.configs.append(config)
+            found.references.append(reference)
+        else:
+            _refuse_relative_bind(item, mount)
+    found.mounts += map(_tmpfs, service["tmpfs"].texts())
+    return found
+
+
+def _refuse_relative_bind(item: Element, mount: Mount) -> None:
+    if mount.read_only:
+        item.refuse(
+            f"{mount.source!r} is no regular file, and hosts do not have the project's folder:"
+            " mount each file with :ro, or COPY the directory in a Dockerfile"
+        )
+    else:
+        item.refuse(
+            f"hosts do not have the project's folder, so they cannot write to {mount.source!r}:"
+            f" use a named volume for data (NAME:{mount.target}), :ro for a single file, COPY"
+            " and develop.watch for code, or an absolute path of the host"
+        )
+
+
+def _mount(document: Document, item: Element) -> Mount:
+    kind = item["type"].choice("volume", "bind", "tmpfs", *_REFUSED_TYPES) or "volume"
+    mount = Mount(
+        type=kind,
+        source=item["source"].text(),
+        target=item["target"].required_text("the path in the container"),
+        read_only=item["read_only"].flag(),
+        consistency=item["consistency"].text(),
+    )
+    if kind in _REFUSED_TYPES:
+        item.refuse(_REFUSED_TYPES[kind])
+        item.settle()
+        return mount
+    if item["bind"]["selinux"].choice("z"):
+        item.notice("nothing is relabelled (:z), because containers get no SELinux labels")
+    bind, tmpfs = _bind_options(item["bind"]), item["tmpfs"]
+    given = {"bind": bind, **{key: item[key].value for key in ("volume", "tmpfs", "image")}}
+    for other, options in given.items():
+        if options and other != kind:
+            item[other].refuse(f"these are no options of a {kind} mount: remove them")
+    if kind == "volume":
+        return _volume(document, item, mount)
+    if kind == "bind":
+        _note_host_path(item, mount)
+        return replace(mount, bind_options=bind)
+    limits = TmpfsOptions(
+        size_bytes=tmpfs["size"].size() or 0, mode=tmpfs["mode"].file_mode() or 0
+    )
+    return replace(mount, tmpfs_options=limits if tmpfs.is_given else None)
+
+
+def _note_host_path(item: Element, mount: Mount) -> None:
+    is_data = mount.source.startswith("/") and not f"{mount.source}/".startswith(_OF_EVERY_HOST)
+    if is_data and not mount.read_only and not item["bind"]["create_host_path"].is_given:
+        item.notice(
+            f"{mount.source!r} must exist on the task's host: choose the host with"
+            " deploy.placement.constraints; bind.create_host_path: true creates the directory"
+        )
+
+
+def _bind_options(bind: Element) -> BindOptions | None:
+    recursive = bind["recursive"].choice("enabled", "disabled", "writable", "readonly")
+    options = BindOptions(
+        propagation=bind["propagation"].text(),
+        create_mountpoint=bind["create_host_path"].flag(),
+        non_recursive=recursive == "disabled",
+        read_only_non_recursive=recursive == "writable",
+        read_only_force_recursive=recursive == "readonly",
+    )
+    return None if options == BindOptions() else options
+
+
+def _volume(document: Document, item: Element, mount: Mount) -> Mount:
+    given = item["volume"]
+    is_named = bool(mount.source) and document.check_declared("volumes", mount.source, item)
+    declared = volume_options(document, mount.source) if is_named else VolumeOptions()
+    options = replace(
+        declared,
+        no_copy=given["nocopy"].flag(),
+        subpath=given["subpath"].text(),
+        labels={**given["labels"].text_map(), **declared.labels},
+    )
+    if not is_named:
+        return replace(mount, volume_options=None if options == declared else options)
+    return replace(
+        mount, source=document.name_of("volumes", mount.source), volume_options=options
+    )
+
+
+def volume_options(document: Document, key: str) -> VolumeOptions:
+    """Return how hosts create a top-level volume when a task first needs it."""
+    declared, name = document.root["volumes"][key], document.name_of("volumes", key)
+    if is_external(declared):
+        note_settings_of_external(declared, "driver", "driver_opts", "labels")
+        declared.notice(
+            f"a host that lacks {name!r} creates it empty: name the host that has it in"
+            " deploy.placement.constraints"
+        )
+        return VolumeOptions()
+    driver, options = declared["driver"], declared["driver_opts"]
+    if driver.text() not in ("", "local"):
+        driver.refuse("there are no volume plugins: use local, with NFS or CIFS in driver_opts")
+    config = DriverConfig(name=driver.text(), options=options.text_map())
+    if config.options.get("device", "").startswith("."):
+        options["device"].refuse(
+            "hosts do not have the project's folder: give an absolute path"
+        )
+    return VolumeOptions(
+        labels=document.labels(declared["labels"]),
+        driver_config=config if config.name or options.is_given else None,
+    )
+
+
+def _inherited(document: Document, service: Element) -> Iterator[tuple[Element, Mount]]:
+    """Yield the mounts of `volumes_from`, each with the element that describes it."""
+    instead = "mount a named volume in both"
+    for entry in service["volumes_from"].items():
+        key, _, access = entry.text().partition(":")
+        if access not in ("", "ro", "rw"):
+            entry.refuse(f"give SERVICE or SERVICE:ro; for a container, {instead}")
+        elif document.check_declared("services", key, entry):
+            other = document.root["services"][key]
+            found = [(item, _mount(document, item)) for item in other["volumes"].items()]
+            found = [(item, mount) for item, mount in found if mount.type != "tmpfs"]
+            if not found or other["volumes_from"].value or any(not m.source for _, m in found):
+                entry.refuse(
+                    f"only named volumes and binds that {key} lists are shared: {instead}"
+                )
+            entry.notice(f"shares the volumes that {key} lists, not those of its image")
+            for item, mount in found:
+                yield item, replace(mount, read_only=mount.read_only or access == "ro")
+
+
+def _tmpfs(text: str) -> Mount:
+    target, _, given = text.partition(":")
+    options = tuple(tuple(one.split("=", 1)) for one in given.split(",") if one)
+    return Mount(
+        type="tmpfs",
+        target=posixpath.normpath(target),
+        tmpfs_options=TmpfsOptions(options=options) if options else None,
+    )

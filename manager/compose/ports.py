@@ -1,0 +1,122 @@
+"""Converts `ports`, `expose` and `x-shoal-host`. Pure.
+
+Invariant: a port with a host address never gets into the endpoint spec, whose ports are open
+on all addresses.
+"""
+
+from ipaddress import ip_address
+
+import msgspec
+
+from manager.compose.element import Element
+from shoal.model.ingress.host_label import parse_hosts
+from shoal.model.numbers import parse_integer_in_range
+from shoal.model.run_options import AddressPort
+from shoal.model.spec.service import PortConfig
+
+MAX_PORTS = 2000
+_LAST_PORT = 65535
+_PROTOCOLS = ("tcp", "udp", "sctp")
+
+
+class Ports(msgspec.Struct):
+    """The ports that a service publishes on all addresses, and those on one."""
+
+    public: list[PortConfig] = []
+    of_addresses: list[AddressPort] = []
+
+
+def ports_of(service: Element, default_address: str) -> Ports:
+    """Return the published ports, in the order of the docker CLI."""
+    found, given = Ports(), service["ports"]
+    if given.value and service["network_mode"].text() == "host":
+        given.notice("not applied: with network_mode: host, the program opens the host's ports")
+        return found
+    for item in given.items():
+        _add_port(found, item, default_address)
+        if len(found.public) + len(found.of_addresses) > MAX_PORTS:
+            given.refuse(f"at most {MAX_PORTS} can be published: use network_mode: host")
+            return Ports()
+    # `0.0.0.0:80:80` and `[::]:80:80` are one port here.
+    found.public = sorted(dict.fromkeys(found.public), key=lambda port: port.published_port)
+    return found
+
+
+def _add_port(found: Ports, item: Element, default_address: str) -> None:
+    protocol = item["protocol"].choice(*_PROTOCOLS) or "tcp"
+    mode = item["mode"].choice("ingress", "host") or "ingress"
+    name, target = item["name"].text(), item["target"].integer() or 0
+    address = _address(item["host_ip"], default_address)
+    if item["app_protocol"].text():
+        item["app_protocol"].notice("only a hint: the port passes on any protocol unchanged")
+    if not 0 < target <= _LAST_PORT:
+        item["target"].refuse(f"give the container's port, from 1 to {_LAST_PORT}")
+    for published in _port_range(item["published"], item["published"].text() or "0"):
+        if address:
+            found.of_addresses.append(AddressPort(address, published, target, protocol))
+        else:
+            found.public.append(
+                PortConfig(
+                    name=name,
+                    protocol=protocol,
+                    target_port=target,
+                    published_port=published,
+                    publish_mode=mode,
+                )
+            )
+
+
+def _address(given: Element, default: str) -> str:
+    """Return the host address of a port; empty for all addresses."""
+    text = given.text() or default
+    try:
+        address = ip_address(text.strip("[]") if text else "::")
+    except ValueError:
+        given.refuse(f"give an IP address such as 127.0.0.1, not {text!r}")
+        return ""
+    return "" if address.is_unspecified else str(address)
+
+
+def _port_range(element: Element, text: str) -> range:
+    start, dash, end = text.partition("-")
+    first = parse_integer_in_range(start, 0, _LAST_PORT)
+    last = parse_integer_in_range(end, first or 0, _LAST_PORT) if dash else first
+    if first is None or last is None:
+        element.refuse(f"give a port up to {_LAST_PORT} or a range such as 80-89, not {text!r}")
+        return range(0)
+    return range(first, last + 1)
+
+
+def ingress_hosts(service: Element, ports: Ports) -> str:
+    """Return `x-shoal-host` as the value of its label, with the port that the file names."""
+    given = service["x-shoal-host"]
+    candidates = _exposed(service)
+    if not candidates and not ports.public:
+        candidates = {one.target for one in ports.of_addresses if one.protocol == "tcp"}
+    if not (text := ",".join(given.texts())):
+        return ""
+    try:
+        routes = parse_hosts(text)
+    except ValueError as error:
+        given.refuse(str(error))
+        return ""
+    entries = []
+    for route in routes:
+        port = route.port or min(candidates, default=0)
+        entries.append(f"{route.host}{route.path}" + (f":{port}" if port else ""))
+        if not route.port and len(candidates) > 1:
+            given.refuse(f"the service has several ports: name one, as in {entries[-1]}")
+    return ",".join(entries)
+
+
+def _exposed(service: Element) -> set[int]:
+    """Return the exposed TCP ports; of a range two, which shows that there are several."""
+    found: set[int] = set()
+    for item in service["expose"].items():
+        text, _, protocol = item.text().lower().partition("/")
+        numbers = _port_range(item, text)
+        if protocol in ("", "tcp"):
+            found.update(numbers[:2])
+        elif protocol not in _PROTOCOLS:
+            item.refuse(f"give tcp, udp or sctp after the slash, not {protocol!r}")
+    return found

@@ -1,0 +1,6 @@
+"""The labels of `docker stack deploy`. Apps have the same, so either tool can take over."""
+
+APP_LABEL = "com.docker.stack.namespace"
+"""The app that an object belongs to."""
+IMAGE_LABEL = "com.docker.stack.image"
+"""A service's image as its file names it, before a digest is added."""
