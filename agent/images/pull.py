@@ -7,7 +7,7 @@ image does not count towards pull limits. `ImageStore.pull` adds the result to t
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
@@ -29,7 +29,7 @@ from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository, open_repository
 from agent.images.trust.attachments import is_attachment
 from agent.images.trust.image_trust import ImageTrust
-from agent.images.trust.pull_check import PullCheck
+from agent.images.trust.pull_check import OpenRepository, PullCheck
 from agent.images.trust.signatures import Evidence
 from shoal.common.credential_helpers import helper_for
 from shoal.model.errors import InvalidArgument, NotFound
@@ -90,13 +90,14 @@ class Puller:
         async with open_repository(
             reference, auth, self._settings, on_wait, peers=peers
         ) as repository:
-            registry = partial(open_repository, reference, auth, self._settings)
-            has_more = bool(peers.endpoints) and not peers.made_here
+            registry: OpenRepository = partial(nullcontext, repository)
+            if peers.endpoints:
+                registry = partial(open_repository, reference, auth, self._settings)
             check = PullCheck(
                 self._trust,
                 reference,
                 repository,
-                registry if has_more else None,
+                None if peers.made_here else registry,
                 Path(self._settings.lookaside),
             )
             pull = Pull(reference, repository, self._downloads, self._blobs, on_progress, check)

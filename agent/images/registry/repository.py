@@ -83,6 +83,27 @@ class Repository:
             )
         return content
 
+    async def find_manifest(self, name: str) -> bytes | None:
+        """As `manifest`; None if there is none."""
+        try:
+            return await self.manifest(name)
+        except RegistryError as error:
+            if error.status != _NOT_FOUND:
+                raise
+            return None
+
+    async def referrers(self, digest: str) -> bytes | None:
+        """Return the index of the manifests that refer to this one; None if there is none."""
+        request = Request(path=f"{self._path}/referrers/{digest}", headers=_ACCEPT)
+        try:
+            async with self._connection.ask(request) as response:
+                return await read_small_body(response, documents.DOCUMENT_LIMIT)
+        except RegistryError as error:
+            if error.is_temporary:
+                raise
+        # Where a registry lacks that route, its clients keep the index under a tag.
+        return await self.find_manifest(digest.replace(":", "-"))
+
     async def config(self, digest: str) -> bytes:
         """Return an image configuration, or another small blob."""
         async with self.blob(digest) as response:

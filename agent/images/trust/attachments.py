@@ -1,27 +1,31 @@
-"""Signatures as artifacts of a repository: `sha256-<hex>.sig`, as `cosign` stores them.
+"""Signatures as artifacts of a repository, as `cosign` stores them.
 
-A host of the cluster shows other hosts the signatures that it keeps in the same form. Its
+Version 2 uses the tag `sha256-<hex>.sig`; version 3 makes a bundle that refers to the image.
+
+A host of the cluster shows other hosts the signatures that it keeps under that tag. Its
 layers contain their content (`data`), so one request is enough.
 """
 
 import re
 from collections.abc import Mapping, Sequence
+from typing import TypeVar
 
 import msgspec
 
 from agent.images import manifest as documents
-from agent.images.registry.errors import RegistryError, pull_error
 from agent.images.registry.repository import Repository
-from agent.images.trust.signatures import COSIGN, OPENPGP, Signature
+from agent.images.trust.bundle import SIGNATURE_PREDICATE
+from agent.images.trust.signatures import BUNDLE, COSIGN, OPENPGP, Signature
 from shoal.model.errors import InvalidArgument
-from shoal.model.reference import Reference
 
 _TAG = re.compile(r"sha256-([0-9a-f]{64})\.sig")
 _ATTACHMENT = re.compile(r"sha256-[0-9a-f]{64}(?:\.(?:sig|att|sbom))?")
 _ANNOTATION = "dev.cosignproject.cosign/signature"
+_PREDICATE = "dev.sigstore.bundle.predicateType"
 _EMPTY_CONFIG = b"{}"
 _MAX_SIGNATURES = 100
-_NOT_FOUND = 404
+
+T = TypeVar("T")
 
 
 class _Layer(msgspec.Struct, frozen=True, kw_only=True, rename="camel", omit_defaults=True):
@@ -37,6 +41,17 @@ class _Artifact(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     media_type: str = documents.OCI_MANIFEST
     config: _Layer
     layers: tuple[_Layer, ...]
+
+
+class _Referrer(msgspec.Struct, frozen=True, kw_only=True):
+    """Any manifest that refers to an image."""
+
+    layers: tuple[_Layer, ...] | None = None
+    annotations: Mapping[str, str] | None = None
+
+
+class _Referrers(msgspec.Struct, frozen=True, kw_only=True):
+    manifests: tuple[_Layer, ...] | None = None
 
 
 def signed_digest(tag: str) -> str:
@@ -75,25 +90,41 @@ def encode_artifact(signatures: Sequence[Signature]) -> bytes:
     return msgspec.json.encode(_Artifact(config=config, layers=layers))
 
 
-async def read_artifact(
-    repository: Repository, reference: Reference, digest: str
-) -> tuple[Signature, ...]:
-    """Return the signatures that a repository has for a digest.
+async def read_tagged(repository: Repository, digest: str) -> tuple[Signature, ...]:
+    """Return the signatures under the tag that belongs to a digest."""
+    content = await repository.find_manifest(f"{digest.replace(':', '-')}.sig")
+    if content is None:
+        return ()
+    return await _read_all(repository, _decode(content, _Artifact, digest).layers)
 
-    Raises:
-        ClusterError: the repository cannot be read.
+
+async def read_referring(repository: Repository, digest: str) -> tuple[Signature, ...]:
+    """Return the signatures that refer to a digest.
+
+    Each referrer is read, because their list may have the wrong artifact types.
     """
+    index = _decode(await repository.referrers(digest) or b"{}", _Referrers, digest)
+    layers: list[_Layer] = []
+    for each in (index.manifests or ())[-_MAX_SIGNATURES:]:
+        documents.check_sha256(each.digest)
+        content = await repository.find_manifest(each.digest)
+        referrer = _decode(content or b"{}", _Referrer, digest)
+        # Attestations are bundles too, and may have many megabytes.
+        if (referrer.annotations or {}).get(_PREDICATE) in (None, SIGNATURE_PREDICATE):
+            layers += referrer.layers or ()
+    return await _read_all(repository, layers)
+
+
+def _decode(content: bytes, model: type[T], digest: str) -> T:
     try:
-        content = await repository.manifest(f"{digest.replace(':', '-')}.sig")
-        artifact = msgspec.json.decode(content, type=_Artifact)
-        layers = [each for each in artifact.layers if each.media_type in (COSIGN, OPENPGP)]
-        return tuple([await _read(repository, each) for each in layers[:_MAX_SIGNATURES]])
-    except RegistryError as error:
-        if error.status == _NOT_FOUND:
-            return ()
-        raise pull_error(reference, error) from error
-    except msgspec.MsgspecError as error:
+        return msgspec.json.decode(content, type=model)
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise InvalidArgument(f"the signatures of {digest} are no artifact: {error}") from error
+
+
+async def _read_all(repository: Repository, layers: Sequence[_Layer]) -> tuple[Signature, ...]:
+    known = [each for each in layers if each.media_type in (BUNDLE, COSIGN, OPENPGP)]
+    return tuple([await _read(repository, each) for each in known[:_MAX_SIGNATURES]])
 
 
 async def _read(repository: Repository, layer: _Layer) -> Signature:

@@ -8,9 +8,10 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
+from agent.images.trust.bundle import verify_bundle
 from agent.images.trust.key_files import read_keys
 from agent.images.trust.policy import SigstoreSigned
-from agent.images.trust.signatures import Claim, Signature, read_claim
+from agent.images.trust.signatures import BUNDLE, BY_OTHER_KEY, Claim, Signature, read_claim
 from shoal.model.errors import InvalidArgument, Unimplemented
 
 PublicKey = ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey | rsa.RSAPublicKey
@@ -45,13 +46,18 @@ class CosignVerifier:
         Raises:
             InvalidArgument: none of the keys has made it.
         """
+        if signature.media_type == BUNDLE:
+            return verify_bundle(signature.payload, self._is_trusted)
         try:
             raw = base64.b64decode(signature.signature, validate=True)
         except binascii.Error as error:
             raise InvalidArgument(f"a signature is not base64: {error}") from error
-        if not any(_is_by(key, raw, signature.payload) for key in self._keys):
-            raise InvalidArgument("a signature is by none of the policy's keys")
+        if not self._is_trusted(raw, signature.payload):
+            raise InvalidArgument(BY_OTHER_KEY)
         return read_claim(signature.payload, _PAYLOAD)
+
+    def _is_trusted(self, signature: bytes, payload: bytes) -> bool:
+        return any(_is_by(key, signature, payload) for key in self._keys)
 
 
 def _check_supported(requirement: SigstoreSigned) -> None:

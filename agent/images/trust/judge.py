@@ -3,7 +3,7 @@
 from typing import assert_never
 
 from agent.images.trust.cosign import CosignVerifier
-from agent.images.trust.identity import Identity, is_signed_for
+from agent.images.trust.identity import Identity, MatchRepository, is_signed_for
 from agent.images.trust.openpgp import OpenPgpVerifier
 from agent.images.trust.policy import (
     AcceptAnything,
@@ -14,15 +14,11 @@ from agent.images.trust.policy import (
     SignedBy,
     SigstoreSigned,
 )
-from agent.images.trust.signatures import COSIGN, OPENPGP, Claim, Evidence
+from agent.images.trust.signatures import BUNDLE, COSIGN, OPENPGP, Claim, Evidence
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.reference import Reference
 
-_MISSING = {
-    OPENPGP: "it needs a signature by GPG, and the image has none",
-    COSIGN: "it needs a signature by cosign, and the image has none (that would be the tag"
-    " sha256-DIGEST.sig of its repository)",
-}
+_MATCH_REPOSITORY = '"signedIdentity": {"type": "matchRepository"}'
 
 
 def needs_signatures(rule: Rule) -> bool:
@@ -55,11 +51,11 @@ def _objection(requirement: Requirement, image: Reference | None, evidence: Evid
 
 def _verifier(
     requirement: SignedBy | SigstoreSigned,
-) -> tuple[OpenPgpVerifier | CosignVerifier, str]:
-    """Return who verifies the signatures, and their media type."""
+) -> tuple[OpenPgpVerifier | CosignVerifier, tuple[str, ...]]:
+    """Return who verifies the signatures, and their media types."""
     if isinstance(requirement, SignedBy):
-        return OpenPgpVerifier(requirement), OPENPGP
-    return CosignVerifier(requirement), COSIGN
+        return OpenPgpVerifier(requirement), (OPENPGP,)
+    return CosignVerifier(requirement), (COSIGN, BUNDLE)
 
 
 def _claim_objection(
@@ -67,13 +63,17 @@ def _claim_objection(
 ) -> str:
     if claim.digest not in evidence.digests:
         return f"a signature is for another image, {claim.digest}"
+    if claim.name is None:
+        if isinstance(identity, MatchRepository):
+            return ""
+        return f"a signature by cosign 3 has no name, and counts only with {_MATCH_REPOSITORY}"
     if is_signed_for(identity, image, claim.name):
         return ""
     hint = ""
     if image.name == claim.name:
         hint = (
             ": one for a whole repository, as cosign makes them, counts with"
-            ' "signedIdentity": {"type": "matchRepository"}'
+            f" {_MATCH_REPOSITORY}"
         )
     return f"a signature is for the name {claim.name}{hint}"
 
@@ -82,12 +82,13 @@ def _signature_objection(
     requirement: SignedBy | SigstoreSigned, image: Reference | None, evidence: Evidence
 ) -> str:
     try:
-        verifier, media_type = _verifier(requirement)
+        verifier, media_types = _verifier(requirement)
     except (InvalidArgument, Unimplemented) as error:
         return str(error)
-    signatures = [each for each in evidence.signatures if each.media_type == media_type]
+    signatures = [each for each in evidence.signatures if each.media_type in media_types]
     if not signatures:
-        return _MISSING[media_type]
+        signer = "GPG" if isinstance(requirement, SignedBy) else "cosign"
+        return f"it needs a signature by {signer}, and the image has none"
     if image is None:
         return "it needs a signature, and signatures are for names: the image has none"
     objections = []

@@ -5,8 +5,9 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
+from agent.images.registry.errors import RegistryError, pull_error
 from agent.images.registry.repository import Repository
-from agent.images.trust.attachments import read_artifact
+from agent.images.trust.attachments import read_referring, read_tagged
 from agent.images.trust.image_trust import ImageTrust, Signatures
 from agent.images.trust.lookaside import read_lookaside
 from agent.images.trust.signatures import Evidence
@@ -19,8 +20,8 @@ class PullCheck:
     """The trust policy for one pull.
 
     Args:
-        registry: opens the repository at its registry, if `repository` may be one of other
-            hosts. They may have fewer signatures.
+        registry: opens the repository at its registry; None if no registry has the image.
+            `repository` may be one of other hosts, which may have fewer signatures.
         lookaside: the directory `registries.d`.
     """
 
@@ -57,15 +58,20 @@ class PullCheck:
 
     async def _attachments(self, digests: Sequence[str]) -> AsyncGenerator[Signatures, None]:
         """Yield the signatures of `cosign`, and those that other hosts have kept."""
-        found = False
-        for digest in digests:
-            signatures = await read_artifact(self._repository, self._reference, digest)
-            found = found or bool(signatures)
-            yield signatures
-        if self._registry is None or not found:  # then the registry itself has none
-            return
-        async with self._registry() as repository:
-            more = [await read_artifact(repository, self._reference, each) for each in digests]
+        try:
+            for digest in digests:
+                yield await read_tagged(self._repository, digest)
+            if self._registry is None:
+                return
+            async with self._registry() as repository:
+                tagged = (read_tagged,) if repository is not self._repository else ()
+                more = [
+                    await read(repository, digest)
+                    for read in (*tagged, read_referring)
+                    for digest in digests
+                ]
+        except RegistryError as error:
+            raise pull_error(self._reference, error) from error
         for signatures in more:
             yield signatures
 

@@ -5,15 +5,18 @@ import msgspec
 from shoal.model.errors import InvalidArgument
 
 COSIGN = "application/vnd.dev.cosign.simplesigning.v1+json"
+BUNDLE = "application/vnd.dev.sigstore.bundle.v0.3+json"
 OPENPGP = "application/pgp-signature"
+
+BY_OTHER_KEY = "a signature is by none of the policy's keys"
 
 
 class Signature(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One signature, not yet verified.
 
     Attributes:
-        media_type: `COSIGN` or `OPENPGP`.
-        payload: the JSON text that was signed; for `OPENPGP` the message that contains it.
+        media_type: `COSIGN`, `BUNDLE` or `OPENPGP`.
+        payload: for `COSIGN` the JSON text that was signed, else the message that contains it.
         signature: of the payload, in base64; for `COSIGN` only.
     """
 
@@ -23,10 +26,10 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Claim(msgspec.Struct, frozen=True, kw_only=True):
-    """What a verified signature says: this digest may have this name."""
+    """What a verified signature says: this digest may have this name. Bundles have no name."""
 
     digest: str
-    name: str
+    name: str | None
 
 
 class Evidence(msgspec.Struct, frozen=True, kw_only=True):

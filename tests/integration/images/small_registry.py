@@ -26,6 +26,7 @@ class Registry:
         busy: answers with status 429 that come first, and their `Retry-After`.
         begun: from where on each answer with a large blob was asked for.
         ranges: whether a blob is given from an offset on.
+        referrers: digests of the manifests that it lists for every image.
         before_blob: done with its digest before a blob is given.
     """
 
@@ -40,6 +41,7 @@ class Registry:
         self.has_arrived: Callable[[], bool] = lambda: True
         self.ranges = True
         self.before_blob: Callable[[str], Awaitable[None]] = _nothing
+        self.referrers: list[str] = []
         self.seen: list[str] = []
 
     def app(self) -> web.Application:
@@ -49,6 +51,7 @@ class Registry:
         app.router.add_get("/v2/{name:.+}/tags/list", self.tags)
         app.router.add_get("/v2/{name:.+}/manifests/{ref}", self.manifest)
         app.router.add_get("/v2/{name:.+}/blobs/{digest}", self.blob)
+        app.router.add_get("/v2/{name:.+}/referrers/{digest}", self.list_referrers)
         return app
 
     @asynccontextmanager
@@ -111,6 +114,11 @@ class Registry:
             return web.json_response(errors, status=404)
         headers = {"Docker-Content-Digest": sha(found[1])}
         return web.Response(body=found[1], content_type=found[0], headers=headers)
+
+    async def list_referrers(self, request: web.Request) -> web.Response:
+        kind = f"{KIND}manifest.v1+json"
+        found = [{"mediaType": kind, "digest": each, "size": 1} for each in self.referrers]
+        return self.refuse(request, "referrers") or web.json_response({"manifests": found})
 
     async def blob(self, request: web.Request) -> web.StreamResponse:
         await self.before_blob(request.match_info["digest"])
