@@ -36,7 +36,7 @@ class ImageRemoval:
             Conflict: it is in use, or the last copy of what a service needs.
         """
         image = self._store.find(name)
-        going = [each.manifest_digest for each in self._going_with(image, name, force=force)]
+        going = self._going_with(image, name, force=force)
         async with contextlib.AsyncExitStack() as stack:
             last: LastCopies = {}
             try:
@@ -47,14 +47,15 @@ class ImageRemoval:
                         image, f"no manager can tell whether a service needs it: {error}"
                     ) from error
                 _log.warning("removed by force, maybe the last copy", image=image.id)
-            services = " and ".join(last.get(image.manifest_digest, ()))
+            own = image.unpublished_manifests
+            services = " and ".join(sorted({s for each in own for s in last.get(each, ())}))
             if services and not force:
                 raise _conflict(
                     image,
                     f"service {services} needs it, and neither another host nor a registry has"
                     " it: without it, new tasks cannot start",
                 )
-            prune_parents = prune_parents and not set(last) - {image.manifest_digest}
+            prune_parents = prune_parents and not set(last) - set(own)
             removed = await self._remove(image, name, force=force, prune_parents=prune_parents)
         if services:
             _log.warning("last copy removed by force", image=image.id, services=services)
@@ -74,8 +75,8 @@ class ImageRemoval:
                 self._events.publish_image("delete", target, target)
         return removed
 
-    def _going_with(self, image: Image, name: str, *, force: bool) -> list[Image]:
-        """Return what a removal may delete and no registry has: the image, unnamed parents."""
+    def _going_with(self, image: Image, name: str, *, force: bool) -> list[str]:
+        """Return the unpublished manifests that may go: of the image and unnamed parents."""
         is_id = image.id.removeprefix("sha256:").startswith(name.removeprefix("sha256:"))
         if (len(image.names) > 1 and not is_id) or (not force and self._store.is_used(image)):
             return []  # it only loses a name, or the store refuses
@@ -83,11 +84,11 @@ class ImageRemoval:
         with contextlib.suppress(NotFound):
             while going[-1].parent and not (parent := self._store.find(going[-1].parent)).names:
                 going.append(parent)
-        return [each for each in going if not each.repo_digests]
+        return [digest for each in going for digest in each.unpublished_manifests]
 
     async def _is_last(self, image: Image) -> bool:
         try:
-            async with self._store.other_hosts.removing([image.manifest_digest]) as last:
+            async with self._store.other_hosts.removing(image.unpublished_manifests) as last:
                 return bool(last)
         except Unavailable as error:
             _log.info("image kept", image=image.id, reason=str(error))
@@ -96,7 +97,7 @@ class ImageRemoval:
     async def remove_unused(self, image: Image) -> list[tuple[str, str]]:
         """Remove an image with all its names, unless a container, image or service needs it."""
         removed: list[tuple[str, str]] = []
-        if len(image.names) > 1 and not image.repo_digests and await self._is_last(image):
+        if len(image.names) > 1 and await self._is_last(image):
             return []  # before it loses its first name
         for name in image.names or (image.id,):
             # Conflict: it is in use. NotFound: it went with another of its names.

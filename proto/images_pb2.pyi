@@ -23,16 +23,20 @@ class FindImageRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     IMAGE_FIELD_NUMBER: _builtins.int
+    NEEDS_RELAY_FIELD_NUMBER: _builtins.int
     image: _builtins.str
     """As in the task: a name with a tag, a digest or both. A digest decides."""
+    needs_relay: _builtins.bool
+    """The node reaches none of the hosts that it was told."""
     def __init__(
         self,
         *,
         image: _builtins.str = ...,
+        needs_relay: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["image", b"image"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["image", b"image", "needs_relay", b"needs_relay"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -45,10 +49,16 @@ class FindImageResponse(_message.Message):
     DIGEST_FIELD_NUMBER: _builtins.int
     ADDRESSES_FIELD_NUMBER: _builtins.int
     MADE_HERE_FIELD_NUMBER: _builtins.int
+    RELAY_FIELD_NUMBER: _builtins.int
+    ARE_COMPLETE_FIELD_NUMBER: _builtins.int
     digest: _builtins.str
     """Of the manifest or index."""
     made_here: _builtins.bool
     """No registry has it: it was built or loaded on a host."""
+    relay: _builtins.str
+    """If the node needs it: the address of a manager's host that passes requests on to them."""
+    are_complete: _builtins.bool
+    """Each of the hosts has the whole image, so the node may divide the layers among them."""
     @_builtins.property
     def addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Of the hosts' Engine APIs for managers, with the port."""
@@ -59,10 +69,12 @@ class FindImageResponse(_message.Message):
         digest: _builtins.str = ...,
         addresses: _abc.Iterable[_builtins.str] | None = ...,
         made_here: _builtins.bool = ...,
+        relay: _builtins.str = ...,
+        are_complete: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "digest", b"digest", "made_here", b"made_here"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "are_complete", b"are_complete", "digest", b"digest", "made_here", b"made_here", "relay", b"relay"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -10,11 +10,14 @@ from collections.abc import Mapping
 import structlog
 from aiohttp import web
 
+from agent.api.image_relay import READER_HEADER, relay
 from agent.images import manifest as documents
 from agent.images.pulls_under_way import GrowingFile, complete_file
+from agent.images.registry.endpoints import HOLDER_HEADER
 from agent.images.sharing import ImageSharing, required_digest
 from agent.images.store import ImageStore
 from agent.images.trust.attachments import encode_artifact, signed_digest
+from shoal.common.certificates import Role
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.tls import peer_of_transport
@@ -23,6 +26,7 @@ from shoal.model.errors import NotFound, PermissionDenied, Unavailable
 _log = structlog.get_logger(__name__)
 
 ALLOW_PATH, COPY_PATH = "/shoal/images/allow", "/shoal/images/copy"
+RELAY_PATH = "/shoal/images/relay"
 _DIGEST = "Docker-Content-Digest"
 
 
@@ -39,6 +43,7 @@ class ImageSharingHandlers:
             router.add(method, "/v2/{name*}/manifests/{digest}", self.manifest, stream=True)
             router.add(method, "/v2/{name*}/blobs/{digest}", self.blob, stream=True)
         router.add("GET", ALLOW_PATH, self.allow)
+        router.add("GET", RELAY_PATH, self.allow_relay)
         router.add("POST", COPY_PATH, self.copy)
 
     async def allow(self, call: Call) -> web.StreamResponse:
@@ -58,9 +63,14 @@ class ImageSharingHandlers:
             {
                 "Digest": digest,
                 "TaggedAt": image.tagged_at,
-                "MadeHere": not image.repo_digests,
+                "MadeHere": not image.repo_digests or digest in image.unpublished_manifests,
             }
         )
+
+    async def allow_relay(self, call: Call) -> web.StreamResponse:
+        """Let a node read through this host from hosts that it cannot reach."""
+        self._sharing.allow_relay(call.text("node"), call.request.query.getall("holder", ()))
+        return call.json({})
 
     async def copy(self, call: Call) -> web.StreamResponse:
         """Get an image from another host, because managers want it to be on two."""
@@ -71,6 +81,8 @@ class ImageSharingHandlers:
 
     async def manifest(self, call: Call) -> web.StreamResponse:
         """Send a manifest, or the signatures that this host keeps for it."""
+        if HOLDER_HEADER in call.request.headers:
+            return await self._relay(call, "manifests")
         if signed := signed_digest(call.parts["digest"]):
             self._check_readable(call, signed)
             return await self._signatures(f"{call.parts['name']}@{signed}")
@@ -88,6 +100,8 @@ class ImageSharingHandlers:
 
     async def blob(self, call: Call) -> web.StreamResponse:
         """Send a layer or a configuration, or the part of it that the `Range` header names."""
+        if HOLDER_HEADER in call.request.headers:
+            return await self._relay(call, "blobs")
         digest = self._readable(call)
         headers = {_DIGEST: digest, "Content-Type": "application/octet-stream"}
         if not self._images.has_blob(digest):
@@ -97,6 +111,16 @@ class ImageSharingHandlers:
                 return await self._send(call, *found, headers)
         path = self._images.blob_path(digest)
         return await self._send(call, complete_file(path), path.stat().st_size, headers)
+
+    async def _relay(self, call: Call, kind: str) -> web.StreamResponse:
+        node, holder = _reader(call), call.request.headers[HOLDER_HEADER]
+        if node is None or not self._sharing.may_relay(node, holder):
+            raise PermissionDenied(f"no manager has allowed node {node} to read from {holder}")
+        # The request goes out with a manager's certificate: the node chooses only the digest.
+        digest = call.parts["digest"]
+        documents.check_sha256(signed_digest(digest) or digest)
+        endpoint = self._images.other_hosts.endpoint(holder)
+        return await relay(call.request, f"/v2/image/{kind}/{digest}", endpoint, node)
 
     async def _send(
         self, call: Call, file: GrowingFile, size: int, headers: Mapping[str, str]
@@ -145,8 +169,17 @@ class ImageSharingHandlers:
         return web.Response(body=content, content_type=documents.OCI_MANIFEST)
 
     def _check_readable(self, call: Call, digest: str) -> None:
-        transport = call.request.transport
-        if transport is not None and transport.get_extra_info("ssl_object") is not None:
-            node = peer_of_transport(transport).node_id
-            if not self._sharing.may_read(node, digest):
-                raise PermissionDenied(f"no manager has allowed node {node} to read {digest}")
+        node = _reader(call)
+        if node is not None and not self._sharing.may_read(node, digest):
+            raise PermissionDenied(f"no manager has allowed node {node} to read {digest}")
+
+
+def _reader(call: Call) -> str | None:
+    """Return the node that asks, or that a manager relays for; None on the host's socket."""
+    transport = call.request.transport
+    if transport is None or transport.get_extra_info("ssl_object") is None:
+        return None
+    peer = peer_of_transport(transport)
+    if peer.role is Role.MANAGER:
+        return call.request.headers.get(READER_HEADER, peer.node_id)
+    return peer.node_id

@@ -184,8 +184,16 @@ class NodeImages:
             _log.info("managers do not tell whether hosts share images", reason=str(error))
             return False
 
-    async def _find(self, name: str) -> images_pb2.FindImageResponse:
-        request = images_pb2.FindImageRequest(image=name)
+    def endpoint(self, address: str) -> Endpoint:
+        """Implement `agent.images.other_hosts.ClusterImages`."""
+        context = client_context(self._current.get())
+        context.check_hostname = False  # any node will do: the digests are what is checked
+        return Endpoint(url=URL(f"https://{address}"), is_mirror=True, peer_tls=context)
+
+    async def _find(
+        self, name: str, *, needs_relay: bool = False
+    ) -> images_pb2.FindImageResponse:
+        request = images_pb2.FindImageRequest(image=name, needs_relay=needs_relay)
         return await self._ask(lambda stub: stub.Find, request)
 
     async def _ask(
@@ -205,17 +213,21 @@ class NodeImages:
         """Ask a manager; no peers if no host has the image, or no manager can tell."""
         try:
             reply = await self._find(name)
+            reachable = await self._reachable.among(reply.addresses)
+            if not reachable:
+                reply = await self._find(name, needs_relay=True)
         except NotFound as error:
             return _Holders(hint=f"; {error}{_ON_A_MANAGER}")
         except ClusterError as error:  # a manager of an earlier version does not know the call
             _log.info("managers do not tell who has an image", image=name, reason=str(error))
             return _Holders()
-        context = client_context(self._current.get())
-        context.check_hostname = False  # any node will do: the digests are what is checked
         endpoints = tuple(
-            Endpoint(url=URL(f"https://{address}"), is_mirror=True, peer_tls=context)
-            for address in await self._reachable.among(reply.addresses)
+            replace(self.endpoint(each), takes_turns=reply.are_complete) for each in reachable
         )
+        if reply.relay:
+            _log.info("image comes through a manager", image=name, relay=reply.relay)
+            relay = self.endpoint(reply.relay)
+            endpoints = tuple(replace(relay, holder=each) for each in reply.addresses)
         addresses = " and ".join(reply.addresses)
         return _Holders(
             digest=reply.digest,

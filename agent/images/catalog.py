@@ -21,6 +21,8 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     Attributes:
         id: digest of the configuration.
         manifest: digest of the manifest.
+        earlier_manifests: those that it came with before, in another compression or format.
+            They stay with their layers, because a service may name one.
         indexes: digests of the indexes that it was pulled through.
         tags: full references with a tag.
         digests: full references with a digest.
@@ -33,6 +35,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
     id: str
     manifest: str
+    earlier_manifests: tuple[str, ...] = ()
     indexes: tuple[str, ...] = ()
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
@@ -41,6 +44,10 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     tagged_at: str = ""
     is_cache: bool = False
     doomed: bool = False
+
+    @property
+    def manifests(self) -> tuple[str, ...]:
+        return (self.manifest, *self.earlier_manifests)
 
 
 class _File(msgspec.Struct, frozen=True, kw_only=True):
@@ -156,7 +163,7 @@ class Catalog:
     def _find_by_digest(self, digest: str) -> ImageRecord | None:
         """Return the image with this manifest or index: one made here has no name with it."""
         for record in self.visible():
-            if digest == record.manifest or digest in record.indexes:
+            if digest in record.manifests or digest in record.indexes:
                 return record
         return None
 
@@ -174,7 +181,7 @@ def without_names(record: ImageRecord, taken: set[str]) -> ImageRecord:
 
 def _has_manifest(record: ImageRecord, digest: str) -> bool:
     """Whether an image has this manifest, here or in a registry."""
-    return record.manifest == digest or any(
+    return digest in record.manifests or any(
         name.endswith(f"@{digest}") for name in record.digests
     )
 

@@ -41,10 +41,18 @@ def with_names(image: Image, record: ImageRecord) -> Image:
         image,
         repo_tags=tuple(sorted(familiar(tag) for tag in record.tags)),
         repo_digests=tuple(sorted(familiar(digest) for digest in record.digests)),
+        unpublished_manifests=_unpublished_manifests(record),
         tagged_at=record.tagged_at,
         parent=record.parent,
         is_cache=record.is_cache and not record.tagged_at,
     )
+
+
+def _unpublished_manifests(record: ImageRecord) -> tuple[str, ...]:
+    published = {name.partition("@")[2] for name in record.digests}
+    if published.intersection(record.indexes) and not record.earlier_manifests:
+        return ()
+    return tuple(each for each in record.manifests if each not in published)
 
 
 def history_rows(images: Sequence[Image]) -> tuple[HistoryRow, ...]:
@@ -77,12 +85,13 @@ def history_rows(images: Sequence[Image]) -> tuple[HistoryRow, ...]:
 def merge_record(former: ImageRecord | None, incoming: IncomingImage, now: str) -> ImageRecord:
     """Return the record of an image that is added, perhaps again.
 
-    Names are added to the former ones; the new manifest replaces the old one.
+    Names are added to the former ones; its tags mean the new manifest.
     """
     base = former or ImageRecord(id=incoming.manifest.config.digest, manifest="")
     return ImageRecord(
         id=base.id,
         manifest=incoming.manifest_digest,
+        earlier_manifests=tuple(sorted(set(base.manifests) - {"", incoming.manifest_digest})),
         indexes=tuple(sorted({*base.indexes, *incoming.indexes})),
         tags=tuple(sorted({*base.tags, *incoming.tags})),
         digests=tuple(sorted({*base.digests, *incoming.digests})),

@@ -85,6 +85,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         id: `sha256:` and the digest of the configuration.
         repo_tags: familiar names with a tag, sorted.
         repo_digests: familiar names with the digest that was pulled, sorted.
+        unpublished_manifests: those of its manifests that were neither pulled nor pushed.
         layers: diff ids, lowest first.
         size: bytes of all layers, unpacked.
         tagged_at: when it last got a name, RFC 3339.
@@ -96,6 +97,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     repo_tags: tuple[str, ...] = ()
     repo_digests: tuple[str, ...] = ()
     manifest_digest: str
+    unpublished_manifests: tuple[str, ...] = ()
     config: ImageConfig
     architecture: str
     os: str

@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 from typing import Protocol
 
 from agent.images.image import Image
+from agent.images.registry.endpoints import Endpoint
 from shoal.model.errors import FailedPrecondition
 
 LastCopies = Mapping[str, Sequence[str]]
@@ -34,6 +35,10 @@ class ClusterImages(Protocol):
 
     async def are_shared(self) -> bool:
         """Whether every host gets images from other hosts; earlier versions do not."""
+        ...
+
+    def endpoint(self, address: str) -> Endpoint:
+        """Return the endpoint of the host at `HOST:PORT`."""
         ...
 
     async def pull(self, name: str) -> Image:
@@ -77,7 +82,14 @@ class OtherHosts:
 
     async def copy(self, name: str) -> Image:
         """Get an image, because managers want a copy here."""
+        return await self._required_cluster().pull(name)
+
+    def endpoint(self, address: str) -> Endpoint:
+        """Return the endpoint of the host at `HOST:PORT`."""
+        return self._required_cluster().endpoint(address)
+
+    def _required_cluster(self) -> ClusterImages:
         cluster = self.find_cluster()
         if cluster is None:
             raise FailedPrecondition("this host is in no cluster")
-        return await cluster.pull(name)
+        return cluster

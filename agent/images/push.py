@@ -25,6 +25,7 @@ from agent.images.registry import errors
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository, open_repository
 from agent.images.store import ImageStore
+from shoal.common.credential_helpers import helper_for
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument, NotFound, Unavailable
 from shoal.model.reference import Reference
@@ -106,9 +107,9 @@ class Pusher:
                     content = await _put_manifests(repository, images, contents)
                 await repository.put_manifest(reference.tag or "", content)
             except RegistryError as error:
-                has_credentials = auth is not None
+                helper = helper_for(reference.domain, settings.credential_helpers)
                 raise errors.push_error(
-                    reference, error, has_credentials=has_credentials
+                    reference, error, helper, has_credentials=auth is not None
                 ) from error
         digest = documents.digest_of(content)
         return Pushed(tag=reference.tag or "", digest=digest, size=len(content))

@@ -6,6 +6,7 @@ node can then read the documents and layers of that image, for some minutes.
 
 import contextlib
 from collections import defaultdict
+from collections.abc import Iterable
 from datetime import datetime, timedelta
 
 from agent.images import manifest as documents
@@ -26,6 +27,7 @@ class ImageSharing:
         self._clock = clock
         self._allowed: defaultdict[str, dict[str, datetime]] = defaultdict(dict)
         self._promised: defaultdict[str, dict[str, datetime]] = defaultdict(dict)
+        self._relayed: defaultdict[str, dict[str, datetime]] = defaultdict(dict)
 
     def allow(self, node: str, name: str) -> str:
         """Let a node, if any, read an image; return the digest to ask for.
@@ -38,13 +40,13 @@ class ImageSharing:
         if reference.digest is None and is_from_registry(image, reference):
             raise NotFound(f"{reference.familiar} comes from a registry")
         digest = reference.digest or image.manifest_digest
-        if self._images.other_hosts.is_leaving(image.manifest_digest):
+        if self._images.other_hosts.is_leaving(digest):
             raise NotFound(f"{reference.familiar} is being removed from this host")
+        if not self._images.has_blob(digest):
+            raise NotFound(f"this host has {reference.familiar} in another compression")
         if not node:
             return digest
-        manifest, _ = self._images.manifest_and_config(image.id)
-        readable = {digest, image.manifest_digest, image.id}
-        readable |= {layer.digest for layer in manifest.layers}
+        readable = self._images.digests_of(image.id)
         self._forget_outdated()
         until = self._clock.now() + _ALLOWED_FOR
         self._allowed[node].update(dict.fromkeys(readable, until))
@@ -56,6 +58,16 @@ class ImageSharing:
         self._forget_outdated()
         self._promised[node][digest] = self._clock.now() + _ALLOWED_FOR
         return digest
+
+    def allow_relay(self, node: str, holders: Iterable[str]) -> None:
+        """Pass a node's requests on to the hosts at these addresses, for some minutes."""
+        self._forget_outdated()
+        self._relayed[node].update(dict.fromkeys(holders, self._clock.now() + _ALLOWED_FOR))
+
+    def may_relay(self, node: str, holder: str) -> bool:
+        """Whether a node's requests are passed on to this address."""
+        until = self._relayed.get(node, {}).get(holder)
+        return until is not None and self._clock.now() < until
 
     def may_read(self, node: str, digest: str) -> bool:
         """Whether a node may read a manifest, a configuration or a layer."""
@@ -80,7 +92,7 @@ class ImageSharing:
 
     def _forget_outdated(self) -> None:
         now = self._clock.now()
-        for permissions in (self._allowed, self._promised):
+        for permissions in (self._allowed, self._promised, self._relayed):
             for node, allowed in tuple(permissions.items()):
                 permissions[node] = {each: end for each, end in allowed.items() if now < end}
                 if not permissions[node]:

@@ -133,7 +133,11 @@ class ImageStore:
     def manifest_and_config(self, image_id: str) -> tuple[documents.Manifest, bytes]:
         """Return an image's manifest, and its configuration as stored."""
         record, _ = self._catalog.find(image_id)
-        return self._manifest(record), self._blobs.read(record.id)
+        return self._manifest(record.manifest), self._blobs.read(record.id)
+
+    def digests_of(self, image_id: str) -> set[str]:
+        """Return the digests of all documents and layers of an image."""
+        return self._digests_of(self._catalog.find(image_id)[0])
 
     def has_blob(self, digest: str) -> bool:
         return self._blobs.has(digest)
@@ -160,7 +164,7 @@ class ImageStore:
             contents = [
                 archive_writer.ImageContent(
                     each,
-                    self._manifest(each.record),
+                    self._manifest(each.record.manifest),
                     self._blobs.size(each.record.manifest),
                     documents.media_type_of(self._blobs.read(each.record.manifest)),
                     self._images[each.record.id].created,
@@ -263,7 +267,7 @@ class ImageStore:
         record = self._catalog.records.get(image_id)
         if record is None:
             raise NotFound(f"No such image: {image_id}")
-        manifest = self._manifest(record)
+        manifest = self._manifest(record.manifest)
         diff_ids = self._images[image_id].layers
         await self._unpack(manifest, diff_ids)
         # Overlay refuses the same directory twice. The upper one hides the lower one anyway.
@@ -325,7 +329,7 @@ class ImageStore:
             image = await self.add_names(
                 target.manifest.config.digest, target.tags, target.digests
             )
-            if image is None:
+            if image is None or (peers.made_here and not self.has_blob(target.named_digest)):
                 incoming = await registry_pull.fetch(target, work)
                 image = await self.add(incoming, registry_pull.report_unpacked)
             await registry_pull.finish(target)
@@ -355,13 +359,11 @@ class ImageStore:
                 await self._unpack(incoming.manifest, diff_ids, on_unpacked)
                 async with self._lock:
                     former = self._catalog.records.get(incoming.manifest.config.digest)
-                    if former is not None:
-                        touched |= self._digests_of(former)  # the new manifest replaces its own
                     record = merge_record(former, incoming, self._now())
                     await self._write_catalog(self._catalog.with_record(record))
                     return self._images[record.id]
         finally:
-            async with self._lock:  # delete what a failure has left or the image has replaced
+            async with self._lock:  # delete what a failure has left
                 await asyncio.to_thread(self._sweep, touched)
 
     def _add_blobs(self, incoming: IncomingImage) -> None:
@@ -467,14 +469,15 @@ class ImageStore:
 
     def _digests_of(self, record: ImageRecord) -> set[str]:
         """Return the digests of all that an image consists of, and its diff ids."""
-        blobs = {layer.digest for layer in self._manifest(record).layers}
+        present = filter(self._blobs.has, record.manifests)  # older versions keep only one
+        blobs = {one.digest for each in present for one in self._manifest(each).layers}
         layers = self._images[record.id].layers
-        return {record.manifest, record.id, *record.indexes, *blobs, *layers}
+        return {*record.manifests, record.id, *record.indexes, *blobs, *layers}
 
-    def _manifest(self, record: ImageRecord) -> documents.Manifest:
-        parsed = documents.parse_manifest(self._blobs.read(record.manifest))
+    def _manifest(self, digest: str) -> documents.Manifest:
+        parsed = documents.parse_manifest(self._blobs.read(digest))
         if isinstance(parsed, documents.Index):
-            raise InvalidArgument(f"{record.manifest} is an index, not an image's manifest")
+            raise InvalidArgument(f"{digest} is an index, not an image's manifest")
         return parsed
 
     def platform(self, text: str | None) -> Platform:

@@ -12,18 +12,16 @@ import structlog
 
 from manager.api.agent_http import read_response_head, request_head
 from manager.api.backend import AgentConnector
-from manager.dispatcher.image_hosts import Copy, ImageHosts
+from manager.dispatcher.image_hosts import COPIES, Copy, ImageHosts
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service
 from shoal.model.reference import parse_reference
-from shoal.model.states import NodeState
 
 _log = structlog.get_logger(__name__)
 
-COPIES = 2
 PATH = "/shoal/images/copy"
 _SETTLE_SECONDS = 2.0
 """Tasks that start take the image to their hosts anyway."""
@@ -49,7 +47,7 @@ class ImageCopies:
         with self._memory.woken_by(Node, Service) as woken:
             while True:
                 woken.clear()
-                nodes = [n.id for n in self._memory.nodes() if n.state is NodeState.READY]
+                nodes = [each.id for each in self._hosts.keepers()]
                 if nodes != ready:
                     kept_until, ready = {}, nodes
                 due = {
@@ -89,11 +87,7 @@ class ImageCopies:
     def _missing_on(self, copies: Sequence[Copy]) -> list[Node]:
         """Return the hosts that shall get a copy."""
         having = {each.node for each in copies}
-        managers = {each.id for each in self._hosts.managers()}
-        ready = [node for node in self._memory.nodes() if node.state is NodeState.READY]
-        hosts = [node for node in ready if node.id in managers]
-        if len(hosts) < COPIES:
-            hosts = ready
+        hosts = self._hosts.keepers()
         missing = COPIES - sum(node.id in having for node in hosts)
         return [node for node in hosts if node.id not in having][: max(missing, 0)]
 

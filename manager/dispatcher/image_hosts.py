@@ -8,8 +8,9 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from datetime import datetime
-from typing import cast
+from typing import TypeVar, cast
 from urllib.parse import urlencode
+from zlib import crc32
 
 import msgspec
 import structlog
@@ -27,6 +28,8 @@ from shoal.model.states import NodeRole, NodeState, TaskState
 _log = structlog.get_logger(__name__)
 
 _ALLOW_PATH = "/shoal/images/allow"
+_RELAY_PATH = "/shoal/images/relay"
+COPIES = 2
 _WORKERS = 8
 """So many hosts with tasks of the image are asked, at most."""
 
@@ -34,6 +37,7 @@ _REMEMBERED_IMAGES = 1000
 _ANSWER_SECONDS = 3.0
 _OK = 200
 NOBODY = NodeID("")
+T = TypeVar("T")
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -73,12 +77,42 @@ class ImageHosts:
             if each.description is not None and each.state is not NodeState.DOWN
         )
 
+    def keepers(self) -> list[Node]:
+        """Return the hosts that can keep copies, in the order in which they get one.
+
+        Workers are among them if there are too few managers.
+        """
+        able = [n for n in self._view.nodes() if n.state is NodeState.READY and n.shares_images]
+        managers = [each for each in able if not _is_worker(each)]
+        if len(managers) >= COPIES:
+            return managers
+        return [
+            *managers,
+            *sorted(filter(_is_worker, able), key=lambda n: (n.created_at, n.id)),
+        ]
+
     def workers_with(self, digest: str) -> list[Node]:
-        """Return some workers that run tasks with an image."""
-        found = self._nodes_of(
+        """Return some workers that run tasks with an image, had it, or would keep its copy."""
+        running = self._nodes_of(
             task for task in self._tasks_with(digest) if task.status.state is TaskState.RUNNING
         )
-        return [each for each in found if each.spec.role == NodeRole.WORKER.value][:_WORKERS]
+        found = {
+            each.id: each
+            for each in (*self.keepers()[:COPIES], *running, *self._nodes_that_had(digest))
+            if _is_worker(each) and each.state is NodeState.READY
+        }
+        return list(found.values())[:_WORKERS]
+
+    async def find_relay(self, reader: NodeID, holders: Sequence[Copy]) -> str:
+        """Return the address of a manager's host that relays for a node; "" if none does."""
+        query = urlencode([("node", reader), *(("holder", each.address) for each in holders)])
+        useless = {reader, *(each.node for each in holders)}
+        hosts = [each for each in self.managers() if each.id not in useless]
+        # Each node has an order of its own, so that the managers share the traffic.
+        for host in sorted(hosts, key=lambda each: crc32(f"{each.id}{reader}".encode())):
+            if await self._get(host, f"{_RELAY_PATH}?{query}", dict) is not None:
+                return self._address_of(host)
+        return ""
 
     def waiting_for(self, digest: str) -> list[NodeID]:
         """Return the hosts whose tasks wait for an image, in an order that never changes.
@@ -178,23 +212,34 @@ class ImageHosts:
         self, host: Node, reference: Reference, reader: NodeID, *, soon: bool = False
     ) -> Copy | None:
         """Ask one host; None if it does not have the image."""
+        query = urlencode({"node": reader, "image": reference.full, "soon": int(soon)})
+        copy = await self._get(host, f"{_ALLOW_PATH}?{query}", Copy)
+        if copy is None:
+            return None
+        return msgspec.structs.replace(copy, node=host.id, address=self._address_of(host))
+
+    async def _get(self, host: Node, target: str, model: type[T]) -> T | None:
+        """Return a host's answer; None if it refuses or cannot be asked."""
         if host.state is not NodeState.READY or not host.addr:
             return None
-        query = urlencode({"node": reader, "image": reference.full, "soon": int(soon)})
         try:
             async with asyncio.timeout(_ANSWER_SECONDS):
-                status, body = await agent_http.get(
-                    self._agents, host.id, f"{_ALLOW_PATH}?{query}"
-                )
+                status, body = await agent_http.get(self._agents, host.id, target)
             if status != _OK:  # also from agents of earlier versions
                 _log.debug("a host lacks an image", node=host.id, reason=body.decode())
                 return None
-            copy = msgspec.json.decode(body, type=Copy)
+            return msgspec.json.decode(body, type=model)
         except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
             _log.info("a host does not tell its images", node=host.id, reason=str(error))
             return None
+
+    def _address_of(self, host: Node) -> str:
         address = f"[{host.addr}]" if ":" in host.addr else host.addr
-        return msgspec.structs.replace(copy, node=host.id, address=f"{address}:{self._port}")
+        return f"{address}:{self._port}"
+
+
+def _is_worker(node: Node) -> bool:
+    return node.spec.role != NodeRole.MANAGER.value
 
 
 def _image_of(spec: ServiceSpec) -> str:

@@ -54,6 +54,8 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
             digest=newest or reference.digest or "",
             addresses=[each.address for each in sources],
             made_here=bool(copies) and all(each.made_here for each in copies),
+            relay=await self._hosts.find_relay(node, sources) if request.needs_relay else "",
+            are_complete=len(sources) == len(copies),
         )
 
     async def _in_order(

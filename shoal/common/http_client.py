@@ -66,11 +66,12 @@ async def send_request(
     headers: Mapping[str, str] | None = None,
     *,
     use_proxy: bool = True,
+    follow_redirects: bool = True,
     **options: Any,
 ) -> aiohttp.ClientResponse:
     """Send one request, through the proxy that the environment names; the caller releases it.
 
-    Redirects are followed. Credentials are not sent to another server after a redirect.
+    Credentials are not sent to another server after a redirect.
     """
     request_headers = dict(headers or {})
     for _ in range(_MAX_REDIRECTS):
@@ -85,7 +86,7 @@ async def send_request(
             **options,
         )
         location = answer.headers.get("Location", "")
-        if answer.status not in _REDIRECTS or not location:
+        if answer.status not in _REDIRECTS or not location or not follow_redirects:
             return answer
         answer.release()
         # Do not re-encode the URL: that would break a signature in its query.

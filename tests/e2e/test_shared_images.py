@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.firewall import firewall
 from tests.e2e.host_registry import registry_on
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
@@ -77,3 +78,27 @@ def test_one_host_asks_the_registry_for_all(cluster: Cluster, tmp_path: Path) ->
     assert lines == ["pulled"] * 5
     assert cluster.docker("m1", "service", "ps", "pulled", "--format", "{{.Error}}") == ""
     cluster.docker("m1", "service", "rm", "pulled")
+
+
+def test_a_manager_relays_between_workers(cluster: Cluster, tmp_path: Path) -> None:
+    with registry_on(cluster, "w1", tmp_path, port=5078) as address:
+        name = f"{address}/relayed:1"
+        build(cluster, "w1", tmp_path, name, "relayed\n")
+        cluster.docker("w1", "push", "-q", name)
+        pinned = cluster.docker(
+            "w1", "image", "inspect", "-f", "{{index .RepoDigests 0}}", name
+        )
+        cluster.docker("w1", "rmi", name)
+        cluster.docker("m1", "service", "create", "-d", "--name=relayed", "--no-resolve-image",
+                       "--constraint", "node.hostname==w1", pinned)  # fmt: skip
+        cluster.await_running("m1", "relayed", 1)
+    closed = f"ip saddr {cluster.hosts['w2']['address']} tcp dport 7946 reject with tcp reset"
+    with firewall(cluster, "w1", closed):
+        cluster.docker("m1", "service", "create", "-d", "--name=behind", "--no-resolve-image",
+                       "--constraint", "node.hostname==w2", pinned)  # fmt: skip
+        cluster.await_running("m1", "behind", 1)
+    having = [
+        h for h in cluster.hosts if not cluster.run(h, "image", "inspect", pinned).returncode
+    ]
+    assert having == ["w1", "w2"]
+    cluster.docker("m1", "service", "rm", "relayed", "behind")

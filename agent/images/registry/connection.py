@@ -6,6 +6,7 @@ the registry refuses raises `RegistryError`; if no endpoint can be reached, `Una
 """
 
 import asyncio
+import itertools
 import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -20,7 +21,12 @@ import structlog
 from yarl import URL
 
 from agent.images.registry import tokens
-from agent.images.registry.endpoints import Endpoint, RegistrySettings, tls_context
+from agent.images.registry.endpoints import (
+    HOLDER_HEADER,
+    Endpoint,
+    RegistrySettings,
+    tls_context,
+)
 from agent.images.registry.errors import RegistryError, unreachable
 from shoal import __version__
 from shoal.common import http_client
@@ -52,12 +58,14 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         path: below the endpoint's address, or a whole URL that the registry has returned.
         body: returns the body; called again if the request has to be repeated.
+        is_spread: it goes first to the next of the endpoints that take turns.
     """
 
     method: str = "GET"
     path: str | URL
     headers: Mapping[str, str] = {}
     body: Callable[[], Any] | None = None
+    is_spread: bool = False
 
 
 class Connection:
@@ -92,6 +100,7 @@ class Connection:
         self._tls: dict[Endpoint, ssl.SSLContext] = {}
         self._authorization: dict[Endpoint, str] = {}
         self._answered: set[Endpoint] = set()
+        self._turns = itertools.count()
         self.refresh_token = ""
 
     @asynccontextmanager
@@ -121,6 +130,13 @@ class Connection:
 
     async def _ask_endpoints(self, request: Request) -> tuple[Endpoint, aiohttp.ClientResponse]:
         """Try the endpoints in order. Any error of a mirror leads to the next endpoint."""
+        hosts = [each for each in self._endpoints if each.takes_turns]
+        if request.is_spread and hosts and (turn := next(self._turns) % len(hosts)):
+            try:
+                return hosts[turn], await self._ask_authorized(hosts[turn], request)
+            except (RegistryError, Unavailable) as error:
+                if len(self._endpoints) > 1:
+                    self._drop(hosts[turn], str(error))
         while True:
             for endpoint in tuple(self._endpoints):
                 try:
@@ -167,6 +183,8 @@ class Connection:
         async def attempt(authorization: str) -> aiohttp.ClientResponse:
             header = {"Authorization": authorization} if authorization else {}
             headers = {**request.headers, **header}
+            if endpoint.holder:
+                headers[HOLDER_HEADER] = endpoint.holder
             return await send(request.method, url, headers=headers, body=request.body)
 
         authorization = self._authorization_for(endpoint, url)
@@ -181,7 +199,7 @@ class Connection:
                 self.refresh_token = token.refresh
                 response = await attempt(authorization)
         self._answered.add(endpoint)
-        if response.status < HTTPStatus.BAD_REQUEST:
+        if response.status < HTTPStatus.MULTIPLE_CHOICES:
             return response
         raise await _error_of(response, password_sent=authorization.startswith("Basic"))
 
@@ -242,6 +260,8 @@ class Connection:
                 headers,
                 ssl=self._tls[endpoint],
                 use_proxy=endpoint.peer_tls is None,
+                # A worker must not send a manager that relays to some other address.
+                follow_redirects=endpoint.peer_tls is None,
                 data=body() if body else None,
                 timeout=_TIMEOUT if endpoint.peer_tls is None else _PEER_TIMEOUT,
             )

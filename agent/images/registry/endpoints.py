@@ -22,6 +22,7 @@ from shoal.model.errors import FailedPrecondition
 from shoal.model.reference import DEFAULT_DOMAIN
 
 DOCKER_HUB_HOST = "registry-1.docker.io"
+HOLDER_HEADER = "Shoal-Holder"
 _PORT = re.compile(r":\d+$")
 LOOPBACK = ("127.0.0.0/8", "::1/128")
 
@@ -51,12 +52,16 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
         is_mirror: it never gets the user's credentials, and another endpoint follows it.
         is_verified: its certificate is checked.
         peer_tls: for a host of this cluster, which is a mirror: the cluster's own TLS settings.
+        holder: for a manager's host that relays, the address of the host with the image.
+        takes_turns: it is one of several hosts among which the layers are divided.
     """
 
     url: URL
     is_mirror: bool = False
     is_verified: bool = True
     peer_tls: ssl.SSLContext | None = None
+    holder: str = ""
+    takes_turns: bool = False
 
 
 class Peers(msgspec.Struct, frozen=True, kw_only=True):

@@ -53,12 +53,8 @@ class RegistryError(Exception):
 
 def pull_error(reference: Reference, error: RegistryError, helper: str = "") -> ClusterError:
     """Return the error for a pull. `helper`: the program that gave the credentials, if any."""
-    if error.is_login_wrong and helper:
-        return Unauthenticated(
-            f"unauthorized: registry {reference.domain} refuses the credentials of {helper}"
-        )
     if error.is_login_wrong:
-        return Unauthenticated("unauthorized: incorrect username or password")
+        return _wrong_login(reference, helper)
     if error.status == _RATE_LIMIT:
         return rate_limited(reference.domain, error)
     if error.status in (_UNAUTHORIZED, _FORBIDDEN) or error.code == "NAME_UNKNOWN":
@@ -78,11 +74,11 @@ def pull_error(reference: Reference, error: RegistryError, helper: str = "") -> 
 
 
 def push_error(
-    reference: Reference, error: RegistryError, *, has_credentials: bool
+    reference: Reference, error: RegistryError, helper: str = "", *, has_credentials: bool
 ) -> ClusterError:
     """Return the error for a push. `has_credentials`: the client sent credentials."""
     if error.is_login_wrong:
-        return Unauthenticated("unauthorized: incorrect username or password")
+        return _wrong_login(reference, "" if has_credentials else helper)
     if error.status == _RATE_LIMIT:
         return rate_limited(reference.domain, error)
     if error.status == _UNAUTHORIZED and not has_credentials:
@@ -95,6 +91,14 @@ def push_error(
     if error.code:
         return Unauthenticated(error.text)
     return Internal(f"{reference.familiar} could not be pushed: {error.text}")
+
+
+def _wrong_login(reference: Reference, helper: str) -> Unauthenticated:
+    if not helper:
+        return Unauthenticated("unauthorized: incorrect username or password")
+    return Unauthenticated(
+        f"unauthorized: registry {reference.domain} refuses the credentials of {helper}"
+    )
 
 
 def login_error(domain: str, error: RegistryError) -> ClusterError:

@@ -121,7 +121,7 @@ class Repository:
         `urls` are other sources of a foreign layer, which its registry may not distribute.
         """
         headers = {"Range": f"bytes={offset}-"} if offset else {}
-        request = Request(path=f"{self._path}/blobs/{digest}", headers=headers)
+        request = Request(path=f"{self._path}/blobs/{digest}", headers=headers, is_spread=True)
         async with AsyncExitStack() as stack:
             try:
                 response = await stack.enter_async_context(self._connection.ask(request))
@@ -200,7 +200,7 @@ async def open_repository(
 ) -> AsyncIterator[Repository]:
     """Connect to the repository of an image name.
 
-    Mirrors and credential helpers are used for pulls only.
+    Mirrors are used for pulls only.
     """
     endpoints = peers.endpoints
     if not peers.made_here:
@@ -210,8 +210,7 @@ async def open_repository(
     actions = "pull,push" if for_push else "pull"
     scope = f"repository:{reference.path}:{actions}"
     helper = helper_for(reference.domain, settings.credential_helpers)
-    has_helper = bool(helper) and not for_push
-    find_auth = partial(ask_helper, helper, reference.domain) if has_helper else None
+    find_auth = partial(ask_helper, helper, reference.domain) if helper else None
     async with open_session() as session:
         connection = Connection(session, endpoints, settings, auth, scope, on_wait, find_auth)
         yield Repository(reference, connection)

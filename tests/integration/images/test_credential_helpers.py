@@ -1,4 +1,4 @@
-"""Pulls with the credentials that a program of this host gives."""
+"""Pulls and pushes with the credentials that a program of this host gives."""
 
 import logging
 from collections.abc import AsyncIterator, Callable
@@ -6,18 +6,22 @@ from pathlib import Path
 
 import pytest
 
+from agent.images.push import Pusher
 from agent.images.registry.endpoints import RegistrySettings
 from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.common.credential_helper_client import ask_helper
 from shoal.model.errors import FailedPrecondition, NotFound, Unauthenticated
+from shoal.model.reference import parse_reference
 from shoal.model.registry_auth import RegistryAuth
-from tests.integration.images import small_registry
+from tests.integration.images import small_registry, test_push
 from tests.integration.images.small_registry import Registry
-from tests.unit.agent.images.crafting import entry, oci_image, tar
+from tests.unit.agent.images.crafting import docker_archive, entry, oci_image, pieces, tar
 
 pytestmark = pytest.mark.root
+
+real_registry = test_push.registry
 
 GIVES = """read server; echo "$1 $server" >>"$0.asked"
 echo '{"ServerURL": "", "Username": "me", "Secret": "pass word"}'"""
@@ -175,3 +179,16 @@ async def test_an_identity_token(install: Install) -> None:
     install("""echo '{"Username": "<token>", "Secret": "kept"}'""")
     found = await ask_helper("docker-credential-x", "docker.io")
     assert found == RegistryAuth(identity_token="kept")
+
+
+async def test_a_push_without_credentials_gets_them(
+    store: ImageStore, real_registry: str, install: Install
+) -> None:
+    name = f"{real_registry}/x:1"
+    await store.load(pieces(docker_archive(tar(entry("f", b"hello")), tags=(name,))))
+    install(GIVES)
+    with pytest.raises(Unauthenticated, match="refuses the credentials of docker-credential-x"):
+        await Pusher(store).push(parse_reference(name), None, lambda _: None)
+    install("""echo '{"Username": "tester", "Secret": "secret"}'""")
+    pushed = await Pusher(store).push(parse_reference(name), None, lambda _: None)
+    assert (await store.puller.describe(name)).digest == pushed.digest

@@ -27,9 +27,10 @@ def memory(*things: StoredObject) -> Memory:
     return made
 
 
-def copies(managers: Sequence[str], agents: Agents) -> ImageCopies:
+def copies(managers: Sequence[str], agents: Agents, old: str = "") -> ImageCopies:
     nodes = [make_node(each, role=MANAGER) for each in managers]
-    view = memory(*nodes, make_node("w1"), make_node("w2"))
+    nodes += make_node("w1"), make_node("w2")
+    view = memory(*(replace(each, shares_images=each.id != old) for each in nodes))
     return ImageCopies(view, ImageHosts(view, agents, 7946), agents)
 
 
@@ -48,6 +49,18 @@ async def test_two_hosts_keep_an_image_managers_first(
     async with Agents(tmp_path, hosts).serving() as agents:
         assert await copies(managers, agents).keep(NAME)
         assert nodes_with(agents, DIGEST) == expected
+
+
+async def test_an_agent_of_an_earlier_version_gets_no_copy(tmp_path: Path) -> None:
+    async with Agents(tmp_path, {"m1": {DIGEST: True}, "m2": {}, "w1": {}}).serving() as agents:
+        assert await copies(("m1", "m2"), agents, old="m2").keep(NAME)
+        assert nodes_with(agents, DIGEST) == ["m1", "w1"]
+
+
+async def test_the_copy_on_a_worker_without_tasks_is_found_again(tmp_path: Path) -> None:
+    async with Agents(tmp_path, {"m1": {}, "w1": {DIGEST: True}}).serving() as agents:
+        assert await copies(("m1",), agents).keep(NAME)
+        assert nodes_with(agents, DIGEST) == ["m1", "w1"]
 
 
 async def test_what_a_registry_has_is_not_copied(tmp_path: Path) -> None:

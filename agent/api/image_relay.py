@@ -1,0 +1,54 @@
+"""Passes a node's request for a part of an image on to a host that the node cannot reach.
+
+Runs on managers' hosts, which store nothing of it. The host with the image is told who reads,
+and checks that node's permission.
+"""
+
+from http import HTTPStatus
+
+import structlog
+from aiohttp import web
+
+from agent.images.registry.connection import Connection, Request, open_session
+from agent.images.registry.endpoints import Endpoint, RegistrySettings
+from agent.images.registry.errors import RegistryError
+from shoal.model.errors import Unavailable
+
+_log = structlog.get_logger(__name__)
+
+READER_HEADER = "Shoal-Reader"
+_RESPONSE_HEADERS = ("Content-Length", "Content-Range", "Content-Type", "Docker-Content-Digest")
+
+
+async def relay(
+    request: web.BaseRequest, path: str, holder: Endpoint, reader: str
+) -> web.StreamResponse:
+    """Answer a request of the node `reader` with what the holder answers for `path`."""
+    headers = {READER_HEADER: reader}
+    if "Range" in request.headers:
+        headers["Range"] = request.headers["Range"]
+    forwarded = Request(method=request.method, path=path, headers=headers)
+    response = web.StreamResponse()
+    try:
+        async with (
+            open_session() as session,
+            Connection(session, (holder,), RegistrySettings()).ask(forwarded) as answer,
+        ):
+            response.set_status(answer.status)
+            for name in _RESPONSE_HEADERS:
+                if name in answer.headers:
+                    response.headers[name] = answer.headers[name]
+            await response.prepare(request)
+            async for chunk in answer.content.iter_any():
+                await response.write(chunk)
+    except RegistryError as error:
+        return web.Response(status=error.status, text=error.text)
+    except Unavailable as error:
+        _log.info("image not relayed", node=reader, reason=str(error))
+        if not response.prepared:
+            return web.Response(status=HTTPStatus.BAD_GATEWAY, text=str(error))
+        if request.transport is not None:
+            request.transport.close()  # the reader goes on with the next host
+        return response
+    await response.write_eof()
+    return response

@@ -1,0 +1,63 @@
+"""A service names an image by a manifest, and one image may have several."""
+
+import gzip
+import json
+from pathlib import Path
+
+import pytest
+
+from agent.images.registry.endpoints import Peers
+from agent.images.sharing import ImageSharing
+from agent.images.store import ImageStore
+from shoal.common.clock import SystemClock
+from shoal.model.errors import NotFound
+from tests.integration.agent.cluster import Lab
+from tests.integration.images.test_sharing import peer, with_image
+from tests.integration.images.test_store import opened
+from tests.unit.agent.images.crafting import entry, pieces, tar
+
+pytestmark = pytest.mark.root
+
+
+def compressed(store: ImageStore) -> bytes:
+    """Return an archive of `made:1` with compressed layers."""
+    manifest, config = store.manifest_and_config("made:1")
+    layers = {
+        f"{number}.tar.gz": gzip.compress(store.blob_path(layer.digest).read_bytes())
+        for number, layer in enumerate(manifest.layers)
+    }
+    listing = [{"Config": "config.json", "RepoTags": ["made:1"], "Layers": list(layers)}]
+    files = {**layers, "config.json": config, "manifest.json": json.dumps(listing).encode()}
+    return tar(*(entry(name, content) for name, content in files.items()))
+
+
+async def test_a_manifest_stays_when_the_image_comes_in_another_compression(
+    tmp_path: Path,
+) -> None:
+    store, image = await with_image(tmp_path / "one")
+    pinned, archive = f"made:1@{image.manifest_digest}", compressed(store)
+    [again] = await store.load(pieces(archive))
+    assert again.image.manifest_digest != image.manifest_digest
+    store = await opened(tmp_path / "one")
+    assert store.find(pinned).id == again.image.id == image.id
+    assert image.manifest_digest in store.find(pinned).unpublished_manifests
+
+    mine = await opened(tmp_path / "mine")
+    await mine.load(pieces(archive))
+    async with peer(store, Lab(), "one", "me", soon=pinned) as endpoint:
+        await mine.pull(pinned, peers=Peers(endpoints=(endpoint,), made_here=True))
+    assert mine.find(pinned).id == image.id
+
+    await store.remove("made:1")
+    assert not list((tmp_path / "one/blobs/sha256").iterdir())
+
+
+async def test_a_push_publishes_only_the_manifest_that_it_has_sent(tmp_path: Path) -> None:
+    store, image = await with_image(tmp_path)
+    pushed = f"registry.example/made@sha256:{'1' * 64}"
+    await store.add_names(image.id, (), (pushed,))
+    assert store.find(image.id).unpublished_manifests == (image.manifest_digest,)
+    with pytest.raises(NotFound, match="another compression"):
+        ImageSharing(store, SystemClock()).allow("me", pushed)
+    await store.add_names(image.id, (), (f"registry.example/made@{image.manifest_digest}",))
+    assert store.find(image.id).unpublished_manifests == ()

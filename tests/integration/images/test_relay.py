@@ -1,0 +1,83 @@
+"""Images that come through a manager's host, or from several hosts at once."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from yarl import URL
+
+from agent.api.image_relay import READER_HEADER
+from agent.cluster.images import NodeImages
+from agent.images.registry.connection import Connection, Request, open_session
+from agent.images.registry.endpoints import Endpoint, Peers, RegistrySettings
+from agent.images.registry.errors import RegistryError
+from shoal.common.certificates import Role
+from shoal.common.identity import CurrentIdentity
+from shoal.model.ids import NodeID
+from tests.integration.agent.cluster import Lab
+from tests.integration.images.small_registry import Registry
+from tests.integration.images.test_sharing import peer, tls, with_image
+from tests.integration.images.test_store import BASE, TOP, opened
+from tests.unit.agent.images.crafting import oci_image, sha
+
+pytestmark = pytest.mark.root
+
+
+async def get(endpoint: Endpoint, path: str, **headers: str) -> tuple[int, bytes]:
+    async with open_session() as session:
+        connection = Connection(session, (endpoint,), RegistrySettings())
+        try:
+            async with connection.ask(Request(path=path, headers=headers)) as response:
+                return response.status, await response.read()
+        except RegistryError as error:
+            return error.status, b""
+
+
+@asynccontextmanager
+async def relay_to(
+    holder: Endpoint, lab: Lab, root: Path, *nodes: str
+) -> AsyncIterator[Endpoint]:
+    """A manager's host that relays for some nodes."""
+    store, address = await opened(root), holder.url.authority
+    manager = CurrentIdentity(lab.identity(NodeID("manager"), Role.MANAGER))
+    store.other_hosts.find_cluster = lambda: NodeImages(store, manager, tuple)
+    async with peer(store, lab, "manager") as endpoint:
+        for node in nodes:
+            await get(endpoint, f"/shoal/images/relay?node={node}&holder={address}")
+        yield replace(endpoint, holder=address)
+
+
+async def test_a_node_reads_through_a_manager_what_it_may_read_itself(tmp_path: Path) -> None:
+    lab, mine = Lab(), await opened(tmp_path / "mine")
+    store, image = await with_image(tmp_path / "one")
+    config = f"/v2/made/blobs/{image.id}"
+    async with (
+        peer(store, lab, "one", "me", "direct") as holder,
+        relay_to(holder, lab, tmp_path / "manager", "me", "other") as relay,
+    ):
+        peers = Peers(endpoints=(relay,), made_here=True)
+        assert (await mine.pull(f"made@{image.manifest_digest}", peers=peers)).id == image.id
+        rest = store.blob_path(image.id).read_bytes()[5:]
+        assert await get(relay, config, Range="bytes=5-") == (206, rest)
+        for endpoint, node in ((relay, "other"), (relay, "direct"), (holder, "other")):
+            as_node = replace(endpoint, peer_tls=tls(lab, node))
+            assert await get(as_node, config, **{READER_HEADER: "me"}) == (403, b"")
+        assert await get(replace(relay, holder=relay.url.authority), config) == (403, b"")
+        assert await get(relay, "/v2/made/blobs/latest") == (400, b"")
+    async with relay_to(holder, lab, tmp_path / "manager", "me") as relay:
+        assert await get(relay, config) == (502, b"")
+
+
+@pytest.mark.parametrize("second_has_it", [True, False])
+async def test_layers_are_divided_among_hosts(tmp_path: Path, second_has_it: bool) -> None:
+    one, two, mine = Registry(), Registry(), await opened(tmp_path)
+    manifest, one.blobs = oci_image(BASE, TOP)
+    one.put("1", manifest)
+    two.blobs = one.blobs if second_has_it else {}
+    async with one.serving() as first, two.serving() as second:
+        urls = (URL(f"http://{each}") for each in (first, second))
+        hosts = tuple(Endpoint(url=url, is_mirror=True, takes_turns=True) for url in urls)
+        await mine.pull(f"made@{sha(manifest)}", peers=Peers(endpoints=hosts, made_here=True))
+    assert (one.asked["GET blob"], two.asked["GET blob"]) == (2 if second_has_it else 3, 1)
