@@ -10,7 +10,9 @@ import shutil
 import subprocess
 import tempfile
 import time
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +36,18 @@ def bare_start_seconds(config: dict[str, Any], root: Path, count: int) -> float:
             for _, name in bundles:
                 _runc(place, "delete", "--force", name)
             cgroups.remove(_GROUP)  # runc removes a container's group, but not its parent
+
+
+@contextmanager
+def bare_run(config: dict[str, Any], root: Path) -> Iterator[Callable[[], None]]:
+    """Yield a function that runs a container to its end and removes it."""
+    with tempfile.TemporaryDirectory(prefix="shoal-floor-") as directory:
+        place = Path(directory)
+        bundle = _bundle(place, config, root, 0)
+        try:
+            yield lambda: _runc(place, "run", "-b", *bundle)
+        finally:
+            cgroups.remove(_GROUP)
 
 
 def _bundle(place: Path, config: dict[str, Any], root: Path, number: int) -> tuple[str, str]:
@@ -64,9 +78,8 @@ def _runc(place: Path, *words: str) -> None:
         )
 
 
-def copy_root(host_run: Path, pid: int) -> Path:
+def copy_root(pid: int) -> Path:
     """Copy a running container's root file system to a new directory, and return its path."""
-    del host_run
     target = Path(tempfile.mkdtemp(prefix="shoal-floor-root-"))
     shutil.copytree(f"/proc/{pid}/root/bin", target / "bin", symlinks=True)
     for name in ("proc", "sys", "dev", "etc", "tmp"):

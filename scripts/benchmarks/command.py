@@ -15,6 +15,7 @@ from scripts.benchmarks import (
     memory,
     names,
     network,
+    run,
     schedule,
     services,
     store,
@@ -37,6 +38,7 @@ def main() -> int:
     network_parser.add_argument("--rounds", type=int, default=5)
     network_parser.add_argument("--seconds", type=float, default=2.0)
     benchmarks.add_parser("failover").add_argument("--rounds", type=int, default=10)
+    benchmarks.add_parser("run").add_argument("--rounds", type=int, default=30)
     endpoints_parser = benchmarks.add_parser("endpoints")
     for flag, default in (("few", 10), ("many", 200), ("rounds", 10)):
         endpoints_parser.add_argument(f"--{flag}", type=int, default=default)
@@ -66,6 +68,7 @@ def main() -> int:
 _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "api": lambda arguments: api.api(arguments.services, arguments.tasks, arguments.seconds),
     "start": lambda arguments: services.start(arguments.replicas),
+    "run": lambda arguments: run.run(arguments.rounds),
     "remove": lambda arguments: services.remove(arguments.replicas),
     "update": lambda arguments: services.update(arguments.replicas),
     "memory": lambda arguments: memory.memory(arguments.replicas),

@@ -16,8 +16,8 @@ def start(replicas: int) -> dict[str, Any]:
     """Measure from `service create` until all tasks run, compared with bare runc."""
     with one_host() as host:
         seconds = _start(host, replicas)
-        config, pid = _configuration(host)
-        root = copy_root(host.run, pid)
+        config, pid = oci_configuration(host)
+        root = copy_root(pid)
         try:
             floor = bare_start_seconds(config, root, replicas)
         finally:
@@ -37,7 +37,7 @@ def _start(host: Host, replicas: int) -> float:
     return time.monotonic() - began
 
 
-def _configuration(host: Host) -> tuple[dict[str, Any], int]:
+def oci_configuration(host: Host) -> tuple[dict[str, Any], int]:
     """Return the OCI configuration of one of the containers, and its process id."""
     first = host.ask("GET", "/containers/json")[0]["Id"]
     pid = int(host.ask("GET", f"/containers/{first}/json")["State"]["Pid"])
