@@ -46,6 +46,11 @@ class IgnorePatterns:
         found = zip(reversed(matched), reversed(self._patterns), strict=True)
         return next((not is_exception for hit, (_, is_exception) in found if hit), False)
 
+    def has_exceptions_below(self, directory: str) -> bool:
+        """Whether a `!` may include something in a directory that is left out."""
+        exceptions = (pattern for pattern, is_exception in self._patterns if is_exception)
+        return any(pattern.may_match_below(directory) for pattern in exceptions)
+
 
 def is_ignored(path: str, lines: Iterable[str]) -> bool:
     """Whether the lines of a `.dockerignore` leave a file out. They have no `[a-z]`."""

@@ -31,13 +31,21 @@ class PathPattern:
         """Whether the pattern matches the whole path."""
         if self._is_plain:
             return path == self._text
+        return bool(self._follow(path) >> len(self._accepts) & 1)
+
+    def may_match_below(self, directory: str) -> bool:
+        """Whether a path in a directory, at any depth, can match."""
+        return bool(self._follow(f"{directory}/"))
+
+    def _follow(self, path: str) -> int:
+        """Return a bit for each position in the pattern that the path leads to."""
         reached = self._skip(1)
         for char in path:
             moving = reached & self._tokens_for(char)
             reached = self._skip((moving & ~self._repeated) << 1 | moving & self._repeated)
             if not reached:
-                return False
-        return bool(reached >> len(self._accepts) & 1)
+                break
+        return reached
 
     def _read_token(self, at: int) -> int:
         """Read one token and return the position after it."""

@@ -1,0 +1,102 @@
+"""The two connections of a build: `/grpc` to request it, `/session` to serve its needs.
+
+gRPC for Python only uses sockets that it has opened itself, so each hijacked connection is
+piped through a socket in a private directory.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+from pathlib import Path
+from socket import AF_UNIX, create_server
+from urllib.parse import quote
+
+import grpc
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.relay import CHUNK
+from shoal.common.uninterrupted import uninterrupted
+
+_Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+_OPTIONS = (
+    ("grpc.max_receive_message_length", -1),
+    # A long .dockerignore, and the Dockerfile of a failed build, travel in headers.
+    ("grpc.max_metadata_size", 8 << 20),
+    ("grpc.enable_http_proxy", 0),
+)
+_HEADER = "X-Docker-Expose-Session-"
+_METHODS = (
+    "/moby.filesync.v1.FileSync/DiffCopy",
+    "/moby.filesync.v1.Auth/Credentials",
+    "/moby.buildkit.secrets.v1.Secrets/GetSecret",
+    "/moby.sshforward.v1.SSH/CheckAgent",
+    "/moby.sshforward.v1.SSH/ForwardAgent",
+    "/containerd.services.content.v1.Content/Read",
+    "/containerd.services.content.v1.Content/Write",
+)
+
+
+def session_server() -> grpc.aio.Server:
+    """Return a server for `serve_session`, still without services."""
+    return grpc.aio.server(options=_OPTIONS)
+
+
+@contextlib.asynccontextmanager
+async def serve_session(
+    client: Client, server: grpc.aio.Server, socket: Path, session_id: str, shared_key: str
+) -> AsyncIterator[None]:
+    """Let the builder call a server. By `shared_key` it finds the files that it has already."""
+    headers = [
+        (f"{_HEADER}Uuid", session_id),
+        (f"{_HEADER}Sharedkey", shared_key),
+        *((f"{_HEADER}Grpc-Method", each) for each in _METHODS),
+    ]
+    server.add_insecure_port(f"unix:{quote(str(socket))}")
+    try:
+        await uninterrupted(server.start())
+        async with (
+            client.hijack("/session", protocol="h2c", headers=headers) as remote,
+            _piped(await asyncio.open_unix_connection(socket), remote),
+        ):
+            yield
+    finally:
+        await uninterrupted(server.stop(None))
+
+
+@contextlib.asynccontextmanager
+async def control_channel(client: Client, socket: Path) -> AsyncIterator[grpc.aio.Channel]:
+    """Yield a channel to the builder. It connects once: a build ends with its connection."""
+    async with (
+        client.hijack("/grpc", protocol="h2c") as remote,
+        grpc.aio.insecure_channel(f"unix:{quote(str(socket))}", options=_OPTIONS) as channel,
+    ):
+        with create_server(str(socket), family=AF_UNIX) as listener:
+            listener.setblocking(False)
+            channel.get_state(try_to_connect=True)
+            connection, _ = await asyncio.get_running_loop().sock_accept(listener)
+        async with _piped(await asyncio.open_unix_connection(sock=connection), remote):
+            yield channel
+
+
+@contextlib.asynccontextmanager
+async def _piped(local: _Streams, remote: _Streams) -> AsyncIterator[None]:
+    """Copy in both directions during a block. Its error is raised as it is, in no group."""
+    with contextlib.closing(local[1]):
+        try:
+            async with asyncio.TaskGroup() as group:
+                sending = group.create_task(_copy(local[0], remote[1]), name="to the builder")
+                receiving = group.create_task(
+                    _copy(remote[0], local[1]), name="from the builder"
+                )
+                yield
+                sending.cancel()
+                receiving.cancel()
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from errors.exceptions[0].__cause__
+
+
+async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with contextlib.closing(writer), contextlib.suppress(OSError):  # gRPC reports the loss
+        while data := await reader.read(CHUNK):
+            writer.write(data)
+            await writer.drain()

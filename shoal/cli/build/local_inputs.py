@@ -1,0 +1,61 @@
+"""Finds what a build needs on this machine: contexts, the Dockerfile, secrets. Blocking."""
+
+from pathlib import Path
+
+from shoal.cli.build.settings import BuildSettings
+from shoal.cli.build.solve_request import CONTEXT, DOCKERFILE, directory_name, dockerfile_name
+from shoal.cli.compose.file_paths import is_remote
+from shoal.cli.compose.file_reader import read_file
+from shoal.cli.compose.project import Project
+from shoal.model.errors import InvalidArgument
+from shoal.model.text_encoding import decode_text
+
+
+def served_directories(settings: BuildSettings, work: Path) -> dict[str, Path]:
+    """Return the directories that the builder may read, by name.
+
+    The Dockerfile is copied into `work`: its own directory may hold what is no part of a build.
+    """
+    found = {directory_name(path): Path(path) for path in settings.local_contexts.values()}
+    if not is_remote(settings.context):
+        found[CONTEXT] = Path(settings.context)
+    for path in found.values():
+        if not path.is_dir():
+            raise InvalidArgument(f"the build context {path} is no directory")
+    if settings.has_local_dockerfile:
+        source, name = _dockerfile(settings), dockerfile_name(settings)
+        content = settings.dockerfile_inline.encode() or read_file(source, str(source))
+        copy = found[DOCKERFILE] = work / DOCKERFILE
+        copy.mkdir()
+        (copy / name).write_bytes(content)
+        (copy / f"{name}.dockerignore").write_bytes("\n".join(ignored_files(settings)).encode())
+    return found
+
+
+def ignored_files(settings: BuildSettings) -> list[str]:
+    """Return the lines of the Dockerfile's own ignore file, or else of the context's."""
+    own = [] if settings.dockerfile_inline else [Path(f"{_dockerfile(settings)}.dockerignore")]
+    for path in (*own, Path(settings.context, ".dockerignore")):
+        if path.is_absolute() and path.is_file():
+            return decode_text(read_file(path, str(path)), str(path), replace=True).splitlines()
+    return []
+
+
+def _dockerfile(settings: BuildSettings) -> Path:
+    path = Path(settings.context, settings.dockerfile or "Dockerfile")
+    lower_case = path.parent / "dockerfile"
+    is_replaced = path.name == "Dockerfile" and not path.exists() and lower_case.exists()
+    return lower_case if is_replaced else path
+
+
+def read_secrets(settings: BuildSettings, project: Project) -> dict[str, bytes]:
+    """Return the secrets of a build by the ids that its Dockerfile uses."""
+    found = {}
+    for secret in settings.secrets:
+        defined = project.build_secrets[secret["source"]]
+        if "file" in defined:
+            content = read_file(project.directory / defined["file"], defined["file"])
+        else:
+            content = defined["content"].encode(errors="surrogateescape")
+        found[secret.get("target") or secret["source"]] = content
+    return found

@@ -1,0 +1,203 @@
+"""The builds of `shoal deploy`: Shoal's own client against a real host."""
+
+import asyncio
+import base64
+import contextlib
+import json
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.build.events import BuildEvent, BuildFailed, BuildWarning, Output, Step
+from shoal.cli.build.services import BuiltImage, build_services
+from shoal.cli.client.api import Client
+from shoal.cli.compose.project import Project
+from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.host_registry import LOGIN, registry_on
+from tests.project_files import project_of, write_files
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+
+
+class Builds:
+    def __init__(self, host: Cluster) -> None:
+        self.events: list[BuildEvent] = []
+        self.cancel_at = ""
+        self._url = host.hosts["m1"]["docker_host"]
+
+    def run(self, project: Project) -> dict[str, BuiltImage]:
+        self.events.clear()
+        return asyncio.run(self._run(project))
+
+    async def _run(self, project: Project) -> dict[str, BuiltImage]:
+        client = Client(self._url, self._url.removeprefix("unix://"))
+        async with contextlib.aclosing(client):
+            return await build_services(client, project, project.services, self._report)
+
+    def _report(self, service: str, event: BuildEvent) -> None:
+        self.events.append(event)
+        task = asyncio.current_task()
+        if task and self.cancel_at and self.cancel_at in self.output:
+            task.cancel()
+
+    @property
+    def output(self) -> list[str]:
+        return [each.text for each in self.events if isinstance(each, Output)]
+
+
+@pytest.fixture
+def builds(host: Cluster) -> Iterator[Builds]:
+    def names() -> set[str]:
+        return set(host.docker("m1", "images", "--format", "{{.Repository}}:{{.Tag}}").split())
+
+    before = names() | {"<none>:<none>"}
+    yield Builds(host)
+    if added := names() - before:
+        host.docker("m1", "rmi", *added)
+
+
+_ALL_KEYS = {
+    "compose.yaml": """
+        name: keys
+        services:
+          base:
+            profiles: [never]
+            build: {dockerfile_inline: "FROM busybox\\nENV BASE=base\\nEXPOSE 81"}
+          plain: {image: busybox}
+          web:
+            build:
+              context: app
+              dockerfile: ../docker/web.file
+              target: wanted
+              args: {WORD: "grüß, dich"}
+              labels: [team=web]
+              tags: [keys-other:1]
+              additional_contexts: {base: service:base, more: ./mehr ä}
+              secrets: [token, {source: file, target: renamed}]
+              ssh: [default=key]
+              extra_hosts: [db=192.0.2.7, gate=host-gateway]
+              shm_size: 3m
+              ulimits: {nofile: {soft: 200, hard: 300}}
+              platforms: [linux/arm64, linux/amd64]
+              cache_from: [type=gha]
+        secrets:
+          token: {environment: TOKEN}
+          file: {file: secret}
+        """,
+    "docker/web.file": r"""
+        FROM base AS wanted
+        ARG WORD
+        COPY . /app
+        COPY --from=more extra /app/
+        RUN --mount=type=secret,id=token --mount=type=secret,id=renamed --mount=type=ssh \
+            echo $BASE $WORD $(cat /run/secrets/*) $(ulimit -n) $(grep db$ /etc/hosts); \
+            grep -o size=3072k /proc/mounts; test -S $SSH_AUTH_SOCK && cd /app && \
+            echo $(find * | sort) $(stat -c '%a %u %s' large) $(readlink link)
+        FROM busybox
+        RUN false
+        """,
+    ".env": "TOKEN=-variable",
+    "secret": "file",
+    "mehr ä/extra": "",
+    "app/.dockerignore": "logs\r\n!logs/keep\r\nö*\r\n" + "long-list-of-patterns\n" * 1000,
+    "app/logs/keep": "",
+    "app/logs/drop": "",
+    "app/öl": "",
+    "app/large": "x" * (2 << 20),
+}
+
+
+def test_the_keys_of_build_take_effect(host: Cluster, builds: Builds, tmp_path: Path) -> None:
+    project = project_of(tmp_path, _ALL_KEYS)
+    subprocess.run(
+        ["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", tmp_path / "key"], check=True
+    )
+    (tmp_path / "app/link").symlink_to("../secret")
+    (tmp_path / "app/large").chmod(0o751)
+    os.chown(tmp_path / "app/large", 1000, 1000)
+
+    built = builds.run(project)
+
+    assert builds.output == [
+        "base grüß, dich file-variable 200 192.0.2.7 db",
+        "size=3072k",
+        "extra large link logs logs/keep 751 0 2097152 ../secret",
+    ]
+    warnings = [
+        each.text.split(":")[0] for each in builds.events if isinstance(each, BuildWarning)
+    ]
+    assert warnings == ["build.cache_from", "build.platforms"]
+    (image,) = json.loads(host.docker("m1", "inspect", "keys-other:1"))
+    assert built == {"web": BuiltImage("keys-web", image["Id"], ("81/tcp",))}
+    assert image["Config"]["Labels"]["team"] == "web"
+    assert builds.run(project) == built
+    assert not builds.output
+
+
+def test_a_failed_step_comes_with_its_last_lines(builds: Builds, tmp_path: Path) -> None:
+    dockerfile = "# comment\n" * 5000 + "FROM busybox\nRUN seq 30; printf end; exit 3"
+    with pytest.raises(BuildFailed, match=r"cannot build web: .*code: 3") as failed:
+        builds.run(project_of(tmp_path, {"Dockerfile": dockerfile}))
+    assert failed.value.last_lines == (*map(str, range(12, 31)), "end")
+
+
+def test_a_cancelled_build_ends_on_the_host(
+    host: Cluster, builds: Builds, tmp_path: Path
+) -> None:
+    builds.cancel_at = "started"
+    project = project_of(tmp_path, {"Dockerfile": "FROM busybox\nRUN echo started; sleep 987"})
+    with pytest.raises(asyncio.CancelledError):
+        builds.run(project)
+    eventually(
+        lambda: host.docker("m1", "ps", "-a", "--no-trunc"), lambda ps: "sleep 987" not in ps
+    )
+
+
+def test_logins_and_a_local_cache(host: Cluster, builds: Builds, tmp_path: Path) -> None:
+    compose = """
+        services:
+          web:
+            image: cached
+            build:
+              dockerfile_inline: "FROM busybox\\nRUN echo ran | tee /ran"
+              cache_from: ["type=local,src=cäche"]
+              cache_to: ["type=local,dest=cäche", "$REGISTRY/cache"]
+        """
+    with registry_on(host, "m1", tmp_path, needs_login=True) as registry:
+        login = {"auth": base64.b64encode(":".join(LOGIN).encode()).decode()}
+        files = {
+            "compose.yaml": compose,
+            "config.json": json.dumps({"auths": {registry: login}}),
+        }
+        environment = {"REGISTRY": registry, "DOCKER_CONFIG": str(tmp_path)}
+        project = project_of(tmp_path, files, environment=environment)
+        builds.run(project)
+        assert builds.output == ["ran"]
+        assert list(tmp_path.glob("data/**/repositories/cache/_manifests/tags/latest"))
+        host.docker("m1", "rmi", "cached")
+        builds.run(project)
+    steps = [each for each in builds.events if isinstance(each, Step) and "RUN" in each.name]
+    assert steps[-1].state == "cached"
+
+
+def test_a_static_site_has_no_private_files(
+    host: Cluster, builds: Builds, tmp_path: Path
+) -> None:
+    public = [".well-known/security.txt", "css/a.css", "index.html"]
+    private = [
+        ".git/config",
+        "css/.env",
+        ".well-known/.htpasswd",
+        "prod.env",
+        "TLS.Key",
+        "draft",
+    ]
+    write_files(tmp_path, dict.fromkeys(public + private, ""))
+    files = {".env": "SHOAL_STATIC_IMAGE=busybox", ".dockerignore": "draft\n!.env"}
+    image = builds.run(project_of(tmp_path, files))["web"]
+    found = host.docker("m1", "run", "--rm", image.id, "find", "/site", "-type", "f")
+    assert sorted(found.split()) == [f"/site/{name}" for name in public]
+    assert image.exposed_ports == ("8080/tcp",)
