@@ -74,7 +74,12 @@ async def _read_exactly(connection: AgentConnection, size: int) -> AsyncIterator
 
 
 async def get(
-    agents: AgentConnector, node: NodeID, target: str, limit: int = 1 << 20
+    agents: AgentConnector,
+    node: NodeID,
+    target: str,
+    headers: Mapping[str, str] | None = None,
+    *,
+    limit: int = 1 << 20,
 ) -> tuple[int, bytes]:
     """GET a small resource and return the status and the body.
 
@@ -83,7 +88,9 @@ async def get(
     """
     connection = await agents.connect(node)
     try:
-        connection.writer.write(request_head("GET", target, {"Connection": "close"}))
+        connection.writer.write(
+            request_head("GET", target, {**(headers or {}), "Connection": "close"})
+        )
         await connection.writer.drain()
         response = await read_response_head(connection, node)
         body = b""

@@ -1,12 +1,29 @@
 """`/shoal/versions` and `/shoal/v1/apps`: HTTP handlers over `manager.apps`."""
 
+from functools import partial
+
 from aiohttp import web
 
+from manager.api import agent_http
 from manager.api.backend import Backend
+from manager.apps.deployer import Deployer
+from manager.apps.status import app_status
+from manager.apps.target import Target
+from manager.apps.versions import history
 from shoal import __version__
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
-from shoal.model.app_api import API_VERSION, VERSIONS_PATH, ApiVersions
+from shoal.model.app_api import (
+    API_VERSION,
+    APPS_PATH,
+    VERSIONS_PATH,
+    ApiVersions,
+    DeployEvent,
+    DeployRequest,
+    RollbackRequest,
+)
+from shoal.model.apps import app_of
+from shoal.model.errors import InvalidArgument, NotFound
 
 
 class AppHandlers:
@@ -14,10 +31,60 @@ class AppHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
+        ask_agent = partial(agent_http.get, backend.agents)
+        self._deployer = Deployer(backend.operations, backend.clock, ask_agent)
 
     def add_to(self, router: Router) -> None:
         """Add the routes."""
         router.add("GET", VERSIONS_PATH, self.versions)
+        router.add("GET", APPS_PATH, self.list, stream=True)
+        router.add("GET", APPS_PATH + "/{app}", self.inspect, stream=True)
+        router.add("GET", APPS_PATH + "/{app}/history", self.history, stream=True)
+        router.add("POST", APPS_PATH + "/{app}/plan", self.plan, stream=True)
+        router.add("POST", APPS_PATH + "/{app}/deploy", self.deploy, stream=True)
+        router.add("POST", APPS_PATH + "/{app}/rollback", self.rollback, stream=True)
 
     async def versions(self, call: Call) -> web.StreamResponse:
         return call.json(ApiVersions(versions=(API_VERSION,), release=__version__))
+
+    async def list(self, call: Call) -> web.StreamResponse:
+        operations = await self._backend.read(call)
+        view = operations.memory
+        apps = {app_of(service.spec.labels) for service in view.services()} - {""}
+        return call.json([app_status(view, app, operations.me) for app in sorted(apps)])
+
+    async def inspect(self, call: Call) -> web.StreamResponse:
+        operations = await self._backend.read(call)
+        status = app_status(operations.memory, call.parts["app"], operations.me)
+        if not status.services:
+            raise NotFound(f"app {status.name} not found")
+        return call.json(status)
+
+    async def history(self, call: Call) -> web.StreamResponse:
+        return call.json(history((await self._backend.read(call)).memory, call.parts["app"]))
+
+    async def plan(self, call: Call) -> web.StreamResponse:
+        target = await self._deployer.project(call.parts["app"], await call.body(DeployRequest))
+        return call.json(await self._deployer.dry_run(target))
+
+    async def deploy(self, call: Call) -> web.StreamResponse:
+        request = await call.body(DeployRequest)
+        if request.unbuilt:
+            raise InvalidArgument(
+                "Unbuilt: only a plan can do without built images", field="Unbuilt"
+            )
+        target = await self._deployer.project(call.parts["app"], request)
+        return await self._roll_out(call, target, request.timeout)
+
+    async def rollback(self, call: Call) -> web.StreamResponse:
+        request = await call.body(RollbackRequest)
+        target = await self._deployer.version(call.parts["app"], request.version)
+        return await self._roll_out(call, target, request.timeout)
+
+    async def _roll_out(self, call: Call, target: Target, patience: int) -> web.StreamResponse:
+        rollout = await self._deployer.begin(target, patience)
+        stream = await call.stream("application/json")
+        for notice in target.app.notices:
+            await stream.json(DeployEvent(notice=notice))
+        await rollout.run(stream.json)
+        return stream.response

@@ -6,6 +6,7 @@ from manager.api.backend import Backend
 from manager.api.json_cache import JSONCache
 from manager.api.wire.envelope import Json
 from manager.api.wire.services import service_json
+from manager.apps.recorder import VersionRecorder
 from manager.control.list_filters import SERVICE_FILTERS, TaskCounts, count_tasks, list_services
 from manager.control.lookup import find_service
 from manager.control.services import ServiceUpdate
@@ -27,6 +28,7 @@ class ServiceHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         memory = backend.operations.memory
+        self._versions = VersionRecorder(backend.operations, backend.clock)
         self._plain = JSONCache(memory, _service_with_context)
         self._counted = JSONCache(memory, _service_with_context)
 
@@ -45,6 +47,7 @@ class ServiceHandlers:
         if call.flag("status"):
             counted = ((one, (call.version, count_tasks(view, one))) for one in listed)
             return await call.json_list(self._counted.encoded(counted))
+        self._versions.listed(filters.get("label"))
         return await call.json_list(
             self._plain.encoded((one, (call.version, None)) for one in listed)
         )
@@ -59,6 +62,7 @@ class ServiceHandlers:
     async def create(self, call: Call) -> web.StreamResponse:
         spec = await call.body(ServiceSpec)
         auth = call.request.headers.get(_AUTH, "")
+        await self._versions.before_write(spec)
         service_id = await self._backend.operations.services.create(spec, auth)
         return call.json({"ID": service_id, "Warnings": _warnings(spec)}, 201)
 
@@ -71,10 +75,12 @@ class ServiceHandlers:
             registry_auth_from=call.text("registryAuthFrom"),
             rollback=call.text("rollback"),
         )
+        await self._versions.before_write(spec)
         await self._backend.operations.services.update(call.parts["id"], request)
         return call.json({"Warnings": _warnings(spec)})
 
     async def remove(self, call: Call) -> web.StreamResponse:
+        await self._versions.before_removal(call.parts["id"])
         await self._backend.operations.services.remove(call.parts["id"])
         return call.empty(200)
 

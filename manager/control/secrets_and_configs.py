@@ -8,6 +8,7 @@ in use.
 """
 
 from collections.abc import Callable
+from datetime import datetime
 
 import msgspec
 
@@ -98,30 +99,12 @@ class Payloads:
 
     def _secret_maker(self, spec: PayloadSpec) -> Callable[[str], Secret]:
         """Return a function that makes the secret, with the same id if a write is retried."""
-        new_id = SecretID(self._ids.new())
-        sealed = self._sealer.seal(spec.data, secret_seal_name(new_id))
-        now = self._clock.now()
-        return lambda name: Secret(
-            id=new_id,
-            created_at=now,
-            updated_at=now,
-            name=name,
-            labels=spec.labels,
-            sealed=sealed,
-            templating=templating_of(spec),
-        )
+        secret = new_secret(self._sealer, spec, SecretID(self._ids.new()), self._clock.now())
+        return lambda name: msgspec.structs.replace(secret, name=name)
 
     def _config_maker(self, spec: PayloadSpec) -> Callable[[str], Config]:
-        new_id, now = ConfigID(self._ids.new()), self._clock.now()
-        return lambda name: Config(
-            id=new_id,
-            created_at=now,
-            updated_at=now,
-            name=name,
-            labels=spec.labels,
-            data=spec.data,
-            templating=templating_of(spec),
-        )
+        config = new_config(spec, ConfigID(self._ids.new()), self._clock.now())
+        return lambda name: msgspec.structs.replace(config, name=name)
 
     def _updated(
         self,
@@ -159,6 +142,32 @@ class Payloads:
             return Group((Delete(config),), f"config {config.name} removed"), None
 
         await self._writer.write(decide)
+
+
+def new_secret(sealer: Sealer, spec: PayloadSpec, identity: SecretID, now: datetime) -> Secret:
+    """Return the secret to store for a spec, with its data encrypted."""
+    return Secret(
+        id=identity,
+        created_at=now,
+        updated_at=now,
+        name=spec.name,
+        labels=spec.labels,
+        sealed=sealer.seal(spec.data, secret_seal_name(identity)),
+        templating=templating_of(spec),
+    )
+
+
+def new_config(spec: PayloadSpec, identity: ConfigID, now: datetime) -> Config:
+    """Return the config to store for a spec."""
+    return Config(
+        id=identity,
+        created_at=now,
+        updated_at=now,
+        name=spec.name,
+        labels=spec.labels,
+        data=spec.data,
+        templating=templating_of(spec),
+    )
 
 
 def secret_seal_name(secret: SecretID) -> str:

@@ -92,24 +92,9 @@ class Services:
             named = spec
             if unnamed:
                 named = msgspec.structs.replace(spec, name=self._free_name())
-            now = self._clock.now()
-            check_service(named)
-            check_schedule(named, now)
-            full = resolve_networks(self._memory, canonical_service(named))
-            if self._memory.service_named(full.name) is not None:
-                raise already_exists("service", full.name)
-            check_references(self._memory, full)
-            check_ports_free(self._memory, full, service_id)
-            service = Service(
-                id=service_id,
-                created_at=now,
-                updated_at=now,
-                spec=full,
-                endpoint=updated_endpoint(full, Endpoint()),
-                registry_auth=sealed,
-                job_status=_first_job_status(full, now),
-            )
-            return Group((Create(service),), f"service {full.name} created"), service_id
+            service = new_service(self._memory, named, service_id, self._clock.now())
+            service = msgspec.structs.replace(service, registry_auth=sealed)
+            return Group((Create(service),), f"service {named.name} created"), service_id
 
         return await self._writer.write(decide)
 
@@ -127,15 +112,11 @@ class Services:
         def decide() -> tuple[Group, None]:
             service = find_service(self._memory, name_or_id)
             self._check_version(service, request.version)
-            now = self._clock.now()
-            spec = resolve_networks(self._memory, _requested_spec(service, request, now))
-            check_references(self._memory, spec)
-            check_ports_free(self._memory, spec, service.id)
-            changed = _updated_service(service, spec, now, request.rolls_back)
+            changed = changed_service(self._memory, service, request, self._clock.now())
             if auth:
                 sealed = seal_registry_auth(self._sealer, service.id, auth)
                 changed = msgspec.structs.replace(changed, registry_auth=sealed)
-            return Group((Update(changed),), f"service {spec.name} updated"), None
+            return Group((Update(changed),), f"service {service.spec.name} updated"), None
 
         await self._writer.write(decide)
 
@@ -166,6 +147,39 @@ class Services:
             if self._memory.service_named(name) is None:
                 return name
             attempt += 1
+
+
+def new_service(view: View, spec: ServiceSpec, identity: ServiceID, now: datetime) -> Service:
+    """Return the service to store for a spec, or raise why the cluster cannot have it."""
+    check_service(spec)
+    check_schedule(spec, now)
+    full = resolve_networks(view, canonical_service(spec))
+    if view.service_named(full.name) is not None:
+        raise already_exists("service", full.name)
+    _check_against_cluster(view, full, identity)
+    return Service(
+        id=identity,
+        created_at=now,
+        updated_at=now,
+        spec=full,
+        endpoint=updated_endpoint(full, Endpoint()),
+        job_status=_first_job_status(full, now),
+    )
+
+
+def changed_service(
+    view: View, service: Service, request: ServiceUpdate, now: datetime
+) -> Service:
+    """Return the service to store after an update, or raise why that is refused."""
+    spec = resolve_networks(view, _requested_spec(service, request, now))
+    _check_against_cluster(view, spec, service.id)
+    return _updated_service(service, spec, now, request.rolls_back)
+
+
+def _check_against_cluster(view: View, spec: ServiceSpec, owner: ServiceID) -> None:
+    """Refuse a spec that needs what does not exist, or what another service has."""
+    check_references(view, spec)
+    check_ports_free(view, spec, owner)
 
 
 def _requested_spec(service: Service, request: ServiceUpdate, now: datetime) -> ServiceSpec:

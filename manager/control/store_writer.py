@@ -86,6 +86,11 @@ class StoreWriter:
             _log.debug("write conflict, retrying", reason=group.reason)
         raise last_error
 
+    async def check_room(self, group: Group) -> None:
+        """Raise as `write` would if the store has no room for these changes; write nothing."""
+        async with self._quota.room_for(group):
+            return
+
     async def _wait_for_memory(self, revision: int) -> None:
         """Wait until memory shows the write; after a timeout, later reads wait for it."""
         if self._memory.revision >= revision:

@@ -66,8 +66,8 @@ class ImageCopies:
                     continue
 
     def _named_images(self) -> dict[str, str]:
-        """Return all images that services name by digest: digest to name."""
-        return {
+        """Return all images that services and versions of apps name: digest to name."""
+        return self._hosts.digests_of_apps() | {
             digest: name
             for service in self._memory.services()
             for digest, name in self._hosts.digests_of(service).items()

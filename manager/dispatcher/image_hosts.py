@@ -18,6 +18,8 @@ import structlog
 from manager.api import agent_http
 from manager.api.backend import AgentConnector
 from manager.view import View
+from shoal.model.apps import AppVersion
+from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
@@ -136,12 +138,22 @@ class ImageHosts:
         return await self._ask(node, reference, reader, soon=True) if node is not None else None
 
     def services_with(self, digest: str) -> list[str]:
-        """Return the names of the services that need an image."""
-        return [
+        """Return the names of the services that need an image, now or after a rollback."""
+        names = [
             service.spec.name
             for service in self._view.services()
             if digest in self.digests_of(service)
         ]
+        names += [spec.name for spec in self._specs_of_apps() if digest in _digests([spec])]
+        return list(dict.fromkeys(names))
+
+    def digests_of_apps(self) -> dict[str, str]:
+        """Return the images of all kept versions of apps: digest to name."""
+        return _digests(self._specs_of_apps())
+
+    def _specs_of_apps(self) -> list[ServiceSpec]:
+        versions = self._view.all_keyed(AppVersion)
+        return [spec for version in versions for spec in version.services.values()]
 
     def digests_of(self, service: Service) -> dict[str, str]:
         """Return the images that a service names by digest: digest to name.
@@ -150,8 +162,7 @@ class ImageHosts:
         """
         older = [each.spec for each in self._view.versions_of_service(service.id)]
         specs = (service.spec, service.previous_spec, *older)
-        names = [_image_of(spec) for spec in specs if spec is not None]
-        return {name.partition("@")[2]: name for name in names if "@" in name}
+        return _digests(spec for spec in specs if spec is not None)
 
     async def ask(
         self, hosts: Iterable[Node], reference: Reference, reader: NodeID = NOBODY
@@ -201,7 +212,7 @@ class ImageHosts:
             for service in self._view.services()
             if digest in self.digests_of(service)
             for task in self._view.tasks_of_service(service.id)
-            if _image_of(task.service_spec).endswith(digest)
+            if image_of(task.service_spec).endswith(digest)
         ]
 
     def _nodes_of(self, tasks: Iterable[Task]) -> Sequence[Node]:
@@ -242,6 +253,5 @@ def _is_worker(node: Node) -> bool:
     return node.spec.role != NodeRole.MANAGER.value
 
 
-def _image_of(spec: ServiceSpec) -> str:
-    container = spec.task_template.container_spec
-    return container.image if container is not None else ""
+def _digests(specs: Iterable[ServiceSpec]) -> dict[str, str]:
+    return {name.partition("@")[2]: name for name in map(image_of, specs) if "@" in name}

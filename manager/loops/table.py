@@ -34,6 +34,7 @@ from manager.orchestrator import (
 )
 from manager.scheduler import rebalance, schedule
 from manager.view import View
+from shoal.model.apps import AppVersion, app_of
 from shoal.model.changes import Event
 from shoal.model.ids import NetworkID
 from shoal.model.objects import (
@@ -304,9 +305,27 @@ def _payload_ids(view: View) -> Iterable[str]:
 
 
 def _payloads(event: Event, view: View) -> Iterable[str]:
-    """All replaced secrets and configs, if one of them or a service changed."""
-    kinds = Service | Secret | Config
+    """All replaced secrets and configs, if one of them changed or something released one."""
+    before, after = event.before, event.after
+    if isinstance(event.object, Service):
+        released = isinstance(before, Service) and not (
+            isinstance(after, Service) and after.spec_version == before.spec_version
+        )
+        return _payload_ids(view) if released else ()
+    kinds = AppVersion | Secret | Config
     return _payload_ids(view) if isinstance(event.object, kinds) else ()
+
+
+def _apps(view: View) -> Iterable[str]:
+    return dict.fromkeys(version.app for version in view.all_keyed(AppVersion))
+
+
+def _app(event: Event, view: View) -> Iterable[str]:
+    """The app of a version that changed, or one that may have lost a service."""
+    del view
+    if isinstance(event.before, Service) and (app := app_of(event.before.spec.labels)):
+        return (app,)
+    return (event.after.app,) if isinstance(event.after, AppVersion) else ()
 
 
 TABLE: tuple[Row, ...] = (
@@ -329,6 +348,7 @@ TABLE: tuple[Row, ...] = (
     Row("schedule", _scheduler, _single_key, schedule.decide),
     Row("rebalance", _tasks_or_any_node, _services, rebalance.decide, UPDATE_MESSAGE),
     Row("reaper", _reaper, _services_of_tasks, reaper.decide, UPDATE_MESSAGE),
+    Row("removed apps", _app, _apps, reaper.removed_app),
     Row("replaced payloads", _payloads, _payload_ids, reaper.replaced_secret_or_config),
     Row("removed networks", _removed_networks, _network_ids, networks.delete_removed),
 )

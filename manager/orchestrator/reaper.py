@@ -3,7 +3,8 @@
 The task history limit is per slot (per node for global services), also for jobs, and includes
 the slot's living task. If the restart policy has `max_attempts`, enough ended tasks are kept to
 count them. `decide` is keyed by service; `orphan_tasks`, keyed by node, marks tasks that no
-agent will report any more; `replaced_secret_or_config` is keyed by the secret's or config's id.
+agent will report any more; `replaced_secret_or_config` is keyed by the secret's or config's id,
+`removed_app` by the app's name.
 """
 
 from collections.abc import Iterable, Sequence
@@ -13,6 +14,7 @@ import msgspec
 
 from manager.orchestrator.slots import by_slot
 from manager.view import View
+from shoal.model.apps import AppVersion, VersionState
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.defaults import history_limit, restart_rule, secret_and_config_ids
 from shoal.model.ids import ConfigID, IdSource, NodeID, SecretID, ServiceID
@@ -20,6 +22,8 @@ from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.states import NodeState, TaskState
 
 ORPHANED_AFTER = timedelta(hours=24)
+ABANDONED_AFTER = timedelta(hours=1)
+"""How long an unfinished deploy keeps the versions of an app that has no service."""
 CHECK_INTERVAL = timedelta(seconds=10)
 """How often to look at a replaced secret or config that only tasks of an older spec still use:
 their end does not call the decider."""
@@ -107,6 +111,9 @@ def replaced_secret_or_config(view: View, key: str, now: datetime, ids: IdSource
     found = view.secret(SecretID(key)) or view.config(ConfigID(key))
     if found is None or not found.replaced:
         return NOTHING
+    kept = (spec for one in view.all_keyed(AppVersion) for spec in one.services.values())
+    if any(key in secret_and_config_ids(spec.task_template) for spec in kept):
+        return NOTHING
     for service in view.services():
         specs = [spec for spec in (service.spec, service.previous_spec) if spec is not None]
         if any(key in secret_and_config_ids(spec.task_template) for spec in specs):
@@ -115,6 +122,18 @@ def replaced_secret_or_config(view: View, key: str, now: datetime, ids: IdSource
         if any(not task.ended and key in secret_and_config_ids(task.spec) for task in tasks):
             return Decision(wake_at=now + CHECK_INTERVAL)
     return Decision(groups=(Group((Delete(found),), reason="it was replaced"),))
+
+
+def removed_app(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Delete the versions of an app that has no service any more, and is not being deployed."""
+    del ids
+    versions = view.all_keyed(AppVersion, key)
+    if not versions or view.services_of_app(key):
+        return NOTHING
+    last = max(versions, key=lambda version: version.number)
+    if last.state is VersionState.UNFINISHED and now < last.updated_at + ABANDONED_AFTER:
+        return Decision(wake_at=last.updated_at + ABANDONED_AFTER)
+    return Decision(groups=(Group(tuple(map(Delete, versions)), "the app was removed"),))
 
 
 def _orphaned(task: Task, why: str, now: datetime) -> Task:

@@ -143,6 +143,10 @@ class Memory(Tables):
         self._waiting.append((revision, waiter))
         await waiter
 
+    def objects(self) -> list[StoredObject]:
+        """Return all objects as they are now; later changes do not reach the list."""
+        return [one for one in self._objects.values() if one is not None]
+
     def part(self, key: str) -> Part | None:
         """Return the record of a key, with its revision."""
         return self._parts.get(key)

@@ -12,6 +12,7 @@ from typing import Any, TypeVar, cast
 
 from manager.store.network_use import NO_CLAIMS, NetworkClaims, add_claims, add_count, claims_of
 from manager.view import NO_TOTALS, NO_USE, NetworkUse, NodeTotals
+from shoal.model.apps import app_of
 from shoal.model.defaults import host_ports
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.objects import (
@@ -78,6 +79,8 @@ def _index_keys(obj: StoredObject) -> list[tuple[str, str]]:
         case Service():
             networks = obj.spec.task_template.networks
             on = [("service on", one.target) for one in networks]
+            if app := app_of(obj.spec.labels):
+                on.append(("app", app))
             return [("service", ""), ("name", obj.spec.name), *on]
         case KeyedObject():
             parent = obj.id.partition("/")[2].rpartition("/")[0]
@@ -149,6 +152,9 @@ class Tables:
     def service_named(self, name: str) -> Service | None:
         found = self.bucket("name", name)
         return cast("Service", found[0]) if found else None
+
+    def services_of_app(self, app: str) -> Sequence[Service]:
+        return self.bucket("app", app)
 
     def versions_of_service(self, service: ServiceID) -> Sequence[ServiceVersion]:
         return self.bucket("version of", service)

@@ -68,7 +68,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
 
 
 class RollbackRequest(SwarmJSON, frozen=True, kw_only=True):
-    """Return to `version`; 0 is the last one that has not failed and is not what runs now."""
+    """Return to `version`; 0 is the last one that worked before the newest."""
 
     version: int = 0
     timeout: int = 0
@@ -106,7 +106,7 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
 
     Attributes:
         state: `running`, `completed`, `scheduled`, `starting`, `updating`, `rolling back`,
-            `rolled back`, `paused`, `failing` or `waiting`; `message` says why.
+            `paused`, `failing` or `waiting`; `message` says why.
         running: tasks that run and are healthy; of a job, those that have completed.
         urls: where the ingress serves it; none while the ingress is off.
         ports: where its published ports answer, as `ADDRESS:PORT/PROTOCOL`.
@@ -191,6 +191,7 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
 
     Attributes:
         source: `shoal deploy`, `rollback to N`, or `docker` for any client of the Engine API.
+        state: `deployed`, `unfinished`, `failed` or `superseded`.
         current: it is what the app's services are now.
         changes: how it differs from the version before, such as `web: image, env`.
         images: by service.
@@ -199,6 +200,7 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
     version: int
     created_at: datetime
     source: str
+    state: str = ""
     failed: bool = False
     current: bool = False
     changes: tuple[str, ...] = ()

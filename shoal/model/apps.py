@@ -1,14 +1,56 @@
-"""Apps: the services, networks, secrets and configs of one stack, and their stored versions."""
+"""Apps and their stored versions. An app is what Docker calls a stack. Pure."""
+
+from collections.abc import Mapping
+from enum import StrEnum
+
+from msgspec import field
 
 from shoal.model.objects import KeyedObject
+from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.service import ServiceSpec
+
+APP_LABEL = "com.docker.stack.namespace"
+IMAGE_LABEL = "com.docker.stack.image"
+"""A service's image as its file names it, before a digest is added."""
+
+
+class VersionState(StrEnum):
+    """How the deploy of a version ended. It stays unfinished if its client or manager died."""
+
+    DEPLOYED = "deployed"
+    UNFINISHED = "unfinished"
+    FAILED = "failed"
+    SUPERSEDED = "superseded"
 
 
 class AppVersion(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The services of an app at one time."""
+    """All services of an app, as a deploy wanted them; its name is `<app>/<number>`.
+
+    Attributes:
+        source: what made it, in words for users.
+        restores: the version that a rollback made it from; else 0.
+        services: by their full names; with images by digest, secrets and configs by id.
+        networks: the networks of the services by id, to create them again for a rollback.
+        depends_on: by service, those that it waits for, each with Compose's condition.
+    """
 
     table = "app-version"
 
     app: str
     number: int
-    services: tuple[ServiceSpec, ...] = ()
+    source: str
+    restores: int = 0
+    state: VersionState = VersionState.DEPLOYED
+    services: Mapping[str, ServiceSpec] = field(default_factory=dict)
+    networks: Mapping[str, NetworkSpec] = field(default_factory=dict)
+    depends_on: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+
+
+def app_of(labels: Mapping[str, str]) -> str:
+    """Return the app that an object with these labels belongs to; empty if there is none."""
+    return labels.get(APP_LABEL, "")
+
+
+def short_name(spec: ServiceSpec) -> str:
+    """Return the name that a service has in its project: `web` for `shop_web`."""
+    return spec.name.removeprefix(f"{app_of(spec.labels)}_")

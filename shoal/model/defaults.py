@@ -192,6 +192,12 @@ def longest_stop_time(spec: ServiceSpec) -> timedelta:
     return stop_grace_period(spec.task_template) * (periods + DRAIN_FRACTION)
 
 
+def image_of(spec: ServiceSpec) -> str:
+    """Return the image of a service, as its spec names it."""
+    container = spec.task_template.container_spec
+    return container.image if container is not None else ""
+
+
 def secret_and_config_ids(spec: TaskSpec) -> frozenset[str]:
     """Return the ids of all secrets and configs that a task uses."""
     container = spec.container_spec

@@ -14,6 +14,7 @@ from agent.api.volumes import VolumeCreate
 from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.execs import ExecCreate
+from shoal.model.app_api import DeployRequest, RollbackRequest
 from shoal.model.container import ContainerConfig, ContainerCreate
 from shoal.model.ingress.certificates import CA_ROUTE, CERTIFICATES_ROUTE, OwnCertificate
 from shoal.model.spec.cluster import ClusterSpec, InitRequest, UnlockRequest
@@ -121,6 +122,23 @@ CONTAINER: dict[str, Any] = {
 }
 
 CLUSTER = (
+    _get("/shoal/versions"),
+    _get("/shoal/v1/apps"),
+    _get("/shoal/v1/apps/{app}", "/shoal/v1/apps/nosuch"),
+    _get("/shoal/v1/apps/{app}/history", "/shoal/v1/apps/nosuch/history"),
+    *(
+        _post(
+            f"/shoal/v1/apps/{{app}}/{verb}",
+            f"/shoal/v1/apps/nosuch/{verb}",
+            model=model,
+            body=body,
+        )
+        for verb, model, body in (
+            ("plan", DeployRequest, {"Document": {}}),
+            ("deploy", DeployRequest, {"Document": {}}),
+            ("rollback", RollbackRequest, {"Version": 1}),
+        )
+    ),
     _get("/swarm"),
     _post("/swarm/init", model=InitRequest, body={"Spec": {"Name": "default"}}),
     _post("/swarm/join", model=JoinRequest, body={"RemoteAddrs": ["192.0.2.1:2377"]}),

@@ -1,11 +1,13 @@
 """Create the errors for refused specs: Swarm's wording and the path of the field. Pure."""
 
+import re
 from collections.abc import Callable
 
 import msgspec
 
 from shoal.model.errors import (
     AlreadyExists,
+    ClusterError,
     FailedPrecondition,
     InvalidArgument,
     NotFound,
@@ -22,6 +24,11 @@ def invalid(path: str, sentence: str) -> InvalidArgument:
     """
     text = f"{path}: {sentence}" if path else sentence
     return InvalidArgument(f"rpc error: code = InvalidArgument desc = {text}", field=path)
+
+
+def plain_sentence(error: ClusterError) -> str:
+    """Return an error's text without the prefix that only Docker's clients expect."""
+    return re.sub(r"^rpc error: code = \w+ desc = ", "", str(error))
 
 
 def unimplemented(path: str, sentence: str) -> Unimplemented:

@@ -88,7 +88,7 @@ def test_the_tables_name_every_route() -> None:
         route for route in served if " /containers/" in route or route.endswith("connect")
     }
     assert {entry.route for entry in CLUSTER} == served - passed_on
-    roots = {" /swarm", " /nodes", " /services", " /tasks", " /secrets", " /configs"}
+    roots = {" /swarm", " /nodes", " /services", " /tasks", " /secrets", " /configs", " /shoal"}
     of_host = routes(app.build(nothing, nothing, nothing, nothing, nothing, ("", ""), nothing))
     piped = {route for route in of_host if any(route.endswith(root) for root in roots)}
     known = {entry.route for entry in HOST} | {r for r in UNBUILT if "rest*" not in r}

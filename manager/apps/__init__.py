@@ -1,0 +1,1 @@
+"""Deploys, versions and rollbacks of apps; see `docs/design/apps.md`."""

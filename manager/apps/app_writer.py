@@ -1,0 +1,105 @@
+"""The writes of one deploy. Each may be repeated, and none happens once a newer deploy began.
+
+There is no lock, so a client or a manager that dies blocks nobody. A write that has begun is
+finished even if the client leaves, because other users' writes may share its transaction.
+"""
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from manager.apps.planner import ServiceStep, service_change
+from manager.apps.versions import ENGINE_API, stored_versions
+from manager.control.credentials import registry_auth_of, seal_registry_auth
+from manager.control.operations import Operations
+from manager.control.services import ServiceUpdate, changed_service
+from shoal.common.clock import Clock
+from shoal.common.uninterrupted import uninterrupted
+from shoal.model.apps import AppVersion, VersionState
+from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.errors import Conflict
+from shoal.model.objects import Service
+
+
+class AppWriter:
+    """Writes for the deploy that began when `version` was the app's newest."""
+
+    def __init__(self, operations: Operations, clock: Clock, version: AppVersion) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._clock = clock
+        self._version = version
+
+    def check_newest(self) -> None:
+        """Raise `Conflict` if another deploy or rollback has begun since this one."""
+        for other in stored_versions(self._memory, self._version.app):
+            if other.number > self._version.number and other.source != ENGINE_API:
+                raise Conflict(f"version {other.number} ({other.source}) has taken over")
+
+    async def apply(self, step: ServiceStep) -> None:
+        """Give a service its spec and its credentials."""
+        sealer = self._operations.sealer
+
+        def decide() -> Change | None:
+            present = self._memory.service_named(step.spec.name)
+            changed = service_change(
+                self._memory, step.spec, self._clock.now(), self._operations.ids
+            )
+            service = changed or present
+            if service is not None and step.credentials not in (
+                "",
+                registry_auth_of(sealer, service),
+            ):
+                sealed = seal_registry_auth(sealer, service.id, step.credentials)
+                changed = replace(service, registry_auth=sealed)
+            if changed is None:
+                return None
+            return Create(changed) if present is None else Update(changed)
+
+        await self._write(decide)
+
+    async def remove(self, service: Service) -> None:
+        """Remove a service, if it is still there."""
+
+        def decide() -> Change | None:
+            present = self._memory.service(service.id)
+            return Delete(present) if present is not None else None
+
+        await self._write(decide)
+
+    async def roll_back(self, service: Service) -> None:
+        """Return a service to its previous spec, unless it has another spec by now."""
+
+        def decide() -> Change | None:
+            present = self._memory.service(service.id)
+            if present is None or present.spec_version != service.spec_version:
+                return None
+            request = ServiceUpdate(
+                spec=present.spec, version=present.version, rollback="previous"
+            )
+            return Update(changed_service(self._memory, present, request, self._clock.now()))
+
+        await self._write(decide)
+
+    async def finish(self, state: VersionState) -> None:
+        """Store how the deploy ended. A version that has worked once stays a good one."""
+
+        def decide() -> Change | None:
+            version = self._memory.find(self._version.id)
+            if not isinstance(version, AppVersion) or version.state in (
+                state,
+                VersionState.DEPLOYED,
+            ):
+                return None
+            return Update(replace(version, state=state, updated_at=self._clock.now()))
+
+        await self._write(decide)
+
+    async def _write(self, decide: Callable[[], Change | None]) -> None:
+        def fenced() -> tuple[Group, None]:
+            self.check_newest()
+            change = decide()
+            changes = (change,) if change is not None else ()
+            return Group(changes, f"deploy of {self._version.app}", (self._version.id,)), None
+
+        await uninterrupted(self._operations.writer.write(fenced))

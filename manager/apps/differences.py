@@ -1,0 +1,52 @@
+"""Names what differs between two specs, without the values, which may be secret. Pure."""
+
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from shoal.model.apps import IMAGE_LABEL, short_name
+from shoal.model.spec.service import ServiceSpec
+
+_NESTED = ("task_template", "container_spec")
+_WORDS = {
+    "args": "command",
+    "command": "entrypoint",
+    "dir": "working dir",
+    "endpoint_spec": "ports",
+    "env": "environment",
+    "force_update": "restart",
+    "mode": "replicas",
+    "mounts": "volumes",
+}
+"""Compose's words, where the Engine API has others."""
+
+
+def differing_fields(old: msgspec.Struct, new: msgspec.Struct) -> tuple[str, ...]:
+    """Return words for the fields that differ between two specs of one kind."""
+    return tuple(dict.fromkeys(_fields(old, new)))
+
+
+def _fields(old: msgspec.Struct, new: msgspec.Struct) -> Iterator[str]:
+    for name in new.__struct_fields__:
+        before, after = getattr(old, name), getattr(new, name)
+        if before == after:
+            continue
+        if name in _NESTED and before is not None and after is not None:
+            yield from _fields(before, after)
+        elif name == "labels" and {**before, IMAGE_LABEL: ""} == {**after, IMAGE_LABEL: ""}:
+            yield "image"
+        else:
+            yield _WORDS.get(name, name.replace("_", " "))
+
+
+def differing_services(
+    old: Mapping[str, ServiceSpec], new: Mapping[str, ServiceSpec]
+) -> Iterator[str]:
+    """Yield a phrase for each service that was added, removed or changed."""
+    for name, spec in sorted({**old, **new}.items()):
+        if name not in old:
+            yield f"{short_name(spec)}: added"
+        elif name not in new:
+            yield f"{short_name(spec)}: removed"
+        elif fields := differing_fields(old[name], spec):
+            yield f"{short_name(spec)}: {', '.join(fields)}"

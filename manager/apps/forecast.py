@@ -1,0 +1,137 @@
+"""The dry run: the leader's own deciders work on a copy of the cluster, where every task starts.
+
+Time stands still in the copy, so no deadline passes and no node is lost.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.differences import differing_fields
+from manager.apps.planner import Action, DeployPlan, ServiceStep
+from manager.apps.readiness import NO_NODE, readiness_of
+from manager.loops.table import TABLE
+from manager.orchestrator import node_health
+from manager.orchestrator.slots import OutdatedTasks, stopping
+from manager.store.draft import Draft
+from manager.store.tables import Tables
+from shoal.model.app_api import PlannedChange
+from shoal.model.apps import short_name
+from shoal.model.changes import Change, Update
+from shoal.model.defaults import is_job
+from shoal.model.errors import InvalidArgument
+from shoal.model.ids import IdSource, TaskID
+from shoal.model.objects import Service, StoredObject, Task, TaskStatus
+from shoal.model.spec.service import UpdateConfig
+from shoal.model.states import TaskState
+
+MAX_TASKS = 5000
+_UPDATE_STEPS = 20
+"""A longer rolling update is followed in larger steps, because each looks at all its tasks."""
+_MAX_PASSES = 10 * _UPDATE_STEPS
+_ROWS = tuple(row for row in TABLE if row.decide is not node_health.decide)
+
+
+def forecast(
+    objects: Iterable[StoredObject], plan: DeployPlan, now: datetime, ids: IdSource
+) -> tuple[PlannedChange, ...]:
+    """Return what the plan would do to a cluster of these objects."""
+    today = Tables()
+    for one in objects:
+        today.put(one)
+    services = [
+        change.object for change in plan.all_changes if isinstance(change.object, Service)
+    ]
+    if (tasks := sum(readiness_of(today, one).desired for one in services)) > MAX_TASKS:
+        raise InvalidArgument(
+            f"a dry run follows at most {MAX_TASKS} tasks, and this one has {tasks}; name"
+            " fewer services"
+        )
+    simulation = _Simulation(today, now, ids)
+    simulation.run([_without_pauses(today, change) for change in plan.all_changes])
+    return (
+        *(
+            PlannedChange(kind=one.kind, name=one.name, action=one.action)
+            for one in plan.objects
+        ),
+        *(_service_change(step, today, simulation.view) for step in plan.services),
+    )
+
+
+def _without_pauses(view: Tables, change: Change) -> Change:
+    service = change.object
+    if not isinstance(change, Update) or not isinstance(service, Service):
+        return change
+    config = service.spec.update_config or UpdateConfig(parallelism=1)
+    least = -(-readiness_of(view, service).desired // _UPDATE_STEPS)
+    parallelism = config.parallelism and max(config.parallelism, least)
+    config = replace(config, delay=0, parallelism=parallelism)
+    return Update(replace(service, spec=replace(service.spec, update_config=config)))
+
+
+class _Simulation:
+    """The control loop without a store, and agents that do at once what they are told."""
+
+    def __init__(self, today: Tables, now: datetime, ids: IdSource) -> None:
+        self.view = Draft(today)
+        self._now = now
+        self._ids = ids
+        self._dirty: list[dict[str, None]] = [{} for _ in _ROWS]
+        self._changed_tasks: dict[TaskID, None] = {}
+
+    def run(self, changes: Sequence[Change]) -> None:
+        """Make the changes, and all that follow from them."""
+        self._apply(changes)
+        for _ in range(_MAX_PASSES):
+            for position, row in enumerate(_ROWS):
+                keys, self._dirty[position] = self._dirty[position], {}
+                for key in keys:
+                    for group in row.decide(self.view, key, self._now, self._ids).groups:
+                        self._apply(group.changes)
+            self._apply(list(self._reports()))
+            if not any(self._dirty):
+                return
+
+    def _apply(self, changes: Sequence[Change]) -> None:
+        for event in self.view.apply(changes):
+            if isinstance(event.after, Task):
+                self._changed_tasks[event.after.id] = None
+            for row, dirty in zip(_ROWS, self._dirty, strict=True):
+                dirty.update(dict.fromkeys(row.keys_to_wake(event, self.view)))
+
+    def _reports(self) -> Iterator[Change]:
+        changed, self._changed_tasks = self._changed_tasks, {}
+        for task in map(self.view.task, changed):
+            if task is None or task.status.state < TaskState.ASSIGNED:
+                continue
+            state = TaskState.SHUTDOWN if stopping(task) else task.desired_state
+            if not task.ended and state > task.status.state:
+                yield Update(replace(task, status=TaskStatus(state=state, timestamp=self._now)))
+
+
+def _service_change(step: ServiceStep, today: Tables, later: Tables) -> PlannedChange:
+    change = PlannedChange(kind="service", name=short_name(step.spec), action=step.action)
+    service = later.service_named(step.spec.name)
+    if service is None:
+        return change
+    if step.before is not None:
+        outdated = OutdatedTasks(today, service)
+        replaces_all = step.action is Action.RECREATE or (
+            step.action is Action.UPDATE and is_job(step.spec)
+        )
+        restarts = sum(
+            task.wanted and not task.ended and (replaces_all or outdated.includes(task))
+            for task in today.tasks_of_service(step.before.id)
+        )
+        fields = differing_fields(step.before.spec, step.spec)
+        change = replace(change, fields=fields, restarts=restarts)
+    tasks = readiness_of(later, service)
+    reasons = [
+        task.status.err
+        for task in tasks.coming
+        if task.status.state <= TaskState.PENDING and task.status.err
+    ]
+    if tasks.lacks_nodes:
+        reasons = [NO_NODE]
+    return replace(change, unplaced=len(reasons), reason=reasons[0] if reasons else "")

@@ -1,0 +1,206 @@
+"""Pins the images of an app to digests, so that all hosts and a later rollback run the same.
+
+Managers have neither images nor registry settings, so the agent of this host is asked, as
+`docker service create` asks it.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.target import Target
+from manager.compose.app_spec import AppService
+from manager.view import View, managers_in
+from shoal.model.app_api import DeployRequest
+from shoal.model.apps import IMAGE_LABEL, short_name
+from shoal.model.defaults import image_of
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
+from shoal.model.ids import NodeID
+from shoal.model.json_names import SwarmJSON
+from shoal.model.reference import Reference, parse_reference
+from shoal.model.registry_auth import auth_for, encode_auth
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import Placement, Platform
+from shoal.model.states import NodeState
+
+T = TypeVar("T")
+AskAgent = Callable[[NodeID, str, Mapping[str, str]], Awaitable[tuple[int, bytes]]]
+"""Sends a GET with these headers to a node's Engine API; returns the status and the body."""
+
+ANSWER_SECONDS = 30.0
+_AT_ONCE = 8
+_OK = 200
+
+
+class _Descriptor(msgspec.Struct, frozen=True):
+    digest: str
+
+
+class _Platform(msgspec.Struct, frozen=True):
+    architecture: str = ""
+    os: str = ""
+
+
+class _Distribution(SwarmJSON, frozen=True):
+    descriptor: _Descriptor
+    platforms: tuple[_Platform, ...] = ()
+
+
+class _Image(SwarmJSON, frozen=True):
+    repo_digests: tuple[str, ...] | None = None
+
+
+class _Error(msgspec.Struct, frozen=True):
+    message: str
+
+
+class _Pin(msgspec.Struct, frozen=True):
+    """An image's name with its digest, and the platforms that it runs on, if they are known."""
+
+    image: str
+    platforms: tuple[Platform, ...] = ()
+
+
+class ImagePinner:
+    """Pins the images of one request."""
+
+    def __init__(self, view: View, me: NodeID, ask: AskAgent, request: DeployRequest) -> None:
+        self._view = view
+        self._me = me
+        self._ask_agent = ask
+        self._request = request
+        self._slots = asyncio.Semaphore(_AT_ONCE)
+        self._credentials: dict[str, str] = {}
+        self._notices: list[str] = []
+        self._refusals: list[str] = []
+
+    async def pinned(self, target: Target) -> Target:
+        """Return the target with digests and credentials, or raise which images are missing."""
+        async with asyncio.TaskGroup() as group:
+            tasks = {
+                name: group.create_task(self._pinned(service), name=f"pin image of {name}")
+                for name, service in target.app.services.items()
+            }
+        if self._refusals:
+            raise InvalidArgument("\n".join(sorted(self._refusals)))
+        app = replace(
+            target.app,
+            services={name: task.result() for name, task in tasks.items()},
+            notices=(*target.app.notices, *sorted(self._notices)),
+        )
+        return replace(target, app=app, credentials=self._credentials)
+
+    async def _pinned(self, service: AppService) -> AppService:
+        spec = service.spec
+        try:
+            reference = parse_reference(image_of(spec)).tagged()
+            self._credentials[spec.name] = self._header(reference)
+            async with self._slots:
+                return replace(
+                    service, spec=_with_pin(spec, await self._pin(service, reference))
+                )
+        except ClusterError as error:
+            self._refusals.append(
+                f"service {short_name(spec)}: image {image_of(spec)}: {error}"
+            )
+            return service
+
+    async def _pin(self, service: AppService, reference: Reference) -> _Pin:
+        name, policy = short_name(service.spec), service.pull_policy
+        running, as_named = self._running(service.spec), _Pin(reference.familiar)
+        if name in self._request.unbuilt:
+            if running is not None:
+                self._notices.append(f"service {name} restarts if its build gives a new image")
+            return running or as_named
+        if name in self._request.images:
+            return await self._describe(self._me, reference)
+        if reference.digest is not None:
+            return running or as_named
+        if policy in ("missing", "never"):
+            found = await self._on_hosts(reference, running) or running
+            if found is not None or policy == "never":
+                return found or as_named
+        try:
+            return await self._describe(self._me, reference)
+        except ClusterError as error:
+            found = await self._on_hosts(reference, running) or running
+            if found is None or policy == "always":
+                raise
+            self._notices.append(
+                f"service {name} gets the image {reference.familiar} that the cluster has,"
+                f" because its registry gives none: {error}"
+            )
+            return found
+
+    def _running(self, spec: ServiceSpec) -> _Pin | None:
+        """Return the image that the service has now, if it was deployed by the same name."""
+        present = self._view.service_named(spec.name)
+        if present is None or present.spec.labels.get(IMAGE_LABEL) != image_of(spec):
+            return None
+        image = image_of(present.spec)
+        wanted = parse_reference(image_of(spec)).tagged().familiar
+        if not {image, image.partition("@")[0]} & {wanted, image_of(spec)}:
+            return None  # `docker service update --image` leaves the label as it was
+        return _Pin(image, (present.spec.task_template.placement or Placement()).platforms)
+
+    async def _on_hosts(self, reference: Reference, running: _Pin | None) -> _Pin | None:
+        """Look on managers' hosts. A copy that was pulled once may be older than what runs."""
+        for host in dict.fromkeys((self._me, *managers_in(self._view))):
+            node = self._view.node(host)
+            if node is None or node.state is not NodeState.READY:
+                continue
+            try:
+                image = await self._ask(host, f"/images/{reference.familiar}/json", {}, _Image)
+                for pulled in map(parse_reference, image.repo_digests or ()):
+                    if pulled.name == reference.name:
+                        return running or _Pin(
+                            replace(reference, digest=pulled.digest).familiar
+                        )
+                return await self._describe(host, reference)
+            except ClusterError:
+                continue  # the next host may have it
+        return None
+
+    async def _describe(self, host: NodeID, reference: Reference) -> _Pin:
+        path = f"/distribution/{reference.familiar}/json"
+        headers = {"X-Registry-Auth": self._header(reference)}
+        found = await self._ask(host, path, headers, _Distribution)
+        platforms = tuple(  # as Docker's client: nodes call 32-bit ARM by many names
+            Platform(
+                architecture="" if one.architecture == "arm" else one.architecture, os=one.os
+            )
+            for one in found.platforms
+        )
+        return _Pin(replace(reference, digest=found.descriptor.digest).familiar, platforms)
+
+    def _header(self, reference: Reference) -> str:
+        auth = auth_for(reference.domain, self._request.credentials)
+        return encode_auth(auth) if auth is not None and auth.has_credentials else ""
+
+    async def _ask(
+        self, host: NodeID, path: str, headers: Mapping[str, str], kind: type[T]
+    ) -> T:
+        try:
+            async with asyncio.timeout(ANSWER_SECONDS):
+                status, body = await self._ask_agent(host, path, headers)
+            if status != _OK:
+                raise NotFound(msgspec.json.decode(body, type=_Error).message)
+            return msgspec.json.decode(body, type=kind)
+        except TimeoutError as error:
+            raise Unavailable(f"no answer within {ANSWER_SECONDS:.0f} s") from error
+        except msgspec.MsgspecError as error:
+            raise Unavailable(f"the answer of node {host} cannot be read: {error}") from error
+
+
+def _with_pin(spec: ServiceSpec, pin: _Pin) -> ServiceSpec:
+    template = spec.task_template
+    if template.container_spec is not None:
+        container = replace(template.container_spec, image=pin.image)
+        template = replace(template, container_spec=container)
+    placement = template.placement or Placement()
+    if pin.platforms and not placement.platforms:
+        template = replace(template, placement=replace(placement, platforms=pin.platforms))
+    return replace(spec, task_template=template)

@@ -1,0 +1,274 @@
+"""Carries a deploy out on a draft of the cluster, to find every refusal before the first write.
+
+The checks are those of the Engine API. Nothing here awaits or writes.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime
+from enum import StrEnum
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps import versions
+from manager.apps.readiness import PAUSED, readiness_of, update_state
+from manager.apps.service_specs import resolved, with_force_update, with_update_defaults
+from manager.apps.shared_objects import network_changes, payload_changes
+from manager.apps.target import Target
+from manager.compose.app_spec import AppService, Dependency
+from manager.control.secrets_and_configs import check_spec, new_config, new_secret
+from manager.control.services import ServiceUpdate, changed_service, new_service
+from manager.orchestrator.slots import compare_specs
+from manager.store.commit import fold
+from manager.store.draft import Draft
+from manager.store.encryption import Sealer
+from manager.store.tables import Tables
+from manager.view import View
+from shoal.model.apps import AppVersion, VersionState, app_of, short_name
+from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.defaults import job_schedule, mode_of
+from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
+from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES
+from shoal.model.validate.spec_errors import plain_sentence
+
+
+class Action(StrEnum):
+    """What happens to an object. A service is recreated if its mode changes."""
+
+    CREATE = "create"
+    UPDATE = "update"
+    RECREATE = "recreate"
+    REMOVE = "remove"
+    KEEP = "keep"
+
+
+class ObjectStep(msgspec.Struct, frozen=True):
+    """The changes of one network, secret or config."""
+
+    kind: str
+    name: str
+    changes: tuple[Change, ...]
+
+    @property
+    def action(self) -> Action:
+        if not self.changes:
+            return Action.KEEP
+        return Action.CREATE if isinstance(self.changes[0], Create) else Action.UPDATE
+
+
+class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
+    """What happens to one service; `before` is the service as it was when this was planned."""
+
+    action: Action
+    spec: ServiceSpec
+    before: Service | None
+    depends_on: tuple[Dependency, ...] = ()
+    credentials: str = ""
+
+    @property
+    def replaces_tasks(self) -> bool:
+        return self.before is not None and not compare_specs(self.before.spec, self.spec)[0]
+
+
+class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """A deploy that the cluster accepts.
+
+    Attributes:
+        version: the app's newest version once `version_changes` are written.
+        is_last_version: that is the one to deploy. If not, an earlier one runs and stays.
+        all_changes: those of networks, secrets, configs and services, as if made at once.
+    """
+
+    objects: tuple[ObjectStep, ...]
+    services: tuple[ServiceStep, ...]
+    version: AppVersion
+    is_last_version: bool
+    version_changes: tuple[Change, ...]
+    all_changes: tuple[Change, ...]
+
+
+def service_change(
+    view: View, spec: ServiceSpec, now: datetime, ids: IdSource
+) -> Service | None:
+    """Return the service to store so that it has this spec; None if it has, and is not paused."""
+    present = view.service_named(spec.name)
+    if present is None:
+        return new_service(view, spec, ServiceID(ids.new()), now)
+    _check_owner(present, spec)
+    if present.spec == spec and update_state(present) not in PAUSED:
+        return None
+    return changed_service(
+        view, present, ServiceUpdate(spec=spec, version=present.version), now
+    )
+
+
+def _check_owner(present: Service, spec: ServiceSpec) -> None:
+    if (owner := app_of(present.spec.labels)) != app_of(spec.labels):
+        whose = f"app {owner}" if owner else "no app"
+        raise InvalidArgument(
+            f"a service {spec.name} exists and belongs to {whose}; remove it, or use another name"
+        )
+
+
+class Planner:
+    """Makes one plan."""
+
+    def __init__(
+        self, view: Tables, target: Target, sealer: Sealer, now: datetime, ids: IdSource
+    ) -> None:
+        self._view = view
+        self._draft = Draft(view)
+        self._target = target
+        self._sealer = sealer
+        self._now = now
+        self._ids = ids
+        self._changes: list[Change] = []
+        self._objects: list[ObjectStep] = []
+        self._steps: dict[str, ServiceStep] = {}
+        self._refusals: list[str] = []
+
+    def plan(self) -> DeployPlan:
+        """Return the plan. Raises `InvalidArgument` with a line for each refusal."""
+        for stage in (self._plan_objects, self._plan_services):
+            stage()
+            if self._refusals:
+                raise InvalidArgument("\n".join(self._refusals))
+        all_changes, self._changes = fold(self._changes), []
+        self._plan_version()
+        last = versions.stored_versions(self._draft, self._target.app.name)[-1]
+        return DeployPlan(
+            objects=tuple(self._objects),
+            services=tuple(self._steps.values()),
+            version=last,
+            is_last_version=last.services == versions.current_specs(self._draft, last.app),
+            version_changes=fold(self._changes),
+            all_changes=all_changes,
+        )
+
+    def _apply(self, *changes: Change) -> None:
+        self._draft.apply(changes)
+        self._changes.extend(changes)
+
+    @contextmanager
+    def _checking(self, kind: str, name: str) -> Iterator[None]:
+        try:
+            yield
+        except ClusterError as error:
+            self._refusals.append(f"{kind} {name}: {plain_sentence(error)}")
+
+    def _plan_objects(self) -> None:
+        app, draft, now = self._target.app, self._draft, self._now
+        for network in app.networks:
+            with self._checking("network", network.name):
+                self._add(
+                    "network", network.name, network_changes(draft, network, now, self._ids)
+                )
+        for spec in app.secrets:
+            with self._checking("secret", spec.name):
+                check_spec(spec, "secret", SECRET_BYTES)
+                secret = new_secret(self._sealer, spec, SecretID(self._ids.new()), now)
+                self._add("secret", spec.name, payload_changes(draft, secret, self._sealer))
+        for spec in app.configs:
+            with self._checking("config", spec.name):
+                check_spec(spec, "config", CONFIG_BYTES)
+                config = new_config(spec, ConfigID(self._ids.new()), now)
+                self._add("config", spec.name, payload_changes(draft, config, self._sealer))
+
+    def _add(self, kind: str, name: str, changes: tuple[Change, ...]) -> None:
+        self._apply(*changes)
+        self._objects.append(ObjectStep(kind, name, changes))
+
+    def _plan_services(self) -> None:
+        for name in self._target.removed:
+            if (orphan := self._view.service_named(name)) is not None:
+                self._apply(Delete(orphan))
+                self._steps[name] = ServiceStep(
+                    action=Action.REMOVE, spec=orphan.spec, before=orphan
+                )
+        waiting = list(self._target.app.services.values())
+        while waiting:  # a service may need a port that a later one gives up
+            self._refusals.clear()
+            for service in waiting:
+                with self._checking("service", short_name(service.spec)):
+                    self._steps[service.spec.name] = self._plan_service(service)
+            if len(self._refusals) == len(waiting):
+                return
+            waiting = [one for one in waiting if one.spec.name not in self._steps]
+
+    def _plan_service(self, service: AppService) -> ServiceStep:
+        before = self._view.service_named(service.spec.name)
+        spec = resolved(self._draft, service.spec, before)
+        action = Action.CREATE
+        if before is not None:
+            _check_owner(before, spec)
+            spec = with_force_update(spec, self._force_update(service, spec, before))
+            action = Action.UPDATE if mode_of(spec) is mode_of(before.spec) else Action.RECREATE
+            if action is Action.RECREATE:
+                self._apply(Delete(before))
+        if not self._target.restores:
+            spec = with_update_defaults(self._view, spec, before)
+        after = service_change(self._draft, spec, self._now, self._ids)
+        if after is not None:
+            self._apply(Update(after) if action is Action.UPDATE else Create(after))
+        return ServiceStep(
+            action=action if after is not None else Action.KEEP,
+            spec=spec,
+            before=before,
+            depends_on=service.depends_on,
+            credentials=self._target.credentials.get(spec.name, ""),
+        )
+
+    def _force_update(self, service: AppService, spec: ServiceSpec, before: Service) -> int:
+        """Return the present counter, or a higher one if the same tasks have to start again."""
+        count = before.spec.task_template.force_update
+        if not compare_specs(before.spec, with_force_update(spec, count))[0]:
+            return count
+        followed = (self._steps.get(one.service) for one in service.depends_on if one.restart)
+        if (
+            spec.name in self._target.forced
+            or any(step is not None and step.replaces_tasks for step in followed)
+            or (not job_schedule(spec) and readiness_of(self._view, before).given_up)
+        ):
+            return count + 1
+        for last in versions.stored_versions(self._view, self._target.app.name)[-1:]:
+            if last.state is VersionState.UNFINISHED and spec.name in last.services:
+                # A restart that an interrupted deploy still owes.
+                return max(count, last.services[spec.name].task_template.force_update)
+        return count
+
+    def _plan_version(self) -> None:
+        """Add the version, unless it is the last one already; that stops earlier deploys."""
+        app, draft = self._target.app.name, self._draft
+        if (unstored := versions.unstored_version(self._view, app)) is not None:
+            self._apply(*versions.adding(draft, unstored))
+        stored, version = versions.stored_versions(draft, app), self._new_version()
+        unfinished = [one for one in stored if one.state is VersionState.UNFINISHED]
+        is_same = all(step.action is Action.KEEP for step in self._steps.values())
+        if stored and stored[-1].services == version.services:
+            if not is_same and stored[-1].state is VersionState.FAILED:
+                again = replace(stored[-1], state=VersionState.UNFINISHED, updated_at=self._now)
+                self._apply(Update(again))
+        elif unfinished or not is_same or not versions.current_number(self._view, app):
+            self._apply(
+                *(Update(replace(one, state=VersionState.SUPERSEDED)) for one in unfinished)
+            )
+            self._apply(*versions.adding(draft, version))
+
+    def _new_version(self) -> AppVersion:
+        restores = self._target.restores
+        source = f"rollback to {restores}" if restores else "shoal deploy"
+        version = versions.next_version(self._draft, self._target.app.name, source, self._now)
+        waits = dict(version.depends_on) | {
+            name: {one.service: one.condition.value for one in step.depends_on if one.required}
+            for name, step in self._steps.items()
+        }
+        return replace(
+            version,
+            state=VersionState.UNFINISHED,
+            restores=restores,
+            depends_on={name: others for name, others in waits.items() if others},
+        )

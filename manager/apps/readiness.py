@@ -1,0 +1,131 @@
+"""Sorts the tasks of a service by how far they are towards its present spec. Pure.
+
+A task with a health check is RUNNING only once it is healthy, and ends when it is not.
+"""
+
+import msgspec
+
+from manager.orchestrator.global_mode import accepts_new_tasks, constraints_of
+from manager.orchestrator.new_tasks import iteration_of
+from manager.orchestrator.slots import (
+    OutdatedTasks,
+    SlotKey,
+    by_slot,
+    ended_by_itself,
+    is_finished,
+    why_it_must_leave,
+)
+from manager.view import View
+from shoal.model.constraints import first_unmet
+from shoal.model.defaults import Mode, is_job, job_size, mode_of, replicas_of
+from shoal.model.objects import Service, Task
+from shoal.model.states import TaskState, UpdateState
+
+PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
+IN_PROGRESS = (UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED)
+NO_NODE = "no active node matches its placement constraints"
+
+
+class Readiness(msgspec.Struct, kw_only=True):
+    """The tasks of a service that have its present spec.
+
+    Attributes:
+        desired: how many should run or complete.
+        coming: tasks that do not run yet; of a job, also those that do.
+        completed: tasks that ended with exit code 0 and are not started again.
+        crashed: all other tasks that ended by themselves.
+        given_up: those of `crashed` after which the restart policy allows no other.
+        lacks_nodes: the service is global, and there is no node for it.
+    """
+
+    desired: int
+    lacks_nodes: bool = False
+    running: list[Task] = msgspec.field(default_factory=list)
+    coming: list[Task] = msgspec.field(default_factory=list)
+    completed: list[Task] = msgspec.field(default_factory=list)
+    crashed: list[Task] = msgspec.field(default_factory=list)
+    given_up: list[Task] = msgspec.field(default_factory=list)
+
+    @property
+    def ready(self) -> int:
+        return len(self.running) + len(self.completed)
+
+    @property
+    def is_ready(self) -> bool:
+        if self.lacks_nodes:
+            return False
+        return len(self.running) <= self.desired <= self.ready
+
+    @property
+    def has_started(self) -> bool:
+        """Whether all containers were started, healthy or not."""
+        starting = sum(task.status.state >= TaskState.STARTING for task in self.coming)
+        return not self.lacks_nodes and self.ready + starting >= self.desired
+
+    @property
+    def blocked(self) -> Task | None:
+        """A task that says why it cannot go on."""
+        return next((task for task in self.coming if task.status.err), None)
+
+
+def readiness_of(view: View, service: Service) -> Readiness:
+    """Sort the service's tasks."""
+    outdated = OutdatedTasks(view, service)
+    slots = by_slot(
+        task
+        for task in view.tasks_of_service(service.id)
+        if task.job_iteration == iteration_of(service)
+        and task.desired_state < TaskState.REMOVE
+        and not outdated.includes(task)
+    )
+    match mode_of(service.spec):
+        case Mode.REPLICATED:
+            found = Readiness(desired=replicas_of(service.spec))
+        case Mode.REPLICATED_JOB:
+            found = Readiness(desired=job_size(service.spec).completions)
+        case _:
+            slots = {key: slots.get(key, []) for key in _global_slots(view, service)}
+            found = Readiness(desired=len(slots), lacks_nodes=not slots)
+    newest = {
+        key: tasks[-1] for key, tasks in by_slot(view.tasks_of_service(service.id)).items()
+    }
+    for key, tasks in slots.items():
+        # After a rollback, ended tasks of the same spec may be left from its first time.
+        if tasks and (tasks[-1] is newest[key] or any(task.wanted for task in tasks)):
+            _add_slot(view, found, tasks)
+    return found
+
+
+def _global_slots(view: View, service: Service) -> list[SlotKey]:
+    constraints = constraints_of(service.spec) or ()
+    return [
+        (0, node.id)
+        for node in view.nodes()
+        if accepts_new_tasks(node) and first_unmet(constraints, node) is None
+    ]
+
+
+def _add_slot(view: View, found: Readiness, tasks: list[Task]) -> None:
+    living = [task for task in tasks if task.wanted and not task.ended]
+    if not living and is_finished(tasks):
+        if tasks[-1].status.state is TaskState.COMPLETE:
+            found.completed.append(tasks[-1])
+            return
+        found.given_up.append(tasks[-1])
+    found.crashed.extend(task for task in tasks if ended_by_itself(task))
+    for task in living[-1:]:
+        runs = task.status.state is TaskState.RUNNING and why_it_must_leave(view, task) is None
+        (found.running if runs and not is_job(task.service_spec) else found.coming).append(task)
+
+
+def update_state(service: Service) -> UpdateState | None:
+    """Return the state of the service's last rolling update; jobs have none."""
+    status = service.update_status
+    return status.state if status is not None and not is_job(service.spec) else None
+
+
+def trouble_of(task: Task) -> str:
+    """Say why a task has ended or does not run yet."""
+    if task.status.state is TaskState.COMPLETE:
+        return "its command ended with exit code 0, but the service is meant to keep running"
+    return task.status.err or f"its task is still {task.status.state.api_name}"

@@ -1,0 +1,104 @@
+"""Stores an app's version before a client of the Engine API begins to change it.
+
+`docker stack deploy` is many requests that make one version. It first lists the stack's
+services, then writes each of them once, all through one manager. So a batch of requests ends
+with such a list, with the second write of a service, or with a pause. Batches are in memory
+only: a manager that restarts in the middle of one makes a version more.
+"""
+
+from collections.abc import Iterable
+
+import msgspec
+import structlog
+
+from manager.apps.versions import adding, stored_versions, unstored_version
+from manager.control.lookup import find_service
+from manager.control.operations import Operations
+from shoal.common.clock import Clock
+from shoal.model.apps import APP_LABEL, app_of
+from shoal.model.changes import Group
+from shoal.model.errors import ClusterError
+from shoal.model.spec.service import ServiceSpec
+
+_log = structlog.get_logger(__name__)
+
+PAUSE_SECONDS = 2.0
+STACK_PAUSE_SECONDS = 120.0
+"""`docker stack deploy` asks a registry between two services, which may take long."""
+
+
+class _Batch(msgspec.Struct):
+    """Requests that make one version, which follows the stored version `after`."""
+
+    pause: float
+    ends_at: float
+    after: int | None = None
+    written: set[str] = msgspec.field(default_factory=set)
+
+
+class VersionRecorder:
+    """Is told of the Engine API's requests about services, before they are carried out."""
+
+    def __init__(self, operations: Operations, clock: Clock) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._clock = clock
+        self._batches: dict[str, _Batch] = {}
+
+    def listed(self, label_filters: Iterable[str]) -> None:
+        """Begin a batch if the filters select an app."""
+        for name, _, app in (text.partition("=") for text in label_filters):
+            if name == APP_LABEL:
+                before = self._open_batch(app)
+                batch = self._begin(app, STACK_PAUSE_SECONDS)
+                if before is not None and not before.written:
+                    batch.after = before.after  # `--prune` removes services, then lists again
+
+    async def before_write(self, spec: ServiceSpec) -> None:
+        """Note that a service is about to be created or updated."""
+        if app := app_of(spec.labels):
+            (await self._batch_for(app, spec.name)).written.add(spec.name)
+
+    async def before_removal(self, name_or_id: str) -> None:
+        """Note that a service is about to be removed."""
+        try:
+            spec = find_service(self._memory, name_or_id).spec
+        except ClusterError:
+            return  # the removal looks again when memory is up to date, and gives the answer
+        if app := app_of(spec.labels):
+            await self._batch_for(app, spec.name)
+
+    async def _batch_for(self, app: str, service: str) -> _Batch:
+        batch = self._open_batch(app)
+        if batch is None or service in batch.written:
+            batch = self._begin(app, PAUSE_SECONDS)
+        if batch.after != self._last_number(app):
+            await self._store_version(app)
+            batch.after = self._last_number(app)
+        batch.ends_at = self._clock.monotonic() + batch.pause
+        return batch
+
+    def _open_batch(self, app: str) -> _Batch | None:
+        batch = self._batches.get(app)
+        return batch if batch is not None and self._clock.monotonic() < batch.ends_at else None
+
+    def _begin(self, app: str, pause: float) -> _Batch:
+        now = self._clock.monotonic()
+        self._batches = {key: one for key, one in self._batches.items() if now < one.ends_at}
+        batch = self._batches[app] = _Batch(pause, now + pause)
+        return batch
+
+    def _last_number(self, app: str) -> int:
+        return max((one.number for one in stored_versions(self._memory, app)), default=0)
+
+    async def _store_version(self, app: str) -> None:
+        def decide() -> tuple[Group, None]:
+            version = unstored_version(self._memory, app)
+            changes = adding(self._memory, version) if version is not None else ()
+            return Group(changes, f"version of app {app} stored"), None
+
+        await self._operations.barrier.wait()  # without a quorum the request fails here, once
+        try:
+            await self._operations.writer.write(decide)
+        except ClusterError as error:  # the request may be the one that frees a full store
+            _log.warning("version of an app not stored", app=app, reason=str(error))

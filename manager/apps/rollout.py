@@ -1,0 +1,165 @@
+"""Runs a planned deploy to its verdict, and tells the client how it goes."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from datetime import timedelta
+
+import structlog
+
+from manager.apps.app_writer import AppWriter
+from manager.apps.planner import Action, DeployPlan
+from manager.apps.service_rollout import Phase, ServiceRollout
+from manager.apps.service_watch import Trouble
+from manager.apps.status import app_status
+from manager.apps.versions import kept_versions
+from manager.control.operations import Operations
+from shoal.common.clock import Clock
+from shoal.model.app_api import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
+from shoal.model.apps import VersionState
+from shoal.model.errors import Conflict, Unavailable
+from shoal.model.objects import Service, Task
+
+_log = structlog.get_logger(__name__)
+
+Send = Callable[[DeployEvent], Awaitable[None]]
+
+STORE_SECONDS = 60.0
+"""How long a deploy waits for a store that does not answer."""
+_LOOK_SECONDS = 0.5
+_REST_SECONDS = 0.05
+"""In a busy cluster something changes all the time."""
+
+
+class Rollout:
+    """The services of a deploy whose networks, secrets, configs and version are written."""
+
+    def __init__(
+        self, operations: Operations, clock: Clock, plan: DeployPlan, timeout: timedelta
+    ) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._clock = clock
+        self._plan = plan
+        self._app = plan.version.app
+        self._writer = AppWriter(operations, clock, plan.version)
+        self._services = {
+            step.spec.name: ServiceRollout(step, self._memory, self._writer, clock, timeout)
+            for step in plan.services
+        }
+        self._shown: dict[str, Progress] = {}
+        self._sent_at = clock.monotonic()
+
+    async def run(self, send: Send) -> None:
+        """Send progress, and at last the verdict."""
+        for step in self._plan.objects:
+            if step.changes:
+                state = "Created" if step.action is Action.CREATE else "Updated"
+                progress = Progress(kind=step.kind, name=step.name, state=state, done=True)
+                await send(DeployEvent(progress=progress))
+        stopped = ""
+        try:
+            await self._follow(send)
+        except Conflict as error:
+            stopped = str(error)
+        except Unavailable as error:
+            stopped = f"{error}; the same command continues it"
+        verdict = self._verdict(stopped)
+        _log.info("deploy ended", app=self._app, summary=verdict.summary)
+        await send(DeployEvent(verdict=verdict))
+
+    async def _follow(self, send: Send) -> None:
+        answered_at = self._clock.monotonic()
+        with self._memory.woken_by(Service, Task) as changed:
+            while True:
+                changed.clear()
+                try:
+                    if await self._advance(send):
+                        return
+                    answered_at = self._clock.monotonic()
+                except Unavailable:
+                    if self._clock.monotonic() > answered_at + STORE_SECONDS:
+                        raise
+                    await send(DeployEvent())
+                await asyncio.sleep(_REST_SECONDS)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_LOOK_SECONDS):
+                        await changed.wait()
+
+    async def _advance(self, send: Send) -> bool:
+        """Give each service its turn. Return whether the deploy has ended."""
+        await self._operations.barrier.wait()  # a manager that is cut off must not judge
+        services = self._services.values()
+        before = [one.phase for one in services]
+        for one in services:
+            self._writer.check_newest()
+            # A renamed service must not open the volumes of its predecessor while that runs.
+            if one.phase is not Phase.WAITING or one.is_removal or not self._is_removing():
+                await one.advance(self._services)
+            await self._report(one.progress, send)
+        phases = [one.phase for one in services]
+        if Phase.WATCHING in phases or Phase.REMOVING in phases:
+            return False
+        if Phase.WAITING in phases:
+            for one in services:
+                if phases == before and one.phase is Phase.WAITING and one.refusal:
+                    one.fail(Trouble(one.refusal))
+            return False
+        if self._plan.is_last_version:
+            has_failed = Phase.FAILED in phases
+            await self._writer.finish(
+                VersionState.FAILED if has_failed else VersionState.DEPLOYED
+            )
+        return True
+
+    def _is_removing(self) -> bool:
+        return any(one.is_removal and not one.progress.done for one in self._services.values())
+
+    async def _report(self, progress: Progress, send: Send) -> None:
+        is_new = self._shown.get(progress.name) != progress
+        if is_new or self._clock.monotonic() > self._sent_at + KEEP_ALIVE_SECONDS / 2:
+            self._shown[progress.name], self._sent_at = progress, self._clock.monotonic()
+            await send(DeployEvent(progress=progress if is_new else None))
+
+    def _verdict(self, stopped: str) -> Verdict:
+        status = app_status(self._memory, self._app, self._operations.me)
+        failures = tuple(
+            one.failure for one in self._services.values() if one.failure is not None
+        )
+        changed = any(step.changes for step in self._plan.objects) or any(
+            step.action is not Action.KEEP for step in self._plan.services
+        )
+        number = status.version or self._plan.version.number
+        if stopped:
+            summary = f"the deploy of {self._app} has stopped: {stopped}"
+        elif failures:
+            names = ", ".join(failure.service for failure in failures)
+            summary = f"{self._app} does not run as asked: {names} failed{self._what_stands(status.version)}"
+        elif changed:
+            restores = self._plan.version.restores
+            summary = f"{self._app} runs as version {number}"
+            summary += f", which is version {restores} again" if restores else ""
+        else:
+            summary = f"nothing changed: {self._app} runs as version {number}"
+        return Verdict(
+            succeeded=not stopped and not failures,
+            changed=changed,
+            summary=summary,
+            status=status,
+            failures=failures,
+        )
+
+    def _what_stands(self, current: int) -> str:
+        skipped = [
+            one.name
+            for one in self._services.values()
+            if one.phase is Phase.FAILED and one.failure is None
+        ]
+        text = f"; not deployed because of that: {', '.join(skipped)}" if skipped else ""
+        versions = kept_versions(self._memory, self._app)
+        good = [one.number for one in versions if one.state is VersionState.DEPLOYED]
+        if current in good:
+            return f"{text}; the app is at version {current}"
+        if good:
+            return f"{text}; `shoal rollback {self._app} {good[-1]}` undoes the whole deploy"
+        return text

@@ -1,0 +1,274 @@
+"""Takes one service through a deploy: wait for its dependencies, write it, watch it.
+
+waiting -> watching -> succeeded
+   |          |------> failed
+   |          '------> rolling back -> failed
+   '-> failed (a dependency has, or the write was refused)
+"""
+
+from collections.abc import Mapping
+from datetime import timedelta
+from enum import Enum, auto
+
+from manager.apps.app_writer import AppWriter
+from manager.apps.planner import Action, ServiceStep
+from manager.apps.readiness import Readiness, trouble_of, update_state
+from manager.apps.service_watch import ServiceWatch, Trouble
+from manager.compose.app_spec import Condition
+from manager.control.list_filters import count_tasks
+from manager.orchestrator.restart import STOP_MARGIN
+from manager.orchestrator.slots import compare_specs, name_of, unreachable
+from manager.view import View
+from shoal.common.clock import Clock
+from shoal.model.app_api import Progress, ServiceFailure
+from shoal.model.apps import short_name
+from shoal.model.defaults import is_job, job_schedule, longest_stop_time, update_rule
+from shoal.model.errors import ClusterError, Conflict, Unavailable
+from shoal.model.objects import Service
+from shoal.model.states import FailureAction, TaskState, UpdateOrder, UpdateState
+from shoal.model.validate.spec_errors import plain_sentence
+
+_ROLLBACK = (
+    UpdateState.ROLLBACK_STARTED,
+    UpdateState.ROLLBACK_PAUSED,
+    UpdateState.ROLLBACK_COMPLETED,
+)
+_AWAITED = {
+    Condition.STARTED: "start",
+    Condition.HEALTHY: "be healthy",
+    Condition.COMPLETED: "complete",
+}
+
+
+class Phase(Enum):
+    """How far a service is. It is `REMOVING` while the tasks of a removed service stop."""
+
+    WAITING = auto()
+    REMOVING = auto()
+    WATCHING = auto()
+    SUCCEEDED = auto()
+    FAILED = auto()
+
+
+class ServiceRollout:
+    """One service of a deploy.
+
+    Attributes:
+        refusal: why its write was refused; it is tried again while other services go on.
+        failure: None also if it has failed only because a dependency has.
+    """
+
+    def __init__(
+        self, step: ServiceStep, view: View, writer: AppWriter, clock: Clock, timeout: timedelta
+    ) -> None:
+        self._step = step
+        self._view = view
+        self._writer = writer
+        self._clock = clock
+        self._timeout = timeout
+        self._watch: ServiceWatch | None = None
+        self._rolls_back_for: Trouble | None = None
+        self._removed_at = clock.now()
+        self.name = short_name(step.spec)
+        self.is_removal = step.action is Action.REMOVE
+        self.phase = Phase.WAITING
+        self.refusal = ""
+        self.failure: ServiceFailure | None = None
+        self.progress = Progress(kind="service", name=self.name, state="Waiting")
+
+    def meets(self, condition: Condition) -> bool:
+        """Whether a service that depends on this one may go on."""
+        if self.phase is not Phase.WATCHING or self._watch is None:
+            return self.phase is Phase.SUCCEEDED
+        if self._rolls_back_for is not None or condition is Condition.COMPLETED:
+            return False
+        tasks = self._watch.tasks
+        return tasks.has_started if condition is Condition.STARTED else tasks.is_ready
+
+    async def advance(self, others: Mapping[str, "ServiceRollout"]) -> None:
+        """Do what can be done now. After `Unavailable` it may be called again."""
+        try:
+            if self.phase is Phase.WAITING and self._may_begin(others):
+                await self._begin()
+            if self.phase is Phase.REMOVING and self._old_tasks_ended():
+                await self._apply()
+            if self.phase is Phase.WATCHING:
+                await self._look()
+        except (Unavailable, Conflict):
+            raise
+        except ClusterError as error:
+            if self.phase is Phase.WAITING:
+                self.refusal = plain_sentence(error)
+                self._show("Waiting", self.refusal)
+            else:
+                self.fail(Trouble(plain_sentence(error)))
+
+    def _may_begin(self, others: Mapping[str, "ServiceRollout"]) -> bool:
+        if self._step.action is Action.KEEP:
+            return True
+        awaited = []
+        for dependency in self._step.depends_on:
+            other = others[dependency.service]
+            if other.phase is not Phase.FAILED:
+                if not other.meets(dependency.condition):
+                    awaited.append(f"{other.name} to {_AWAITED[dependency.condition]}")
+            elif dependency.required:
+                self.phase = Phase.FAILED
+                self._show("Skipped", f"it depends on {other.name}")
+                return False
+        if awaited:
+            self._show("Waiting", f"for {', '.join(awaited)}")
+        return not awaited
+
+    async def _begin(self) -> None:
+        step = self._step
+        if step.before is not None and step.action in (Action.REMOVE, Action.RECREATE):
+            await self._writer.remove(step.before)
+            self.phase, self._removed_at = Phase.REMOVING, self._clock.now()
+            self._show("Removing")
+        else:
+            await self._apply()
+
+    def _old_tasks_ended(self) -> bool:
+        before, waited = self._step.before, self._clock.now() - self._removed_at
+        return before is None or all(
+            task.ended
+            or unreachable(self._view, task)
+            or waited > longest_stop_time(task.spec) + STOP_MARGIN
+            for task in self._view.tasks_of_service(before.id)
+        )
+
+    async def _apply(self) -> None:
+        if self._step.action is Action.REMOVE:
+            self.phase = Phase.SUCCEEDED
+            self._show("Removed")
+            return
+        if (present := self._view.service_named(self._step.spec.name)) is not None:
+            self._watch = self._new_watch(present)  # before a new task can have ended
+        await self._writer.apply(self._step)
+        self.phase, self.refusal = Phase.WATCHING, ""
+
+    def _new_watch(self, service: Service) -> ServiceWatch:
+        return ServiceWatch(self._view, service, self._clock.now(), self._timeout)
+
+    async def _look(self) -> None:
+        service = self._view.service_named(self._step.spec.name)
+        if service is None:
+            self.fail(Trouble("somebody removed it during the deploy"))
+            return
+        watch = self._watch = self._watch or self._new_watch(service)
+        if self._rolls_back_for is None and service.spec != self._step.spec:
+            if update_state(service) in _ROLLBACK:
+                self._rolls_back_for = watch.trouble or watch.cause(self._view, service)
+                watch = self._watch = self._new_watch(service)
+            elif not compare_specs(service.spec, self._step.spec)[0]:
+                self.fail(Trouble("somebody changed it during the deploy"))
+                return
+        watch.look(self._view, service, self._clock.now())
+        if self._rolls_back_for is not None:
+            self._show("Rolling back", self._rolls_back_for.message)
+            if watch.is_settled or watch.trouble is not None:
+                self.fail(self._rolls_back_for)
+        elif watch.trouble is None:
+            self.phase = Phase.SUCCEEDED if watch.is_settled else Phase.WATCHING
+            self._show(self._word(watch), _detail(watch.tasks, service))
+        elif _may_roll_back(service):
+            await self._writer.roll_back(service)
+        else:
+            self.fail(watch.trouble)
+
+    def _word(self, watch: ServiceWatch) -> str:
+        action = self._step.action
+        if not watch.is_settled:
+            return "Updating" if action is Action.UPDATE else "Starting"
+        if job_schedule(self._step.spec):
+            return "Scheduled"
+        if watch.tasks.completed and not watch.tasks.running:
+            return "Completed"
+        return {Action.KEEP: "Running", Action.UPDATE: "Updated"}.get(action, "Started")
+
+    def fail(self, trouble: Trouble) -> None:
+        """End with this reason, and say what stands now."""
+        task, message = trouble.task, trouble.message
+        is_placed = task is not None and task.status.state > TaskState.PENDING
+        node = (
+            self._view.node(task.node_id)
+            if task is not None and task.node_id and is_placed
+            else None
+        )
+        starts_first = update_rule(self._step.spec).order is UpdateOrder.START_FIRST
+        if starts_first and self._step.replaces_tasks and "insufficient resources" in message:
+            message += (
+                "; a new task needs room beside the old one, unless deploy.update_config.order"
+                " is stop-first"
+            )
+        self.failure = ServiceFailure(
+            service=self.name,
+            message=message,
+            task_id=task.id if task is not None else "",
+            task_name=task.name if task is not None else "",
+            node=name_of(node) if node is not None else "",
+            rolled_back=self._rolls_back_for is not None,
+            outcome=self._outcome(),
+        )
+        self.phase = Phase.FAILED
+        self._show("Rolled back" if self.failure.rolled_back else "Error", trouble.message)
+
+    def _outcome(self) -> str:
+        service = self._view.service_named(self._step.spec.name)
+        if service is None:
+            return f"{self.name} does not exist now"
+        counts = count_tasks(self._view, service)
+        stands = f"{counts.running} of {counts.desired} tasks run"
+        if is_job(service.spec):
+            stands = "the job has not completed"
+        if self._rolls_back_for is not None:
+            again = self._watch.trouble if self._watch is not None else None
+            but = (
+                f", but fails as it was before, too ({again.message})"
+                if again is not None
+                else ""
+            )
+            return f"{self.name} was rolled back{but}: {stands}"
+        if self.phase is Phase.WAITING or self._step.action is Action.KEEP:
+            return f"{self.name} was not changed: {stands}"
+        if self._step.before is None:
+            return f"{self.name} is new, so there is nothing to roll back to: {stands}"
+        paused = ", its update is paused" if update_state(service) is UpdateState.PAUSED else ""
+        return f"{self.name} was not rolled back{paused}: {stands}"
+
+    def _show(self, state: str, detail: str = "") -> None:
+        self.progress = Progress(
+            kind="service",
+            name=self.name,
+            state=state,
+            detail=detail,
+            done=self.phase in (Phase.SUCCEEDED, Phase.FAILED),
+            failed=self.phase is Phase.FAILED,
+        )
+
+
+def _may_roll_back(service: Service) -> bool:
+    """Whether the updater would roll back, too, but only at its deadline."""
+    return (
+        update_state(service) is UpdateState.UPDATING
+        and update_rule(service.spec).failure_action is FailureAction.ROLLBACK
+        and service.previous_spec is not None
+    )
+
+
+def _detail(tasks: Readiness, service: Service) -> str:
+    if schedule := job_schedule(service.spec):
+        return schedule
+    count = f"{tasks.ready}/{tasks.desired}"
+    if not tasks.coming:
+        return count
+    task = tasks.blocked or tasks.coming[0]
+    for crashed in tasks.crashed:
+        if crashed.id == task.replaces:
+            return f"{count}, restarting: {trouble_of(crashed)}"
+    is_preparing = (
+        task.status.state is TaskState.PREPARING
+    )  # the message has the pull's progress
+    doing = task.status.message if is_preparing else task.status.state.api_name
+    return f"{count}, {task.status.err or doing}"

@@ -1,0 +1,113 @@
+"""Completes the spec of a project's service with what only the cluster knows. Pure."""
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from manager.apps.readiness import readiness_of
+from manager.control.lookup import visible_networks, visible_payloads
+from manager.control.service_networks import resolve_networks
+from manager.control.spec_defaults import canonical_service
+from manager.view import View
+from shoal.model.defaults import (
+    Mode,
+    endpoint_of,
+    is_host_port,
+    is_job,
+    is_on_host_network,
+    mode_of,
+    restart_rule,
+)
+from shoal.model.errors import InvalidArgument
+from shoal.model.objects import Service
+from shoal.model.spec.network import PREDEFINED_IDS
+from shoal.model.spec.service import ServiceSpec, UpdateConfig
+from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
+
+
+def resolved(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
+    """Return the spec as it would be stored; a number of replicas that it leaves open stays."""
+    replicated = spec.mode.replicated
+    is_open = mode_of(spec) is Mode.REPLICATED and (
+        replicated is None or replicated.replicas is None
+    )
+    if is_open and present is not None and mode_of(present.spec) is Mode.REPLICATED:
+        spec = replace(spec, mode=present.spec.mode)
+    return resolve_networks(view, _with_ids(view, canonical_service(spec)))
+
+
+def _with_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
+    """Look objects up by their exact names: `db` must not find an id that begins so."""
+    template = spec.task_template
+    ids: dict[str, str] = {one.name: one.id for one in visible_networks(view)}
+    ids |= PREDEFINED_IDS | {one: one for one in PREDEFINED_IDS.values()}
+    networks = tuple(
+        replace(one, target=_id(ids, "network", one.target)) for one in template.networks
+    )
+    container = template.container_spec
+    if container is not None and container.secrets:
+        ids = {one.name: one.id for one in visible_payloads(view.secrets())}
+        secrets = tuple(
+            replace(one, secret_id=one.secret_id or _id(ids, "secret", one.secret_name))
+            for one in container.secrets
+        )
+        container = replace(container, secrets=secrets)
+    if container is not None and container.configs:
+        ids = {one.name: one.id for one in visible_payloads(view.configs())}
+        configs = tuple(
+            replace(one, config_id=one.config_id or _id(ids, "config", one.config_name))
+            for one in container.configs
+        )
+        container = replace(container, configs=configs)
+    template = replace(template, networks=networks, container_spec=container)
+    return replace(spec, task_template=template)
+
+
+def _id(ids: Mapping[str, str], kind: str, name: str) -> str:
+    if name not in ids:
+        driver = " -d overlay" if kind == "network" else ""
+        raise InvalidArgument(
+            f"the cluster has no {kind} {name}; create it with `docker {kind} create{driver}`"
+        )
+    return ids[name]
+
+
+def with_force_update(spec: ServiceSpec, count: int) -> ServiceSpec:
+    """Return the spec with the counter whose change replaces all tasks."""
+    return replace(spec, task_template=replace(spec.task_template, force_update=count))
+
+
+def with_update_defaults(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
+    """Unless the project says otherwise, update without a gap and roll back after a failure."""
+    if is_job(spec) or spec.update_config is not None:
+        return spec
+    order = UpdateOrder.START_FIRST if _can_overlap(spec) else UpdateOrder.STOP_FIRST
+
+    def config(action: FailureAction) -> UpdateConfig:
+        return UpdateConfig(parallelism=1, order=order.value, failure_action=action.value)
+
+    update = config(FailureAction.ROLLBACK)
+    if present is not None and restart_rule(spec).condition is not RestartCondition.ANY:
+        # The updater counts every early end as a failure, also that of a one-off command.
+        one_off = config(FailureAction.CONTINUE)
+        is_new = present.spec.task_template != spec.task_template
+        if present.spec.update_config == one_off or (
+            is_new and readiness_of(view, present).completed
+        ):
+            update = one_off
+    rollback = spec.rollback_config or config(FailureAction.PAUSE)
+    return replace(spec, update_config=update, rollback_config=rollback)
+
+
+def _can_overlap(spec: ServiceSpec) -> bool:
+    """Whether an old and a new task can run at once: they share no files, ports or devices."""
+    template = spec.task_template
+    mounts = template.container_spec.mounts if template.container_spec is not None else ()
+    reserved = template.resources.reservations if template.resources is not None else None
+    return not (
+        any(mount.source and not mount.read_only for mount in mounts)
+        or any(is_host_port(port) and port.published_port for port in endpoint_of(spec).ports)
+        or is_on_host_network(template)
+        or (template.placement is not None and template.placement.max_replicas)
+        or (reserved is not None and reserved.generic_resources)
+    )

@@ -1,0 +1,136 @@
+"""Judges whether a service has come to run, has failed, or needs more time. Pure.
+
+The orchestrators try for ever, but a deploy must end. A watch remembers only what it has seen
+itself, so a deploy that is repeated gives the service its whole time again.
+"""
+
+from collections import Counter
+from datetime import datetime, timedelta
+
+import msgspec
+
+from manager.apps.readiness import (
+    IN_PROGRESS,
+    NO_NODE,
+    PAUSED,
+    Readiness,
+    readiness_of,
+    trouble_of,
+    update_state,
+)
+from manager.orchestrator.slots import creation_order, slot_key_of, stopping, unreachable
+from manager.view import View
+from shoal.model.defaults import job_schedule, longest_stop_time, update_rule
+from shoal.model.ids import TaskID
+from shoal.model.objects import Service, Task
+from shoal.model.states import TaskState
+
+CRASHES = 3
+"""So many ends in one slot are a crash loop. Fewer are common while a database starts."""
+NO_ROOM_WAIT = timedelta(seconds=15)
+ERROR_WAIT = timedelta(seconds=60)
+"""How long an agent may try again, as it does while a registry is away."""
+
+
+class Trouble(msgspec.Struct, frozen=True):
+    """Why a service has failed, and the task that shows it."""
+
+    message: str
+    task: Task | None = None
+
+
+class ServiceWatch:
+    """Follows one service towards one spec; `look` brings the attributes up to date.
+
+    Attributes:
+        is_settled: all tasks have completed, or have run for the update's monitor period.
+    """
+
+    def __init__(self, view: View, service: Service, now: datetime, timeout: timedelta) -> None:
+        self._timeout = timeout
+        self._old = {task.id for task in view.tasks_of_service(service.id) if task.ended}
+        self._crashed: dict[TaskID, Task] = {}
+        self._seen: set[tuple[object, TaskState, str]] = set()
+        self._progress_at = now
+        self._running_since: dict[TaskID, datetime] = {}
+        self.tasks: Readiness = readiness_of(view, service)
+        self.is_settled = False
+        self.trouble: Trouble | None = None
+
+    def look(self, view: View, service: Service, now: datetime) -> None:
+        """Judge the service as it is now."""
+        self.tasks = tasks = readiness_of(view, service)
+        self._crashed |= {task.id: task for task in tasks.crashed if task.id not in self._old}
+        states = {
+            (slot_key_of(task), task.status.state, task.status.message)
+            for task in (*tasks.running, *tasks.coming, *tasks.completed)
+            if not task.status.err
+        }
+        if not states <= self._seen:
+            self._seen |= states
+            self._progress_at = now
+        for task in tasks.running:  # the clock of its host may be wrong in either direction
+            reported = max(task.status.timestamp, task.created_at)
+            self._running_since.setdefault(task.id, min(reported, now))
+        monitor = update_rule(service.spec).monitor
+        self.is_settled = bool(job_schedule(service.spec)) or (
+            tasks.is_ready
+            and update_state(service) not in (*IN_PROGRESS, *PAUSED)
+            and all(now >= self._running_since[task.id] + monitor for task in tasks.running)
+        )
+        if not self.is_settled:
+            self.trouble = self._failure(view, service) or self._stall(view, service, now)
+
+    def cause(self, view: View, service: Service) -> Trouble:
+        """Say why the updater has paused the update or rolled it back."""
+        ended = [
+            task
+            for task in view.tasks_of_service(service.id)
+            if task.id not in self._old
+            and task.status.state in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
+        ]
+        suspects = ended or list(self._crashed.values()) or self.tasks.coming
+        if not suspects:
+            return Trouble("its update was stopped")
+        task = max(suspects, key=creation_order)
+        return Trouble(trouble_of(task), task)
+
+    def _failure(self, view: View, service: Service) -> Trouble | None:
+        if update_state(service) in PAUSED:
+            return self.cause(view, service)
+        if self.tasks.given_up:
+            return Trouble(trouble_of(self.tasks.given_up[0]), self.tasks.given_up[0])
+        ends = Counter(slot_key_of(task) for task in self._crashed.values())
+        for task in reversed(self._crashed.values()):
+            if (count := ends[slot_key_of(task)]) >= CRASHES:
+                return Trouble(f"{trouble_of(task)} ({count} times)", task)
+        return None
+
+    def _stall(self, view: View, service: Service, now: datetime) -> Trouble | None:
+        waited, blocked = now - self._progress_at, self.tasks.blocked
+        if self.tasks.lacks_nodes:
+            return Trouble(NO_NODE) if waited >= (self._timeout or NO_ROOM_WAIT) else None
+        if blocked is not None:
+            limit = self._timeout or _time_to_unblock(view, service, blocked)
+            return Trouble(trouble_of(blocked), blocked) if waited >= limit else None
+        rule = update_rule(service.spec)
+        limit = self._timeout or rule.deadline + longest_stop_time(service.spec.task_template)
+        limit += rule.delay + (rule.monitor if self.tasks.is_ready else timedelta())
+        # A health check ends its own wait, and a job that runs takes as long as it takes.
+        is_busy = any(task.status.state >= TaskState.STARTING for task in self.tasks.coming)
+        if waited < limit or (is_busy and not self._timeout):
+            return None
+        task = next(iter((*reversed(self._crashed.values()), *self.tasks.coming)), None)
+        why = f": {trouble_of(task)}" if task is not None else ""
+        return Trouble(f"no progress for {limit.total_seconds():.0f} s{why}", task)
+
+
+def _time_to_unblock(view: View, service: Service, blocked: Task) -> timedelta:
+    if blocked.status.state > TaskState.PENDING:
+        return ERROR_WAIT
+    leaving = (  # they may free the port or the device that the task waits for
+        longest_stop_time(task.spec)
+        for task in view.tasks_of_service(service.id)
+        if stopping(task) and not unreachable(view, task)
+    )
+    return NO_ROOM_WAIT + max(leaving, default=timedelta())

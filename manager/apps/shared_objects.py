@@ -1,0 +1,87 @@
+"""The changes that give an app its networks, secrets and configs.
+
+Each function returns no change if the object is as wanted already. What belongs to another app,
+or to none, is used but never changed.
+"""
+
+from collections.abc import Iterable
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.differences import differing_fields
+from manager.control.lookup import visible_networks
+from manager.control.networks import canonical_network, check_subnets
+from manager.control.secrets_and_configs import secret_bytes
+from manager.store.encryption import Sealer
+from manager.view import View
+from shoal.model.apps import app_of
+from shoal.model.changes import Change, Create, Update
+from shoal.model.errors import InvalidArgument
+from shoal.model.ids import IdSource, NetworkID
+from shoal.model.objects import Config, Network, Secret
+from shoal.model.spec.network import NetworkSpec, with_ipv6_option
+from shoal.model.validate.network import check_network
+
+
+def network_changes(
+    view: View, spec: NetworkSpec, now: datetime, ids: IdSource
+) -> tuple[Change, ...]:
+    """Create a network, or change what can be changed while tasks use it."""
+    spec = with_ipv6_option(spec)
+    check_network(spec)
+    spec = canonical_network(spec)
+    present = next((one for one in visible_networks(view) if one.name == spec.name), None)
+    if present is None:
+        check_subnets(view, spec)
+        network = Network(id=NetworkID(ids.new()), created_at=now, updated_at=now, spec=spec)
+        return (Create(network),)
+    changed = replace(present.spec, labels=spec.labels, attachable=spec.attachable)
+    if fixed := differing_fields(changed, spec):
+        raise InvalidArgument(
+            f"it exists with other settings ({', '.join(fixed)}), which cannot be changed;"
+            " give the network another name, or declare it as external"
+        )
+    if present.spec == spec or app_of(present.spec.labels) != app_of(spec.labels):
+        return ()
+    return (Update(replace(present, spec=spec, updated_at=now)),)
+
+
+def payload_changes(view: View, wanted: Secret | Config, sealer: Sealer) -> tuple[Change, ...]:
+    """Give a name to a secret or config with the content of `wanted`.
+
+    An earlier one with that content gets its name back, so that services that still use it,
+    after a failed deploy or a rollback, need not restart.
+    """
+    of_kind: Iterable[Secret | Config] = (
+        view.secrets() if isinstance(wanted, Secret) else view.configs()
+    )
+    named = sorted(
+        (one for one in of_kind if one.name == wanted.name), key=lambda one: one.replaced
+    )
+    present = next((one for one in named if not one.replaced), None)
+    content = _content(wanted, sealer)
+    same = next((one for one in named if _content(one, sealer) == content), None)
+    if present is not None and app_of(present.labels) != app_of(wanted.labels):
+        if same is present:
+            return ()
+        raise InvalidArgument(
+            "it exists with other content and does not belong to this app; give it another"
+            " name, or declare it as external"
+        )
+    changes: list[Change] = []
+    now = wanted.created_at
+    if present is not None and present is not same:
+        changes.append(Update(replace(present, replaced=True, updated_at=now)))
+    if same is None:
+        changes.append(Create(wanted))
+    elif same.replaced or same.labels != wanted.labels:
+        changes.append(
+            Update(replace(same, replaced=False, labels=wanted.labels, updated_at=now))
+        )
+    return tuple(changes)
+
+
+def _content(payload: Secret | Config, sealer: Sealer) -> tuple[bytes, str]:
+    data = secret_bytes(sealer, payload) if isinstance(payload, Secret) else payload.data
+    return data, payload.templating

@@ -1,0 +1,84 @@
+"""How an app stands and where it answers, as the API shows it. Pure."""
+
+from collections.abc import Iterator
+
+from manager.apps.readiness import (
+    NO_NODE,
+    PAUSED,
+    Readiness,
+    readiness_of,
+    trouble_of,
+    update_state,
+)
+from manager.apps.versions import current_number
+from manager.ingress.proxy_service import active_settings
+from manager.orchestrator.slots import creation_order
+from manager.view import View
+from shoal.model.app_api import AppStatus, ServiceStatus
+from shoal.model.apps import short_name
+from shoal.model.defaults import image_of, ingress_ports, job_schedule, protocol_of
+from shoal.model.ids import NodeID
+from shoal.model.ingress.routes import urls_of
+from shoal.model.objects import Service
+from shoal.model.states import UpdateState
+
+_UPDATE_WORDS = {
+    UpdateState.UPDATING: "updating",
+    UpdateState.ROLLBACK_STARTED: "rolling back",
+    **dict.fromkeys(PAUSED, "paused"),
+}
+
+
+def app_status(view: View, app: str, host: NodeID) -> AppStatus:
+    """Return the status; ports that all hosts publish get the address of `host`."""
+    services = sorted(view.services_of_app(app), key=lambda service: service.spec.name)
+    return AppStatus(
+        name=app,
+        version=current_number(view, app),
+        services=tuple(_service_status(view, service, host) for service in services),
+    )
+
+
+def _service_status(view: View, service: Service, host: NodeID) -> ServiceStatus:
+    tasks = readiness_of(view, service)
+    state, message = _state(service, tasks)
+    return ServiceStatus(
+        name=short_name(service.spec),
+        id=service.id,
+        image=image_of(service.spec),
+        state=state,
+        message=message,
+        running=tasks.ready,
+        desired=tasks.desired,
+        urls=tuple(urls_of(service.spec)) if active_settings(view) is not None else (),
+        ports=tuple(dict.fromkeys(_ports(view, service, tasks, host))),
+    )
+
+
+def _state(service: Service, tasks: Readiness) -> tuple[str, str]:
+    if schedule := job_schedule(service.spec):
+        return "scheduled", schedule
+    update = service.update_status
+    if update is not None and update_state(service) in _UPDATE_WORDS:
+        return _UPDATE_WORDS[update.state], update.message
+    if tasks.is_ready:
+        if update_state(service) is UpdateState.ROLLBACK_COMPLETED:
+            return "running", "its last update was rolled back"
+        return "completed" if tasks.completed and not tasks.running else "running", ""
+    if tasks.lacks_nodes:
+        return "waiting", NO_NODE
+    if tasks.blocked is not None:
+        return "waiting", trouble_of(tasks.blocked)
+    if tasks.crashed:
+        return "failing", trouble_of(max(tasks.crashed, key=creation_order))
+    return "starting", ""
+
+
+def _ports(view: View, service: Service, tasks: Readiness, host: NodeID) -> Iterator[str]:
+    published = [(host, port) for port in ingress_ports(service.endpoint.ports)]
+    for task in tasks.running:
+        published += [(task.node_id or host, port) for port in task.status.ports]
+    for identity, port in published:
+        if (node := view.node(identity)) is not None and node.addr:
+            address = f"[{node.addr}]" if ":" in node.addr else node.addr
+            yield f"{address}:{port.published_port}/{protocol_of(port)}"

@@ -1,0 +1,166 @@
+"""What a deploy or a rollback wants of an app, from a project or from a version. Pure."""
+
+from collections.abc import Iterator, Mapping
+from graphlib import CycleError, TopologicalSorter
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.versions import current_specs
+from manager.compose.app_spec import AppService, AppSpec, Condition, Dependency
+from manager.control.lookup import visible_networks
+from manager.view import View
+from shoal.model.app_api import DeployRequest
+from shoal.model.apps import AppVersion, app_of, short_name
+from shoal.model.errors import InvalidArgument
+from shoal.model.spec.service import ServiceSpec
+
+MAX_SERVICES = 200
+
+
+class Target(msgspec.Struct, frozen=True, kw_only=True):
+    """The objects to create or update, and the services to remove.
+
+    Attributes:
+        app: only the chosen services and what they use. Here all services go by their full
+            names, such as `shop_web`.
+        forced: services whose tasks are replaced in any case.
+        credentials: by service, the header `X-Registry-Auth` for its image.
+        restores: the version that a rollback returns to.
+    """
+
+    app: AppSpec
+    removed: tuple[str, ...] = ()
+    forced: tuple[str, ...] = ()
+    credentials: Mapping[str, str] = msgspec.field(default_factory=dict)
+    restores: int = 0
+
+
+def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
+    """Return the part of a project that the request chooses."""
+    chosen = _chosen(app, request)
+    names = {key: service.spec.name for key, service in app.services.items()}
+    services = {
+        names[key]: replace(
+            service,
+            depends_on=tuple(
+                replace(one, service=names[one.service])
+                for one in service.depends_on
+                if one.service in chosen
+            ),
+        )
+        for key, service in app.services.items()
+        if key in chosen
+    }
+    orphans = tuple(
+        name
+        for name, spec in sorted(current_specs(view, app.name).items())
+        if name not in names.values() and short_name(spec) not in request.inactive_services
+    )
+    notices = app.notices
+    if orphans and not request.remove_orphans:
+        notices += (
+            f"the app has services that the project lacks: {', '.join(orphans)}; they keep"
+            " running, and --remove-orphans removes them",
+        )
+    used = {one for service in services.values() for one in references_of(service.spec)}
+    forced = (request.services or names) if request.force_recreate else ()
+    return Target(
+        app=replace(
+            app,
+            services=services,
+            networks=tuple(one for one in app.networks if ("network", one.name) in used),
+            secrets=tuple(one for one in app.secrets if ("secret", one.name) in used),
+            configs=tuple(one for one in app.configs if ("config", one.name) in used),
+            notices=notices,
+        ),
+        removed=orphans if request.remove_orphans else (),
+        forced=tuple(names[key] for key in forced),
+    )
+
+
+def _chosen(app: AppSpec, request: DeployRequest) -> set[str]:
+    if not 0 < len(app.services) <= MAX_SERVICES:
+        raise InvalidArgument(
+            f"the project has {len(app.services)} services; an app has 1 to {MAX_SERVICES}"
+        )
+    chosen = set(request.services or app.services)
+    if unknown := sorted(chosen - app.services.keys()):
+        raise InvalidArgument(
+            f"no such service: {', '.join(unknown)}; the project has {', '.join(app.services)}"
+        )
+    for key, service in reversed(list(app.services.items())):
+        if key in chosen and not request.no_deps:
+            chosen.update(one.service for one in service.depends_on)
+    return chosen & app.services.keys()
+
+
+def references_of(spec: ServiceSpec) -> Iterator[tuple[str, str]]:
+    """Yield kind and name of each network, secret and config that a spec names."""
+    yield from (("network", one.target) for one in spec.task_template.networks or spec.networks)
+    if (container := spec.task_template.container_spec) is not None:
+        yield from (("secret", one.secret_name) for one in container.secrets)
+        yield from (("config", one.config_name) for one in container.configs)
+
+
+def version_target(view: View, version: AppVersion) -> Target:
+    """Return a version's services, and those of its networks that were removed since."""
+    waits = {
+        name: {
+            other: condition
+            for other, condition in version.depends_on.get(name, {}).items()
+            if other in version.services
+        }
+        for name in sorted(version.services)
+    }
+    try:
+        order = list(TopologicalSorter(waits).static_order())
+    except CycleError:  # deploys of single services from different files can leave a circle
+        order, waits = list(waits), {name: {} for name in waits}
+    services = {
+        name: AppService(
+            spec=_with_network_names(version.services[name], version),
+            depends_on=tuple(
+                Dependency(service=other, condition=Condition(condition))
+                for other, condition in waits[name].items()
+            ),
+        )
+        for name in order
+    }
+    present = {network.name for network in visible_networks(view)}
+    networks = tuple(
+        spec
+        for spec in version.networks.values()
+        if spec.name not in present and app_of(spec.labels) == version.app
+    )
+    current = current_specs(view, version.app)
+    notices = _volume_notices([*version.services.values(), *current.values()])
+    return Target(
+        app=AppSpec(name=version.app, services=services, networks=networks, notices=notices),
+        removed=tuple(sorted(current.keys() - services.keys())),
+        restores=version.number,
+    )
+
+
+def _with_network_names(spec: ServiceSpec, version: AppVersion) -> ServiceSpec:
+    """Name the networks, because one that was created again has another id."""
+    names = {identity: network.name for identity, network in version.networks.items()}
+    networks = tuple(
+        replace(one, target=names.get(one.target, one.target))
+        for one in spec.task_template.networks
+    )
+    return replace(spec, task_template=replace(spec.task_template, networks=networks))
+
+
+def _volume_notices(specs: list[ServiceSpec]) -> tuple[str, ...]:
+    volumes = {
+        mount.source
+        for spec in specs
+        if (container := spec.task_template.container_spec) is not None
+        for mount in container.mounts
+        if mount.type == "volume" and mount.source
+    }
+    if not volumes:
+        return ()
+    names = ", ".join(sorted(volumes))
+    return (f"a rollback leaves volumes alone: the data in {names} stays as it is now",)
