@@ -4,8 +4,9 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from shoal.model.apps import IMAGE_LABEL, short_name
+from shoal.model.apps import short_name
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.stack_labels import IMAGE_LABEL
 
 _NESTED = ("task_template", "container_spec")
 _WORDS = {

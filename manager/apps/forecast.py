@@ -1,4 +1,4 @@
-"""The dry run: the leader's own deciders work on a copy of the cluster, where every task starts.
+"""The dry run: the leader's deciders work on a copy of the cluster, where every task starts.
 
 Time stands still in the copy, so no deadline passes and no node is lost.
 """

@@ -15,7 +15,7 @@ from manager.apps.target import Target
 from manager.compose.app_spec import AppService
 from manager.view import View, managers_in
 from shoal.model.app_api import DeployRequest
-from shoal.model.apps import IMAGE_LABEL, short_name
+from shoal.model.apps import short_name
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.ids import NodeID
@@ -24,6 +24,7 @@ from shoal.model.reference import Reference, parse_reference
 from shoal.model.registry_auth import auth_for, encode_auth
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, Platform
+from shoal.model.stack_labels import IMAGE_LABEL
 from shoal.model.states import NodeState
 
 T = TypeVar("T")

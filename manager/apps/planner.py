@@ -17,7 +17,7 @@ from manager.apps.service_specs import resolved, with_force_update, with_update_
 from manager.apps.shared_objects import network_changes, payload_changes
 from manager.apps.target import Target
 from manager.compose.app_spec import AppService, Dependency
-from manager.control.secrets_and_configs import check_spec, new_config, new_secret
+from manager.control.secrets_and_configs import new_config, new_secret
 from manager.control.services import ServiceUpdate, changed_service, new_service
 from manager.orchestrator.slots import compare_specs
 from manager.store.commit import fold
@@ -32,7 +32,7 @@ from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES
+from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES, check_spec
 from shoal.model.validate.spec_errors import plain_sentence
 
 
@@ -94,7 +94,7 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
 def service_change(
     view: View, spec: ServiceSpec, now: datetime, ids: IdSource
 ) -> Service | None:
-    """Return the service to store so that it has this spec; None if it has, and is not paused."""
+    """Return the service to store; None if it has this spec and its update is not paused."""
     present = view.service_named(spec.name)
     if present is None:
         return new_service(view, spec, ServiceID(ids.new()), now)
@@ -110,7 +110,7 @@ def _check_owner(present: Service, spec: ServiceSpec) -> None:
     if (owner := app_of(present.spec.labels)) != app_of(spec.labels):
         whose = f"app {owner}" if owner else "no app"
         raise InvalidArgument(
-            f"a service {spec.name} exists and belongs to {whose}; remove it, or use another name"
+            f"a service {spec.name} exists and belongs to {whose}; remove or rename it"
         )
 
 
@@ -253,10 +253,19 @@ class Planner:
                 again = replace(stored[-1], state=VersionState.UNFINISHED, updated_at=self._now)
                 self._apply(Update(again))
         elif unfinished or not is_same or not versions.current_number(self._view, app):
-            self._apply(
-                *(Update(replace(one, state=VersionState.SUPERSEDED)) for one in unfinished)
-            )
+            self._apply(*(Update(self._closed(one)) for one in unfinished))
             self._apply(*versions.adding(draft, version))
+
+    def _closed(self, version: AppVersion) -> AppVersion:
+        """End an unfinished version. It may have come to run after its client had left."""
+        view = self._view
+        runs = version.services == versions.current_specs(view, version.app) and all(
+            job_schedule(one.spec) or readiness_of(view, one).is_ready
+            for one in view.services_of_app(version.app)
+        )
+        return replace(
+            version, state=VersionState.DEPLOYED if runs else VersionState.SUPERSEDED
+        )
 
     def _new_version(self) -> AppVersion:
         restores = self._target.restores

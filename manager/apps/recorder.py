@@ -15,10 +15,11 @@ from manager.apps.versions import adding, stored_versions, unstored_version
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
-from shoal.model.apps import APP_LABEL, app_of
+from shoal.model.apps import app_of
 from shoal.model.changes import Group
 from shoal.model.errors import ClusterError
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.stack_labels import APP_LABEL
 
 _log = structlog.get_logger(__name__)
 

@@ -126,15 +126,18 @@ class Rollout:
         failures = tuple(
             one.failure for one in self._services.values() if one.failure is not None
         )
-        changed = any(step.changes for step in self._plan.objects) or any(
-            step.action is not Action.KEEP for step in self._plan.services
+        changed = (
+            self._plan.version.state is VersionState.UNFINISHED
+            or any(step.changes for step in self._plan.objects)
+            or any(step.action is not Action.KEEP for step in self._plan.services)
         )
         number = status.version or self._plan.version.number
         if stopped:
             summary = f"the deploy of {self._app} has stopped: {stopped}"
         elif failures:
             names = ", ".join(failure.service for failure in failures)
-            summary = f"{self._app} does not run as asked: {names} failed{self._what_stands(status.version)}"
+            summary = f"{self._app} does not run as asked: {names} failed"
+            summary += self._what_stands(status.version)
         elif changed:
             restores = self._plan.version.restores
             summary = f"{self._app} runs as version {number}"

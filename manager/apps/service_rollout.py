@@ -134,7 +134,7 @@ class ServiceRollout:
         return before is None or all(
             task.ended
             or unreachable(self._view, task)
-            or waited > longest_stop_time(task.spec) + STOP_MARGIN
+            or waited > longest_stop_time(task.service_spec) + STOP_MARGIN
             for task in self._view.tasks_of_service(before.id)
         )
 
@@ -197,7 +197,12 @@ class ServiceRollout:
             else None
         )
         starts_first = update_rule(self._step.spec).order is UpdateOrder.START_FIRST
-        if starts_first and self._step.replaces_tasks and "insufficient resources" in message:
+        if (
+            starts_first
+            and self._step.replaces_tasks
+            and not is_placed
+            and "not enough" in message
+        ):
             message += (
                 "; a new task needs room beside the old one, unless deploy.update_config.order"
                 " is stop-first"

@@ -11,8 +11,7 @@ from manager.control.spec_defaults import canonical_service
 from manager.view import View
 from shoal.model.defaults import (
     Mode,
-    endpoint_of,
-    is_host_port,
+    host_ports,
     is_job,
     is_on_host_network,
     mode_of,
@@ -20,6 +19,7 @@ from shoal.model.defaults import (
 )
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Service
+from shoal.model.run_options import run_options
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec, UpdateConfig
 from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
@@ -106,7 +106,8 @@ def _can_overlap(spec: ServiceSpec) -> bool:
     reserved = template.resources.reservations if template.resources is not None else None
     return not (
         any(mount.source and not mount.read_only for mount in mounts)
-        or any(is_host_port(port) and port.published_port for port in endpoint_of(spec).ports)
+        or any(port.published_port for port in host_ports(spec))
+        or "device" in run_options(spec.labels)
         or is_on_host_network(template)
         or (template.placement is not None and template.placement.max_replicas)
         or (reserved is not None and reserved.generic_resources)

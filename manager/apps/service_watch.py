@@ -114,7 +114,7 @@ class ServiceWatch:
             limit = self._timeout or _time_to_unblock(view, service, blocked)
             return Trouble(trouble_of(blocked), blocked) if waited >= limit else None
         rule = update_rule(service.spec)
-        limit = self._timeout or rule.deadline + longest_stop_time(service.spec.task_template)
+        limit = self._timeout or rule.deadline + longest_stop_time(service.spec)
         limit += rule.delay + (rule.monitor if self.tasks.is_ready else timedelta())
         # A health check ends its own wait, and a job that runs takes as long as it takes.
         is_busy = any(task.status.state >= TaskState.STARTING for task in self.tasks.coming)
@@ -129,7 +129,7 @@ def _time_to_unblock(view: View, service: Service, blocked: Task) -> timedelta:
     if blocked.status.state > TaskState.PENDING:
         return ERROR_WAIT
     leaving = (  # they may free the port or the device that the task waits for
-        longest_stop_time(task.spec)
+        longest_stop_time(task.service_spec)
         for task in view.tasks_of_service(service.id)
         if stopping(task) and not unreachable(view, task)
     )

@@ -15,8 +15,6 @@ from shoal.model.apps import AppVersion, app_of, short_name
 from shoal.model.errors import InvalidArgument
 from shoal.model.spec.service import ServiceSpec
 
-MAX_SERVICES = 200
-
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
     """The objects to create or update, and the services to remove.
@@ -59,10 +57,11 @@ def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
     )
     notices = app.notices
     if orphans and not request.remove_orphans:
-        notices += (
+        notice = (
             f"the app has services that the project lacks: {', '.join(orphans)}; they keep"
-            " running, and --remove-orphans removes them",
+            " running, and --remove-orphans removes them"
         )
+        notices += (notice,)
     used = {one for service in services.values() for one in references_of(service.spec)}
     forced = (request.services or names) if request.force_recreate else ()
     return Target(
@@ -80,10 +79,6 @@ def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
 
 
 def _chosen(app: AppSpec, request: DeployRequest) -> set[str]:
-    if not 0 < len(app.services) <= MAX_SERVICES:
-        raise InvalidArgument(
-            f"the project has {len(app.services)} services; an app has 1 to {MAX_SERVICES}"
-        )
     chosen = set(request.services or app.services)
     if unknown := sorted(chosen - app.services.keys()):
         raise InvalidArgument(

@@ -41,6 +41,7 @@ from shoal.model.defaults import (
 )
 from shoal.model.ids import ConfigID, IdSource, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.objects import EPOCH, Service, Task, UpdatedSlot, UpdateProgress, UpdateStatus
+from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import FailureAction, TaskState, UpdateOrder, UpdateState
 
@@ -445,7 +446,7 @@ def _missing_reference(view: View, spec: ServiceSpec) -> str:
     """Return the name of something that a spec refers to and that no longer exists, or ""."""
     for wanted in spec.task_template.networks:
         network = view.network(NetworkID(wanted.target))
-        if network is None or network.pending_delete:
+        if wanted.target != HOST_NETWORK and (network is None or network.pending_delete):
             return f"network {network.name if network is not None else wanted.target}"
     container = spec.task_template.container_spec
     if container is None:

@@ -63,17 +63,7 @@ def _index_keys(obj: StoredObject) -> list[tuple[str, str]]:
     """Return the places of an object in the indexes, as (index, key)."""
     match obj:
         case Task():
-            if obj.attached is not None:
-                found = [("attached", "")]
-            else:
-                found = [("service of", obj.service_id)]
-                if obj.status.state <= TaskState.PENDING and obj.wanted:
-                    found.append(("pending", ""))
-            if obj.node_id is not None:
-                found.append(("node of", obj.node_id))
-            if obj.networks and not obj.ended:
-                found.extend(("task on", one.network_id) for one in obj.networks)
-            return found
+            return _task_index_keys(obj)
         case ServiceVersion():
             return [("version of", obj.service_id)]
         case Service():
@@ -87,6 +77,20 @@ def _index_keys(obj: StoredObject) -> list[tuple[str, str]]:
             return [(obj.table, key) for key in dict.fromkeys(("", parent))]
         case _:
             return [(type(obj).__name__.lower(), "")]
+
+
+def _task_index_keys(task: Task) -> list[tuple[str, str]]:
+    if task.attached is not None:
+        found = [("attached", "")]
+    else:
+        found = [("service of", task.service_id)]
+        if task.status.state <= TaskState.PENDING and task.wanted:
+            found.append(("pending", ""))
+    if task.node_id is not None:
+        found.append(("node of", task.node_id))
+    if task.networks and not task.ended:
+        found.extend(("task on", one.network_id) for one in task.networks)
+    return found
 
 
 class Tables:

@@ -8,10 +8,7 @@ from msgspec import field
 from shoal.model.objects import KeyedObject
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.service import ServiceSpec
-
-APP_LABEL = "com.docker.stack.namespace"
-IMAGE_LABEL = "com.docker.stack.image"
-"""A service's image as its file names it, before a digest is added."""
+from shoal.model.stack_labels import APP_LABEL
 
 
 class VersionState(StrEnum):

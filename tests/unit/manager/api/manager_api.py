@@ -27,7 +27,7 @@ from manager.store.kv import Put
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from manager.store.simulated import SimulatedEtcd, SimulatedKV
-from shoal.common.clock import SystemClock
+from shoal.common.clock import Clock, SystemClock
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.random_values import SeededIds, SystemIds, random_bytes
@@ -80,12 +80,12 @@ class FakeMembership:
 class Manager:
     """One manager and its store."""
 
-    def __init__(self, timeout: float) -> None:
+    def __init__(self, timeout: float, clock: Clock | None = None) -> None:
         self.etcd = SimulatedEtcd(random.Random(1))
         self.kv: SimulatedKV = self.etcd.client()
         self.memory = Memory()
         self.barrier = ReadBarrier(self.kv, self.memory.wait_for, timeout=timeout)
-        self.clock = SystemClock()
+        self.clock = clock or SystemClock()
         self.agents = FakeAgents()
         self.membership = FakeMembership()
         self.sealer = Sealer(b"k" * 32)
@@ -117,9 +117,11 @@ class Manager:
 
 
 @asynccontextmanager
-async def running_manager(*, timeout: float = 3.0) -> AsyncIterator[Manager]:
+async def running_manager(
+    *, timeout: float = 3.0, clock: Clock | None = None
+) -> AsyncIterator[Manager]:
     """Run one manager of a new cluster with two managers and a worker."""
-    made = Manager(timeout)
+    made = Manager(timeout, clock)
     await _found(made)
     async with asyncio.TaskGroup() as group:
         feeding = group.create_task(made.feed.run())

@@ -1,0 +1,169 @@
+"""A manager with its control loop in virtual time, and agents that go by an image's name.
+
+`slow` takes 30 s to become healthy, `crash` fails after a second, `job` completes after ten,
+and `stuck` is prepared for ever. Any other image runs.
+"""
+
+import asyncio
+import hashlib
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any
+
+from manager.apps.deployer import Deployer
+from manager.apps.target import Target
+from manager.apps.versions import history
+from manager.store import keys
+from manager.store.codec import encode
+from manager.store.kv import Put
+from shoal.model.app_api import DeployEvent, DeployRequest, PlannedChange, Verdict
+from shoal.model.changes import Event
+from shoal.model.defaults import image_of
+from shoal.model.ids import NodeID, TaskID
+from shoal.model.objects import Service, Task, TaskStatus
+from shoal.model.states import TaskState
+from tests.simulation.virtual_time import VirtualClock, run_virtually
+from tests.unit.manager.api.control_loop import control_loop
+from tests.unit.manager.api.manager_api import Manager, running_manager
+
+APP = "shop"
+_LIVES = {
+    "slow": ((0, TaskState.STARTING), (30, TaskState.RUNNING)),
+    "crash": ((0, TaskState.RUNNING), (1, TaskState.FAILED)),
+    "job": ((0, TaskState.RUNNING), (10, TaskState.COMPLETE)),
+    "stuck": ((0, TaskState.PREPARING),),
+}
+EXIT = "task: non-zero exit (1)"
+
+
+def project(**services: str | Mapping[str, Any]) -> dict[str, Any]:
+    """Return a Compose document; a text stands for a service with that image."""
+    return {
+        "services": {
+            key: {"image": one} if isinstance(one, str) else one
+            for key, one in services.items()
+        }
+    }
+
+
+def after(image: str, other: str, condition: str = "healthy", **more: bool) -> dict[str, Any]:
+    """Return a service that depends on another."""
+    return {
+        "image": image,
+        "depends_on": {other: {"condition": f"service_{condition}", **more}},
+    }
+
+
+class AppCluster:
+    """Deploys the app `shop`. `release` changes all digests; None takes the registry away."""
+
+    def __init__(self, manager: Manager, agents: asyncio.TaskGroup) -> None:
+        self.manager = manager
+        self.memory = manager.memory
+        self.release: int | None = 1
+        self.events: list[DeployEvent] = []
+        self.registry_headers: list[str] = []
+        self._deployer = Deployer(manager.operations, manager.clock, self._answer)
+        self._agents = agents
+        self._started: set[TaskID] = set()
+
+    async def deploy(self, document: Mapping[str, Any], **options: Any) -> Verdict:
+        request = DeployRequest(document=document, **options)
+        return await self._run(await self._deployer.project(APP, request), request.timeout)
+
+    async def rollback(self, version: int = 0) -> Verdict:
+        return await self._run(await self._deployer.version(APP, version), 0)
+
+    async def plan(self, document: Mapping[str, Any]) -> dict[str, PlannedChange]:
+        target = await self._deployer.project(APP, DeployRequest(document=document))
+        return {one.name: one for one in (await self._deployer.dry_run(target)).changes}
+
+    async def _run(self, target: Target, patience: int) -> Verdict:
+        self.events = events = [DeployEvent(notice=one) for one in target.app.notices]
+
+        async def send(event: DeployEvent) -> None:
+            events.append(event)
+
+        await (await self._deployer.begin(target, patience)).run(send)
+        assert events[-1].verdict is not None
+        return events[-1].verdict
+
+    @property
+    def notices(self) -> str:
+        return "\n".join(event.notice for event in self.events if event.notice)
+
+    def service(self, name: str) -> Service:
+        found = self.memory.service_named(f"{APP}_{name}")
+        assert found is not None
+        return found
+
+    def running(self, name: str) -> set[TaskID]:
+        tasks = self.memory.tasks_of_service(self.service(name).id)
+        return {task.id for task in tasks if task.status.state is TaskState.RUNNING}
+
+    def images(self) -> dict[str, str]:
+        """Return the image of each service, without digest and default tag."""
+        return {
+            one.spec.name.removeprefix(f"{APP}_"): image_of(one.spec)
+            .partition("@")[0]
+            .removesuffix(":latest")
+            for one in self.memory.services()
+        }
+
+    def versions(self) -> dict[int, str]:
+        return {entry.version: entry.state for entry in history(self.memory, APP)}
+
+    async def _answer(
+        self, _: NodeID, path: str, headers: Mapping[str, str]
+    ) -> tuple[int, bytes]:
+        if self.release is None or not path.startswith("/distribution/"):
+            return 404, encode({"message": "connection refused"})
+        self.registry_headers.append(headers["X-Registry-Auth"])
+        digest = hashlib.sha256(f"{path}{self.release}".encode()).hexdigest()
+        return 200, encode({"Descriptor": {"digest": f"sha256:{digest}"}})
+
+    def on_events(self, events: Sequence[Event]) -> None:
+        for task in (event.after for event in events):
+            if (
+                not isinstance(task, Task)
+                or task.ended
+                or task.status.state < TaskState.ASSIGNED
+            ):
+                continue
+            if not task.wanted:
+                self._agents.create_task(self._live(task, ((1, TaskState.SHUTDOWN),)))
+            elif task.desired_state > TaskState.READY and task.id not in self._started:
+                self._started.add(task.id)
+                name = image_of(task.service_spec).partition(":")[0]
+                life = _LIVES.get(name, ((1, TaskState.RUNNING),))
+                self._agents.create_task(self._live(task, life))
+
+    async def _live(self, task: Task, life: Sequence[tuple[int, TaskState]]) -> None:
+        for seconds, state in life:
+            await asyncio.sleep(seconds)
+            if (present := self.memory.task(task.id)) is None or present.ended:
+                return
+            error = EXIT if state is TaskState.FAILED else ""
+            status = TaskStatus(state=state, timestamp=self.manager.clock.now(), err=error)
+            await self.manager.etcd.client().txn(
+                (), (Put(keys.status_key(task.id).encode(), encode(status)),)
+            )
+
+
+def simulated(test: Callable[[AppCluster], Awaitable[None]]) -> Callable[[], None]:
+    """Run a test on a cluster of its own, for at most an hour of virtual time."""
+
+    async def run() -> None:
+        async with (
+            running_manager(clock=VirtualClock()) as manager,
+            control_loop(manager),
+            asyncio.timeout(3600),
+            asyncio.TaskGroup() as agents,
+        ):
+            cluster = AppCluster(manager, agents)
+            stop_listening = manager.memory.listen(cluster.on_events)
+            try:
+                await test(cluster)
+            finally:
+                stop_listening()
+
+    return lambda: run_virtually(run())

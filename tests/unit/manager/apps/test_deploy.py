@@ -1,0 +1,197 @@
+"""What a deploy writes, in which order, and what it leaves alone."""
+
+import asyncio
+
+import pytest
+
+from manager.control.credentials import registry_auth_of
+from shoal.model.errors import InvalidArgument
+from shoal.model.registry_auth import RegistryAuth, encode_auth
+from shoal.model.spec.secrets_and_configs import PayloadSpec
+from tests.builders import make_spec
+from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
+
+PORT = {"ports": [{"target": 80, "published": "8080"}]}
+
+
+@simulated
+async def test_the_same_deploy_again_writes_nothing(shop: AppCluster) -> None:
+    document = project(
+        web=after("web", "migrate", "completed_successfully") | PORT, migrate="job"
+    )
+    first = await shop.deploy(document)
+    assert (first.succeeded, first.changed) == (True, True)
+    assert [(one.name, one.state, one.ports) for one in first.status.services] == [
+        ("migrate", "completed", ()),
+        ("web", "running", ("10.0.0.1:8080/tcp",)),
+    ]
+    revision = shop.memory.revision
+    again = await shop.deploy(document)
+    assert (again.succeeded, again.changed) == (True, False)
+    assert again.summary == "nothing changed: shop runs as version 1"
+    assert shop.memory.revision == revision
+
+
+@simulated
+async def test_all_refusals_come_before_the_first_write(shop: AppCluster) -> None:
+    await shop.manager.operations.services.create(make_spec(name="shop_taken"))
+    await asyncio.sleep(5)
+    revision = shop.memory.revision
+    document = project(
+        a={"image": "a", **PORT},
+        b={"image": "b", **PORT},
+        c={"image": "c", "secrets": [{"source": "key"}]},
+        taken="d",
+    )
+    with pytest.raises(InvalidArgument) as refused:
+        await shop.deploy(document | {"secrets": {"key": {"external": True}}})
+    b, c, taken = str(refused.value).splitlines()
+    assert b.startswith("service b: port '8080' is already in use by service 'shop_a'")
+    assert c.startswith("service c: the cluster has no secret key")
+    assert "belongs to no app" in taken
+    assert shop.memory.revision == revision
+
+
+@simulated
+async def test_what_belongs_to_others_or_is_fixed_is_not_changed(shop: AppCluster) -> None:
+    await shop.manager.operations.payloads.create_secret(
+        PayloadSpec(name="shop_key", data=b"a")
+    )
+    document = project(web={"image": "web", "secrets": [{"source": "key"}]})
+    with pytest.raises(InvalidArgument, match="does not belong to this app"):
+        await shop.deploy(document | {"secrets": {"key": {"content": "b"}}})
+    document["secrets"] = {"key": {"content": "a"}}
+    assert (await shop.deploy(document)).succeeded
+    with pytest.raises(InvalidArgument, match=r"other settings \(internal\)"):
+        await shop.deploy(document | {"networks": {"default": {"internal": True}}})
+    assert (
+        await shop.deploy(document | {"networks": {"default": {"labels": {"a": "b"}}}})
+    ).changed
+    assert any("a" in one.spec.labels for one in shop.memory.networks())
+
+
+@simulated
+async def test_each_condition_is_waited_for(shop: AppCluster) -> None:
+    document = project(
+        db="slow",
+        cache=after("cache", "db", "started"),
+        migrate=after("job", "db"),
+        web=after("web", "migrate", "completed_successfully"),
+    )
+    assert (await shop.deploy(document)).succeeded
+    began = shop.service("db").created_at
+    created = [shop.service(name).created_at - began for name in ("cache", "migrate", "web")]
+    assert [one.seconds for one in created] == [0, 30, 40]
+
+
+@simulated
+async def test_chosen_services_and_orphans(shop: AppCluster) -> None:
+    await shop.deploy(
+        project(db="db", web=after("web", "db"), mail="mail", old="old", off="off")
+    )
+    document = project(db="db:2", web=after("web:2", "db"), mail="mail:2")
+    await shop.deploy(document, services=("web",), no_deps=True, inactive_services=("off",))
+    assert "lacks: shop_old;" in shop.notices
+    assert sorted(shop.images().values()) == ["db", "mail", "off", "old", "web:2"]
+    await shop.deploy(
+        document, services=("web",), inactive_services=("off",), remove_orphans=True
+    )
+    assert sorted(shop.images().values()) == ["db:2", "mail", "off", "web:2"]
+    with pytest.raises(InvalidArgument, match="no such service: wep"):
+        await shop.deploy(document, services=("wep",))
+
+
+@simulated
+async def test_a_port_moves_to_an_earlier_service(shop: AppCluster) -> None:
+    await shop.deploy(project(a="a", b={"image": "b", **PORT}))
+    assert (
+        await shop.deploy(project(a={"image": "a", **PORT}, b=after("b", "c"), c="slow"))
+    ).succeeded
+    assert shop.service("a").endpoint.ports[0].published_port == 8080
+
+
+@simulated
+async def test_replicas_stay_unless_given_and_a_new_mode_recreates(shop: AppCluster) -> None:
+    await shop.deploy(project(web={"image": "web", "deploy": {"replicas": 2}}))
+    before = shop.running("web")
+    assert not (await shop.deploy(project(web="web"))).changed
+    await shop.deploy(project(web="web"), force_recreate=True)
+    assert len(shop.running("web") - before) == 2
+    assert (
+        await shop.deploy(project(web={"image": "web", "deploy": {"mode": "global"}}))
+    ).succeeded
+    assert len(shop.running("web")) == 3
+    assert list(shop.versions()) == [1, 2, 3]
+
+
+@simulated
+async def test_the_same_request_finishes_an_interrupted_deploy(shop: AppCluster) -> None:
+    web = after("web", "db", restart=True)
+    await shop.deploy(project(db="db", web=web))
+    for number, seconds in enumerate((0.0, 0.01, 10.0, 30.5, 34.0), start=2):
+        before, document = shop.running("web"), project(db=f"slow:{number}", web=web)
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await shop.deploy(document)
+        verdict = await shop.deploy(document)
+        assert verdict.summary == f"shop runs as version {number}"
+        assert shop.running("web").isdisjoint(before)
+        assert shop.service("web").spec.task_template.force_update == number - 1
+    assert set(shop.versions().values()) == {"deployed"}
+
+
+@simulated
+async def test_equal_deploys_at_once_make_one_version(shop: AppCluster) -> None:
+    document = project(db="slow", web=after("web", "db") | {"secrets": [{"source": "key"}]})
+    document["secrets"] = {"key": {"content": "a"}}
+    async with asyncio.TaskGroup() as group:
+        deploys = [group.create_task(shop.deploy(document)) for _ in range(3)]
+    assert all(one.result().succeeded for one in deploys)
+    assert shop.versions() == {1: "deployed"}
+    assert len(list(shop.memory.secrets())) == 1
+
+
+@simulated
+async def test_a_newer_deploy_stops_an_older_one(shop: AppCluster) -> None:
+    async with asyncio.TaskGroup() as group:
+        older = group.create_task(shop.deploy(project(db="slow", web=after("web:1", "db"))))
+        await asyncio.sleep(5)
+        assert (await shop.deploy(project(db="slow", web="web:2"))).succeeded
+    assert not older.result().succeeded
+    assert "version 2 (shoal deploy) has taken over" in older.result().summary
+    assert shop.images()["web"] == "web:2"
+    assert shop.versions() == {1: "superseded", 2: "deployed"}
+
+
+@simulated
+async def test_configs_beyond_one_transaction(shop: AppCluster) -> None:
+    names = [f"c{number}" for number in range(12)]
+    document = project(web={"image": "web", "configs": [{"source": name} for name in names]})
+    document["configs"] = {name: {"content": "x" * 400_000} for name in names}
+    assert (await shop.deploy(document)).succeeded
+    assert len(list(shop.memory.configs())) == 12
+
+
+@simulated
+async def test_pull_policies_and_a_registry_that_is_away(shop: AppCluster) -> None:
+    document = project(a="a", b={"image": "b", "pull_policy": "missing"})
+    await shop.deploy(document)
+    a, b, shop.release = shop.running("a"), shop.running("b"), 2
+    await shop.deploy(document)
+    assert (shop.running("a") == a, shop.running("b") == b) == (False, True)
+    shop.release = None
+    assert not (await shop.deploy(document)).changed
+    assert "service a gets the image a:latest that the cluster has" in shop.notices
+    for refused in (project(a="a:2"), project(a={"image": "a", "pull_policy": "always"})):
+        with pytest.raises(InvalidArgument, match=r"service a: image a.*connection refused"):
+            await shop.deploy(refused)
+
+
+@simulated
+async def test_credentials_go_only_to_their_registry_and_are_renewed(shop: AppCluster) -> None:
+    for password in ("old", "new"):
+        auth = RegistryAuth(username="u", password=password)
+        await shop.deploy(project(a="r.example/a", b="b"), credentials={"r.example": auth})
+        stored = [registry_auth_of(shop.manager.sealer, shop.service(name)) for name in "ab"]
+        assert stored == shop.registry_headers[-2:] == [encode_auth(auth), ""]
+    assert list(shop.versions()) == [1]

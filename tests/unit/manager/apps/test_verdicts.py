@@ -1,0 +1,112 @@
+"""Every deploy ends, and says what failed and what stands."""
+
+import asyncio
+
+from tests.unit.manager.apps.app_cluster import EXIT, AppCluster, after, project, simulated
+
+
+@simulated
+async def test_a_crash_loop_fails_each_time(shop: AppCluster) -> None:
+    for outcome in ("nothing to roll back to", "was not changed"):
+        verdict = await shop.deploy(project(web="crash"))
+        (failure,) = verdict.failures
+        assert not verdict.succeeded
+        assert failure.message == f"{EXIT} (3 times)"
+        assert failure.task_name == f"shop_web.1.{failure.task_id}"
+        assert failure.node in ("m1", "m2", "w1")
+        assert outcome in failure.outcome
+    assert (await shop.deploy(project(web="web"))).succeeded
+    assert shop.versions() == {1: "failed", 2: "deployed"}
+
+
+@simulated
+async def test_a_failed_update_is_rolled_back(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web", host={"image": "web", "network_mode": "host"}))
+    verdict = await shop.deploy(
+        project(web="crash", host={"image": "crash", "network_mode": "host"})
+    )
+    assert [(one.message, one.rolled_back) for one in verdict.failures] == [(EXIT, True)] * 2
+    assert verdict.failures[0].outcome.endswith("was rolled back: 1 of 1 tasks run")
+    assert verdict.summary.endswith("the app is at version 1")
+    assert not (await shop.deploy(project(web="web"))).changed
+    assert shop.versions() == {1: "deployed", 2: "failed"}
+
+
+@simulated
+async def test_the_failure_action_of_the_project_counts(shop: AppCluster) -> None:
+    for action, outcome in (
+        ("pause", "its update is paused"),
+        ("continue", "not rolled back:"),
+    ):
+        assert (await shop.deploy(project(web="web"))).succeeded
+        deploy = {"update_config": {"failure_action": action}}
+        verdict = await shop.deploy(project(web={"image": "crash", "deploy": deploy}))
+        assert outcome in verdict.failures[0].outcome
+        assert "`shoal rollback shop " in verdict.summary
+        assert shop.images() == {"web": "crash"}
+
+
+@simulated
+async def test_an_update_without_room_leaves_the_old_task(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web"))
+    before, deploy = shop.running("web"), {"resources": {"reservations": {"cpus": "9"}}}
+    (failure,) = (await shop.deploy(project(web={"image": "web", "deploy": deploy}))).failures
+    assert "3 of 3: not enough CPU" in failure.message
+    assert "needs room beside the old one" in failure.message
+    assert (failure.rolled_back, failure.node) == (True, "")
+    assert shop.running("web") == before
+
+
+@simulated
+async def test_nothing_is_waited_for_without_end(shop: AppCluster) -> None:
+    nowhere = {"mode": "global", "placement": {"constraints": ["node.labels.a==b"]}}
+    verdict = await shop.deploy(project(a="stuck", b={"image": "b", "deploy": nowhere}))
+    assert [one.message for one in verdict.failures] == [
+        "no progress for 320 s: its task is still preparing",
+        "no active node matches its placement constraints",
+    ]
+    assert len(shop.events) > 32, "the client hears something every ten seconds"
+    (failure,) = (await shop.deploy(project(c="slow"), timeout=7)).failures
+    assert failure.message == "no progress for 7 s: its task is still starting"
+
+
+@simulated
+async def test_a_failed_job_holds_back_what_requires_it(shop: AppCluster) -> None:
+    document = project(
+        migrate={"image": "crash", "restart": "no"},
+        web=after("web", "migrate", "completed_successfully"),
+        mail=after("mail", "migrate", "completed_successfully", required=False),
+    )
+    first = await shop.deploy(document)
+    assert "migrate failed; not deployed because of that: web" in first.summary
+    assert set(shop.images()) == {"migrate", "mail"}
+    assert (await shop.deploy(document)).failures[0].task_id != first.failures[0].task_id
+
+
+@simulated
+async def test_services_that_need_not_run(shop: AppCluster) -> None:
+    nightly = {"mode": "replicated-job", "labels": {"shoal.job.schedule": "0 3 * * *"}}
+    for image in ("job:1", "job:2", "job:1"):
+        document = project(
+            a={"image": image, "restart": "no"},
+            b={"image": image, "deploy": {"replicas": 0}},
+            c={"image": image, "deploy": nightly},
+        )
+        assert (await shop.deploy(document)).succeeded
+        await asyncio.sleep(20)
+        again = await shop.deploy(document)
+        assert not again.changed
+        assert [one.state for one in again.status.services] == [
+            "completed",
+            "running",
+            "scheduled",
+        ]
+
+
+@simulated
+async def test_a_service_that_is_removed_meanwhile(shop: AppCluster) -> None:
+    async with asyncio.TaskGroup() as group:
+        deploy = group.create_task(shop.deploy(project(db="slow")))
+        await asyncio.sleep(5)
+        await shop.manager.operations.services.remove("shop_db")
+    assert deploy.result().failures[0].message == "somebody removed it during the deploy"

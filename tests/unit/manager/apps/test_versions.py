@@ -1,0 +1,97 @@
+"""Versions, what they keep, and the way back to them."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from manager.apps.versions import history
+from manager.dispatcher.image_hosts import ImageHosts
+from manager.store.codec import encode
+from shoal.model.apps import AppVersion
+from shoal.model.errors import InvalidArgument, NotFound
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
+
+
+def release(number: int) -> dict[str, Any]:
+    web = {"image": f"web:{number}", "secrets": [{"source": "key"}]}
+    return project(web=web) | {"secrets": {"key": {"content": f"hush {number}"}}}
+
+
+@simulated
+async def test_ten_versions_keep_their_secrets_and_images(shop: AppCluster) -> None:
+    specs = {}
+    for number in range(1, 13):
+        await shop.deploy(release(number))
+        specs[number] = shop.service("web").spec
+    assert list(shop.versions()) == list(range(3, 13))
+    assert history(shop.memory, APP)[-1].changes == ("web: image, secrets",)
+    assert len(list(shop.memory.secrets())) == 10
+    assert b"hush" not in encode(shop.memory.all_keyed(AppVersion))
+    hosts = ImageHosts(shop.memory, shop.manager.agents, 0)
+    assert [hosts.services_with(one) for one in hosts.digests_of_apps()] == [["shop_web"]] * 10
+    with pytest.raises(NotFound, match="no version 2; its versions are: 3, 4,"):
+        await shop.rollback(2)
+    assert (
+        await shop.rollback(3)
+    ).summary == "shop runs as version 13, which is version 3 again"
+    assert shop.service("web").spec == specs[3]
+    before = shop.running("web")
+    await shop.deploy(release(3))
+    assert shop.running("web") == before
+    await shop.manager.operations.services.remove("shop_web")
+    await asyncio.sleep(20)
+    assert not shop.memory.all_keyed(AppVersion)
+    assert [one.replaced for one in shop.memory.secrets()] == [False]
+
+
+@simulated
+async def test_failures_do_not_push_out_the_last_good_version(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web", mail="mail"))
+    for number in range(11):
+        await shop.deploy(project(web=f"crash:{number}", mail="mail:2"))
+    assert list(shop.versions()) == [1, *range(4, 13)]
+    assert (await shop.rollback()).succeeded
+    assert shop.images() == {"web": "web", "mail": "mail"}
+
+
+@simulated
+async def test_a_rollback_restores_services_and_networks_in_order(shop: AppCluster) -> None:
+    volume = {"type": "volume", "source": "data", "target": "/data"}
+    db = {"image": "slow", "volumes": [volume], "networks": {"back": {}}}
+    await shop.deploy(
+        project(db=db, app=after("app", "db"))
+        | {"volumes": {"data": {}}, "networks": {"back": {}}}
+    )
+    with pytest.raises(NotFound, match="no earlier version"):
+        await shop.rollback()
+    await shop.deploy(project(other="other"), remove_orphans=True)
+    await shop.manager.operations.networks.remove("shop_back")
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(10):
+            await shop.rollback()
+    assert shop.images() == {"db": "slow"}
+    assert (await shop.rollback()).summary == "shop runs as version 3, which is version 1 again"
+    assert shop.images() == {"db": "slow", "app": "app"}
+    assert "leaves volumes alone: the data in shop_data" in shop.notices
+
+
+@simulated
+async def test_a_rollback_without_its_secret_changes_nothing(shop: AppCluster) -> None:
+    await shop.deploy(release(1))
+    await shop.deploy(project(web="web:2"))
+    await shop.manager.operations.payloads.remove_secret("shop_key")
+    with pytest.raises(InvalidArgument, match="secret not found: shop_key"):
+        await shop.rollback()
+    assert list(shop.versions()) == [1, 2]
+
+
+@simulated
+async def test_a_version_that_came_to_run_without_its_client(shop: AppCluster) -> None:
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(5):
+            await shop.deploy(project(web="slow"))
+    await asyncio.sleep(60)
+    await shop.deploy(project(web="web"))
+    await shop.rollback()
+    assert shop.images() == {"web": "slow"}
