@@ -85,7 +85,7 @@ class ImageBuild:
         ):
             control: Any = control_pb2_grpc.ControlStub(channel)
             workers = await control.ListWorkers(control_pb2.ListWorkersRequest())
-            request = solve_request(self._settings, images, workers.record[0])
+            request = solve_request(self._settings, images, workers.record[0], platform.node())
             request.Ref = request.Session = self._id
             request.Cache.CopyFrom(caches.options)
             if len(self._settings.platforms) > 1:

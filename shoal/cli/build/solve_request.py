@@ -42,7 +42,9 @@ def choose_platform(wanted: Sequence[str], worker: Any) -> str:
     )
 
 
-def solve_request(settings: BuildSettings, images: Mapping[str, str], worker: Any) -> Any:
+def solve_request(
+    settings: BuildSettings, images: Mapping[str, str], worker: Any, machine: str
+) -> Any:
     """Return the request without ids and caches. `images` has ids by the names of services."""
     options = {
         "filename": dockerfile_name(settings),
@@ -60,7 +62,7 @@ def solve_request(settings: BuildSettings, images: Mapping[str, str], worker: An
         **({"no-cache": ""} if settings.no_cache else {}),
         **{f"build-arg:{name}": value for name, value in settings.args.items()},
         **{f"label:{name}": value for name, value in settings.labels.items()},
-        **dict(_contexts(settings, images)),
+        **dict(_contexts(settings, images, machine)),
     }
     return control_pb2.SolveRequest(
         Frontend="dockerfile.v0",
@@ -70,7 +72,9 @@ def solve_request(settings: BuildSettings, images: Mapping[str, str], worker: An
     )
 
 
-def _contexts(settings: BuildSettings, images: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+def _contexts(
+    settings: BuildSettings, images: Mapping[str, str], machine: str
+) -> Iterator[tuple[str, str]]:
     if is_remote(settings.context):
         yield CONTEXT, _url(settings.context)
         if settings.has_local_dockerfile:
@@ -78,7 +82,7 @@ def _contexts(settings: BuildSettings, images: Mapping[str, str]) -> Iterator[tu
     for name, value in settings.additional_contexts.items():
         if name in settings.local_contexts:
             yield f"context:{name}", f"local:{directory_name(value)}"
-            yield f"sharedkey:localdir:{directory_name(value)}", directory_name(value)
+            yield f"sharedkey:localdir:{name}", directory_name(f"{machine}:{value}")
         elif value.startswith(SERVICE_PREFIX):
             yield (
                 f"context:{name}",

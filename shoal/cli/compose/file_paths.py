@@ -56,7 +56,7 @@ class Directories(msgspec.Struct, frozen=True, kw_only=True):
     def _in_project(self, path: str) -> str:
         absolute = self._absolute(path)
         if path.startswith(("/", "~")):
-            return absolute
+            return absolute if path.startswith("~") else path
         relative = os.path.relpath(absolute, self.project)
         return relative if relative.partition("/")[0] in (".", "..") else f"./{relative}"
 

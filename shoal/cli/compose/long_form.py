@@ -3,7 +3,6 @@
 An element that is not listed has only one form, or is unknown, and stays as it is.
 """
 
-import posixpath
 from collections.abc import Mapping
 from typing import Any
 
@@ -76,7 +75,7 @@ _DEPLOY: dict[str, Convert] = {
 _MOUNT: dict[str, Convert] = {
     "": short_syntax.volume,
     "source": values.text,
-    "target": lambda value: posixpath.normpath(values.text(value)),
+    "target": values.text,
     "tmpfs.size": values.size,
     "tmpfs.mode": values.file_mode,
     "volume.labels": values.labels,

@@ -4,6 +4,7 @@ Mappings are merged by key, lists are appended, and other values are replaced. T
 hold the exceptions. The arguments are never changed, but the result may share parts with them.
 """
 
+import posixpath
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -25,7 +26,7 @@ _IDENTITIES: Rules[Callable[[Any], object]] = Rules(
         "services.*.secrets": lambda item: item.get("target", f"/run/secrets/{item['source']}"),
         "services.*.devices": lambda item: item.get("target", item["source"]),
         "services.*.env_file": lambda item: item["path"],
-        "services.*.volumes": lambda item: item["target"],
+        "services.*.volumes": lambda item: posixpath.normpath(item["target"]),
         "services.*.ports": lambda item: (
             item.get("host_ip", _ANY_ADDRESS),
             item.get("published"),

@@ -34,6 +34,8 @@ def comparable(value: Any, directory: Path, key: str = "") -> Any:
         }
     if key in ("source", "file") and value.startswith("."):
         return os.path.normpath(directory / value)
+    if key == "target" and isinstance(value, str):
+        return os.path.normpath(value)
     return value
 
 

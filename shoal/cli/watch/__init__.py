@@ -1,0 +1,1 @@
+"""`shoal deploy --watch`: follows `develop.watch` for the replicas on all hosts."""

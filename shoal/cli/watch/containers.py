@@ -1,0 +1,111 @@
+"""Changes the container of a replica. A manager forwards each request to the right host."""
+
+import asyncio
+import io
+import posixpath
+import tarfile
+from collections import deque
+from collections.abc import Callable
+
+from msgspec import Struct
+
+from shoal.cli.client.api import Client
+from shoal.cli.watch.rules import Command, Rule
+from shoal.cli.watch.snapshots import Changes
+from shoal.common.engine_http.log_lines import LineSplitter
+from shoal.model.errors import NotFound
+
+_ARCHIVE_SIZE = 16 << 20
+_PATHS_AT_ONCE = 200
+
+
+class _Created(Struct, frozen=True, rename="pascal"):
+    id: str
+
+
+class _Ended(Struct, frozen=True, rename="pascal"):
+    exit_code: int | None = None
+
+
+class Container:
+    """A running container. `say` gets the lines that commands print."""
+
+    def __init__(self, client: Client, container_id: str, say: Callable[[str], None]) -> None:
+        self._client = client
+        self._path = f"/containers/{container_id}"
+        self._say = say
+
+    async def sync(self, rule: Rule, changes: Changes) -> None:
+        """Write and remove files. Removing comes last: it fails in images without `rm`."""
+        waiting = deque(changes.written)
+        if waiting:
+            parents = [posixpath.dirname(rule.in_container(path)) for path in waiting]
+            directory = await self._nearest_directory(posixpath.commonpath(parents))
+            while waiting:
+                archive = await asyncio.to_thread(_pack, rule, waiting, directory)
+                query = {"path": directory, "copyUIDGID": "1"}
+                await self._client.send(
+                    "PUT", f"{self._path}/archive", body=archive, query=query
+                )
+        written = set(changes.written)
+        removed = [rule.in_container(path) for path in changes.removed if path not in written]
+        for start in range(0, len(removed), _PATHS_AT_ONCE):
+            paths = removed[start : start + _PATHS_AT_ONCE]
+            await self.run(Command(command=("rm", "-rf", *paths), user="0"))
+
+    async def restart(self) -> None:
+        """Restart the container. It stays the same task, and keeps its files."""
+        await self._client.send("POST", f"{self._path}/restart")
+
+    async def run(self, command: Command) -> None:
+        """Run a command to its end. A failure is only said: a repeat would fail, too."""
+        config = {
+            "Cmd": command.command,
+            "Env": [f"{name}={value}" for name, value in command.environment.items()],
+            "User": command.user,
+            "Privileged": command.privileged,
+            "WorkingDir": command.working_dir,
+            "AttachStdout": True,
+            "AttachStderr": True,
+        }
+        created = await self._client.call("POST", f"{self._path}/exec", _Created, body=config)
+        path, frames = f"/exec/{created.id}", LineSplitter(terminal=False)
+        async with self._client.stream("POST", f"{path}/start", body={}) as chunks:
+            async for chunk in chunks:
+                for _, data in frames.feed(chunk):
+                    for line in data.decode(errors="replace").splitlines():
+                        self._say(line)
+        code = (await self._client.get(f"{path}/json", _Ended)).exit_code
+        if code != 0:
+            self._say(f"{command.command[0]} has ended with exit code {code}")
+
+    async def _nearest_directory(self, path: str) -> str:
+        """Return where to unpack. `/` would do, unless only a volume in it is writable."""
+        while path != "/":
+            try:
+                await self._client.send("HEAD", f"{self._path}/archive", query={"path": path})
+            except NotFound:
+                path = posixpath.dirname(path)
+            else:
+                break
+        return path
+
+
+def _pack(rule: Rule, waiting: deque[str], directory: str) -> bytes:
+    """Take paths from `waiting` until the archive is large enough."""
+    content = io.BytesIO()
+    with tarfile.open(fileobj=content, mode="w") as archive:
+        while waiting and content.tell() < _ARCHIVE_SIZE:
+            path = waiting.popleft()
+            name = posixpath.relpath(rule.in_container(path), directory)
+            try:
+                archive.add(rule.path.resolve() / path, name, recursive=False, filter=_as_root)
+            except FileNotFoundError:  # the next snapshot shows that it is gone
+                continue
+    return content.getvalue()
+
+
+def _as_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    member.uid = member.gid = 0
+    member.uname = member.gname = ""
+    return member

@@ -1,0 +1,194 @@
+"""Keeps the replicas of watched services in step with the user's files.
+
+For each container the watcher knows which state of the files it has. So a replica that starts
+later, from the image, gets all that was synced since the build.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from shoal.cli.client.api import Client
+from shoal.cli.compose.project import Project
+from shoal.cli.compose.referenced_files import files_for_manager
+from shoal.cli.watch.containers import Container
+from shoal.cli.watch.rules import REBUILD, RESTART, SYNC, SYNC_RESTART, Rule
+from shoal.cli.watch.snapshots import Snapshot, changes_between, take_snapshot
+from shoal.model.errors import ClusterError, Unavailable
+
+_Files = Mapping[Rule, Snapshot]
+_PAUSE_SECONDS, _REPLICAS_SECONDS = 0.25, 2.0
+_PAUSE_PER_SCAN = 4
+"""Large trees are polled less often, so that it takes at most a fifth of a processor."""
+
+
+class Running(NamedTuple):
+    """A service's pinned image, and the names of its live replicas by container id."""
+
+    image: str
+    replicas: Mapping[str, str]
+
+
+class Deployment(NamedTuple):
+    """What the watcher needs of `shoal deploy`.
+
+    Attributes:
+        redeploy: builds and deploys services of a project, and tells the user how that went.
+        running: looks a service up by its name in the project.
+    """
+
+    redeploy: Callable[[Project, Sequence[str]], Awaitable[None]]
+    running: Callable[[str], Awaitable[Running]]
+
+
+async def watch(
+    client: Client,
+    project: Project,
+    rules: Sequence[Rule],
+    deployment: Deployment,
+    say: Callable[[str], None],
+) -> None:
+    """Follow the rules until cancelled. What fails is said, and watching goes on."""
+    for rule in rules:
+        say(f"Watching {rule.path} for {rule.service}: {_describe(rule)}")
+    deploying = asyncio.Lock()
+
+    async def one_at_a_time(changed: Project, services: Sequence[str]) -> None:
+        async with deploying:
+            await deployment.redeploy(changed, services)
+
+    async with asyncio.TaskGroup() as group:
+        for name in dict.fromkeys(rule.service for rule in rules):
+            own = [rule for rule in rules if rule.service == name]
+            watcher = ServiceWatcher(
+                client, project, own, Deployment(one_at_a_time, deployment.running), say
+            )
+            group.create_task(watcher.run(), name=f"watch {name}")
+
+
+def _describe(rule: Rule) -> str:
+    notes = [rule.action]
+    if not rule.first:
+        notes.append("it has no files yet")
+    if not rule.action.startswith(SYNC) and (rule.target or rule.initial_sync):
+        notes.append("target and initial_sync only apply to sync")
+    return "; ".join(notes)
+
+
+class ServiceWatcher:
+    """Follows the rules of one service."""
+
+    def __init__(
+        self,
+        client: Client,
+        project: Project,
+        rules: Sequence[Rule],
+        deployment: Deployment,
+        say: Callable[[str], None],
+    ) -> None:
+        self._client = client
+        self._project = project
+        self._rules = rules
+        self._deployment = deployment
+        self._say = say
+        self._name = rules[0].service
+        self._handled: _Files = {rule: rule.first for rule in rules}
+        self._in_image = self._handled
+        self._in_containers: dict[str, dict[Rule, Snapshot]] = {}
+        self._failed: dict[str, _Files] = {}
+
+    async def run(self) -> None:
+        """Poll. Changes are applied once the files are quiet, or when replicas are due."""
+        now = asyncio.get_running_loop().time
+        seen, due, problem = self._handled, now(), ""
+        while True:
+            started, pause = now(), _REPLICAS_SECONDS
+            try:
+                before, seen = seen, await asyncio.to_thread(self.scan)
+                pause = max(_PAUSE_SECONDS, _PAUSE_PER_SCAN * (now() - started))
+                if before == self._handled != seen:
+                    due = now() + _REPLICAS_SECONDS  # the first of perhaps many changes
+                if before == seen != self._handled or now() >= due:
+                    await self.apply(seen)
+                    due, problem = now() + _REPLICAS_SECONDS, ""
+            except (ClusterError, OSError) as error:
+                if str(error) != problem:
+                    self._say(f"{self._name}: {error}; trying again")
+                problem, pause = str(error), _REPLICAS_SECONDS
+            await asyncio.sleep(pause)
+
+    def scan(self) -> _Files:
+        return {rule: take_snapshot(rule.path, rule.filters) for rule in self._rules}
+
+    async def apply(self, files: _Files) -> None:
+        """Bring the service and each of its replicas to a state of the files."""
+        running = await self._deployment.running(self._name)
+        self._note_containers(running)
+        actions = {rule.action for rule in self._rules if files[rule] != self._handled[rule]}
+        # Mounted files are configs and secrets in the cluster: only a deploy changes them.
+        project = self._project
+        if actions & {REBUILD, RESTART}:
+            own = await asyncio.to_thread(
+                files_for_manager, project.document, project.directory
+            )
+            project = replace(project, files=own)
+        self._handled = files
+        if REBUILD in actions or project.files != self._project.files:
+            self._say(f"{self._name}: files have changed, deploying")
+            self._project = project
+            await self._deployment.redeploy(project, [self._name])
+            old_image, running = running.image, await self._deployment.running(self._name)
+            if running.image != old_image:
+                self._in_image = files
+            self._note_containers(running)
+        async with asyncio.TaskGroup() as group:
+            for container_id, name in running.replicas.items():
+                if self._failed.get(container_id) != files:
+                    group.create_task(self._update(container_id, name, files), name=name)
+
+    def _note_containers(self, running: Running) -> None:
+        known = self._in_containers
+        self._in_containers = {
+            each: known.get(each) or self._at_start() for each in running.replicas
+        }
+        self._failed = {
+            key: each for key, each in self._failed.items() if key in running.replicas
+        }
+
+    def _at_start(self) -> dict[Rule, Snapshot]:
+        """Return what a new container has. It needs no restart for earlier changes."""
+        found = {rule: self._handled[rule] for rule in self._rules if rule.action == RESTART}
+        for rule in self._rules:
+            if rule.action.startswith(SYNC):
+                found[rule] = {} if rule.initial_sync else self._in_image[rule]
+        return found
+
+    async def _update(self, container_id: str, name: str, files: _Files) -> None:
+        def say(text: str) -> None:
+            self._say(f"{name}: {text}")
+
+        container = Container(self._client, container_id, say)
+        has = self._in_containers[container_id]
+        changed = [rule for rule in has if has[rule] != files[rule]]
+        try:
+            for rule in changed:
+                if rule.action != RESTART:
+                    changes = changes_between(has[rule], files[rule], rule.path)
+                    await container.sync(rule, changes)
+                    written, removed = len(changes.written), len(changes.removed)
+                    say(f"synced {rule.target}: {written} written, {removed} removed")
+            if any(rule.action in (RESTART, SYNC_RESTART) for rule in changed):
+                await container.restart()
+                say("restarted")
+            for rule in changed:
+                if rule.command is not None:
+                    await container.run(rule.command)
+        except Unavailable as error:
+            say(f"{error}; trying again")
+        except (ClusterError, OSError) as error:
+            say(f"{error}; trying again after the next change")
+            self._failed[container_id] = files
+        else:
+            has.update({rule: files[rule] for rule in changed})
