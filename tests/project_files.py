@@ -20,4 +20,5 @@ def write_files(directory: Path, files: Mapping[str, str | bytes]) -> None:
 
 def project_of(directory: Path, files: Mapping[str, str | bytes], /, **options: Any) -> Project:
     write_files(directory, files)
-    return load_project(ProjectOptions(**{"directory": directory, "environment": {}} | options))
+    options = {"directory": directory, "environment": {}, **options}
+    return load_project(ProjectOptions(**options))

@@ -57,10 +57,15 @@ class YamlDocument(msgspec.Struct, kw_only=True):
 
 
 class _Node(msgspec.Struct):
-    """The event that starts a value, and its items: for a mapping, keys and values in turn."""
+    """The event that starts a value, and its items: for a mapping, keys and values in turn.
+
+    `values` and `characters` are its size with aliases expanded, known before they are.
+    """
 
     event: Any
     items: list["_Node"] = []
+    values: int = 1
+    characters: int = 0
 
 
 def parse_documents(text: str, file: str) -> list[YamlDocument]:
@@ -96,7 +101,7 @@ class _Reader:
         self._events: Iterator[Any] = yaml.parse(text, _PARSER)
         self._document = YamlDocument(file=file)
         self._anchors: dict[str, _Node] = {}
-        self._nodes = self._values = self._characters = 0
+        self._values = self._characters = 0
 
     def documents(self) -> Iterator[YamlDocument]:
         for event in self._events:
@@ -111,7 +116,6 @@ class _Reader:
             self._document = YamlDocument(file=self._document.file)
 
     def _node(self, event: Any, depth: int) -> _Node:
-        self._nodes += 1
         self._check_limits(event, depth)
         if isinstance(event, yaml.AliasEvent):
             if event.anchor not in self._anchors:
@@ -119,16 +123,18 @@ class _Reader:
                     event,
                     f"*{event.anchor} needs a value with &{event.anchor} that ends before it",
                 )
-            return self._anchors[event.anchor]
+            return self._counted(self._anchors[event.anchor])
         if event.tag not in (*_OTHER_TAGS, *_TEXT_TAGS, *_TYPE_TAGS):
             raise self._error(
                 event,
                 "unknown tag: use !reset or !override, or quote text that starts with `!`",
             )
-        node = _Node(event)
+        node = self._counted(_Node(event, characters=len(getattr(event, "value", ""))))
         if isinstance(event, yaml.CollectionStartEvent):
             while not isinstance(inner := next(self._events), yaml.CollectionEndEvent):
                 node.items.append(self._node(inner, depth + 1))
+            node.values += sum(item.values for item in node.items)
+            node.characters += sum(item.characters for item in node.items)
         if event.anchor:
             self._anchors[event.anchor] = node
         return node
@@ -136,7 +142,7 @@ class _Reader:
     def _value(self, node: _Node, path: KeyPath) -> Any:
         """Return a node's value. Each use of an alias gets a copy of its own."""
         event = node.event
-        self._count(event, len(path))
+        self._check_limits(event, len(path))
         if isinstance(event, yaml.ScalarEvent):
             return _scalar(event)
         if isinstance(event, yaml.SequenceStartEvent):
@@ -155,13 +161,13 @@ class _Reader:
 
     def _entries(self, node: _Node, depth: int) -> dict[str, tuple[int, _Node]]:
         """Return the lines and values of a mapping by key, with those that `<<` adds."""
-        self._count(node.event, depth)
+        self._check_limits(node.event, depth)
         if not isinstance(node.event, yaml.MappingStartEvent):
             raise self._error(node.event, "`<<` takes a mapping or a list of mappings")
         own: dict[str, tuple[int, _Node]] = {}
         merged: dict[str, tuple[int, _Node]] = {}
         for key, item in zip(node.items[::2], node.items[1::2], strict=True):
-            name = self._key(key.event, depth)
+            name = self._key(key.event)
             if name == "<<" and not key.event.style:
                 is_list = isinstance(item.event, yaml.SequenceStartEvent)
                 for source in item.items if is_list else [item]:
@@ -175,23 +181,22 @@ class _Reader:
                 own[name] = _line(key.event), item
         return merged | own
 
-    def _key(self, event: Any, depth: int) -> str:
-        self._count(event, depth)
+    def _key(self, event: Any) -> str:
         if not isinstance(event, yaml.ScalarEvent):
             raise self._error(event, "a key must be text: quote a value that starts with `{{`")
         if event.value.startswith("\u00a0"):
             raise self._error(event, f"indent with spaces{no_break_space_hint(event.value)}")
         return str(event.value)
 
-    def _count(self, event: Any, depth: int) -> None:
-        self._values += 1
-        self._characters += len(getattr(event, "value", ""))
-        self._check_limits(event, depth)
+    def _counted(self, node: _Node) -> _Node:
+        self._values += node.values
+        self._characters += node.characters
+        return node
 
     def _check_limits(self, event: Any, depth: int) -> None:
         if depth > _MAX_DEPTH:
             raise self._error(event, f"values are nested more than {_MAX_DEPTH} levels deep")
-        if max(self._nodes, self._values) > _MAX_VALUES or self._characters > _MAX_CHARACTERS:
+        if self._values > _MAX_VALUES or self._characters > _MAX_CHARACTERS:
             raise self._error(
                 event,
                 f"with its aliases expanded, the file has more than {_MAX_VALUES} keys and"

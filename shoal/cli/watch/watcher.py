@@ -95,7 +95,7 @@ class ServiceWatcher:
         self._say = say
         self._name = rules[0].service
         self._handled: _Files = {rule: rule.first for rule in rules}
-        self._in_image = self._handled
+        self._in_image: _Files = self._handled
         self._in_containers: dict[str, dict[Rule, Snapshot]] = {}
         self._failed: dict[str, _Files] = {}
 

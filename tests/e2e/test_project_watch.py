@@ -1,0 +1,107 @@
+"""`develop.watch` changes the replicas of a service on other hosts."""
+
+import contextlib
+import shutil
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.client.api import Client
+from shoal.cli.compose.project import Project
+from shoal.cli.watch.rules import watch_rules
+from shoal.cli.watch.watcher import Deployment, Running, ServiceWatcher
+from tests.e2e.cluster import Cluster
+from tests.project_files import project_of, write_files
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+
+_FILES = {
+    "compose.yaml": """
+        services:
+          web:
+            image: busybox
+            develop:
+              watch:
+                - {path: src, action: sync, target: /tmp/app, initial_sync: true}
+                - {path: app.conf, action: sync+restart, target: /tmp/}
+                - {path: trigger, action: restart}
+                - path: styles
+                  action: sync+exec
+                  target: /tmp/styles
+                  exec:
+                    command: sh -c 'echo $$WORD $$(id -u) $$(ls); exit 3'
+                    user: "7"
+                    working_dir: /tmp/styles
+                    environment: [WORD=hello]
+        """,
+    "src/old/file": "old",
+    "src/becomes-file/file": "",
+    "src/becomes-directory": "",
+}
+
+
+@pytest.fixture
+def containers(cluster: Cluster) -> Iterator[list[str]]:
+    cluster.docker(
+        *("m1", "service", "create", "-d", "--name", "watched", "--replicas", "2", "--init"),
+        *("--constraint", "node.role==worker", "--user", "1000", "--read-only"),
+        *("--mount", "type=volume,dst=/tmp", "busybox", "sleep", "1000"),
+    )
+    try:
+        cluster.await_running("m1", "watched", 2)
+        tasks = cluster.docker("m1", "service", "ps", "-q", "watched").split()
+        form = "{{.Status.ContainerStatus.ContainerID}}"
+        yield cluster.docker("m1", "inspect", "-f", form, *tasks).split()
+    finally:
+        cluster.docker("m1", "service", "rm", "watched")
+
+
+async def test_each_action(cluster: Cluster, containers: list[str], tmp_path: Path) -> None:
+    first, late = containers
+    replicas, said = {first: "web.1"}, list[str]()
+
+    async def running(service: str) -> Running:
+        return Running("busybox", replicas)
+
+    async def redeploy(project: Project, services: Sequence[str]) -> None:
+        said.append("deployed")
+
+    async def after(files: dict[str, str]) -> list[str]:
+        write_files(tmp_path, files)
+        said.clear()
+        await watcher.apply(watcher.scan())
+        return said
+
+    def files_in(container: str) -> list[str]:
+        script = "cd /tmp; find * -type f -exec stat -c '%n %u %s' {} + | sort"
+        return cluster.docker("m1", "exec", container, "sh", "-c", script).splitlines()
+
+    url, project = cluster.hosts["m1"]["docker_host"], project_of(tmp_path, _FILES)
+    rules, deployment = watch_rules(project, ["web"]), Deployment(redeploy, running)
+    async with contextlib.aclosing(Client(url, url.removeprefix("unix://"))) as client:
+        watcher = ServiceWatcher(client, project, rules, deployment, said.append)
+        assert await after({}) == ["web.1: synced /tmp/app: 5 written, 0 removed"]
+        shutil.rmtree(tmp_path / "src")
+        await after({"src/becomes-file": "1", "src/becomes-directory/ä $x": "22"})
+        assert (await after({"styles/a.css": ""}))[1:] == [
+            "web.1: hello 7 a.css",
+            "web.1: sh has ended with exit code 3",
+        ]
+        started = cluster.docker("m1", "inspect", "-f", "{{.State.StartedAt}}", first)
+        assert (await after({"app.conf": "333"}))[1:] == ["web.1: restarted"]
+        assert cluster.docker("m1", "inspect", "-f", "{{.State.StartedAt}}", first) != started
+        assert await after({"trigger": ""}) == ["web.1: restarted"]
+        replicas[late] = "web.2"
+        assert {line.partition(":")[0] for line in await after({})} == {"web.2"}
+        assert await after({}) == []
+    assert (
+        files_in(first)
+        == files_in(late)
+        == [
+            "app.conf 1000 3",
+            "app/becomes-directory/ä $x 1000 2",
+            "app/becomes-file 1000 1",
+            "styles/a.css 1000 0",
+        ]
+    )
