@@ -74,6 +74,8 @@ def _address(given: Element, default: str) -> str:
     except ValueError:
         given.refuse(f"give an IP address such as 127.0.0.1, not {text!r}")
         return ""
+    if not (address.is_unspecified or address.is_loopback):
+        given.notice(f"name the host that has {address} in deploy.placement.constraints")
     return "" if address.is_unspecified else str(address)
 
 

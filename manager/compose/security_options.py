@@ -45,5 +45,5 @@ def _seccomp(document: Document, item: Element, value: str) -> SeccompOpts | Non
         return None
     if value == "unconfined":
         return SeccompOpts(mode=value)
-    profile = document.read(value, item) or b""
+    profile = value.encode() if value.startswith("{") else document.read(value, item) or b""
     return SeccompOpts(mode="custom", profile=profile.removeprefix(codecs.BOM_UTF8))

@@ -123,7 +123,7 @@ def pull_policy(service: Element) -> str:
     """Return when a deploy asks the registry; see `AppService`."""
     policy, refresh = service["pull_policy"], service["pull_refresh_after"]
     if _PERIODIC_PULL.fullmatch(policy.text()):
-        policy.notice(_EACH_DEPLOY)
+        (refresh if refresh.text() else policy).notice(_EACH_DEPLOY)
         return "always"
     refresh.refuse_if_set("this needs pull_policy: refresh")
     word = policy.choice("always", "missing", "if_not_present", "never", "build")

@@ -1,0 +1,5 @@
+services:
+  base:
+    image: example/shop:3
+    restart: always
+    environment: {LOG_LEVEL: info}

@@ -1,0 +1,1 @@
+scrape_configs: [{job_name: node, static_configs: [{targets: ["node-exporter:9100"]}]}]

@@ -1,0 +1,98 @@
+"""The real `docker stack deploy` stores the same specs, so a takeover restarts nothing."""
+
+import asyncio
+from pathlib import Path
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from manager.compose.app_spec import AppSpec
+from manager.control.networks import canonical_network
+from manager.control.service_networks import resolve_networks
+from manager.control.spec_defaults import canonical_service
+from manager.orchestrator.slots import compare_specs
+from shoal.common.engine_http.server import EngineServer
+from shoal.model.shoal_labels import ALIASES, REPLACE
+from shoal.model.spec.network import NetworkSpec
+from shoal.model.spec.secrets_and_configs import PayloadSpec
+from shoal.model.spec.service import ServiceSpec
+from tests.integration.compose.sample_projects import ELEMENTS, PROJECTS, app_of
+from tests.tools import tool
+from tests.unit.manager.api.control_loop import control_loop
+from tests.unit.manager.api.manager_api import Manager, running_manager
+
+_ALSO_STACKS = (
+    "gitea kafka nextcloud portainer rabbitmq traefik_labels voting_app wireguard wordpress"
+)
+FILES = [
+    ELEMENTS / "of_stacks.yaml",
+    *(PROJECTS / f"{one}.yaml" for one in _ALSO_STACKS.split()),
+]
+
+
+async def stack_deploy(manager: Manager, file: Path, directory: Path) -> None:
+    """Run the CLI against the manager alone: no agent is there that would pull images."""
+    router, socket = manager.router(), directory / "s"
+    (info,) = (route for route in router if route.pattern == "/internal/info")
+    router.add("GET", "/info", info.handler)
+    async with EngineServer(router) as server:
+        await server.serve_unix(socket)
+        process = await asyncio.create_subprocess_exec(
+            *(tool("docker"), "-H", f"unix://{socket}", "stack", "deploy", "-c", file),
+            *("--detach", "--resolve-image=never", "app"),
+            env={"DOCKER_API_VERSION": "1.50", "DOCKER_CONFIG": str(directory)},
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+        )
+        output, _ = await process.communicate()
+    assert process.returncode == 0, output.decode()
+
+
+async def create_externals(manager: Manager, app: AppSpec) -> None:
+    for name in app.external_networks:
+        await manager.operations.networks.create(NetworkSpec(name=name))
+    for name in app.external_secrets:
+        await manager.operations.payloads.create_secret(PayloadSpec(name=name, data=b"x"))
+    for name in app.external_configs:
+        await manager.operations.payloads.create_config(PayloadSpec(name=name, data=b"x"))
+
+
+def as_stored(manager: Manager, spec: ServiceSpec) -> ServiceSpec:
+    secrets = {one.name: one.id for one in manager.memory.secrets()}
+    configs = {one.name: one.id for one in manager.memory.configs()}
+    container = spec.task_template.container_spec
+    assert container is not None
+    container = replace(
+        container,
+        secrets=tuple(
+            replace(one, secret_id=secrets[one.secret_name]) for one in container.secrets
+        ),
+        configs=tuple(
+            replace(one, config_id=configs[one.config_name]) for one in container.configs
+        ),
+    )
+    spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
+    return resolve_networks(manager.memory, canonical_service(spec))
+
+
+@pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
+async def test_the_docker_cli_sends_the_same(file: Path, tmp_path: Path) -> None:
+    app = app_of(file)
+    async with running_manager(timeout=60) as manager, control_loop(manager):
+        await create_externals(manager, app)
+        await stack_deploy(manager, file, tmp_path)
+    memory = manager.memory
+    stored = {one.spec.name: one.spec for one in memory.services()}
+    for service in app.services.values():
+        ours, theirs = as_stored(manager, service.spec), stored.pop(service.spec.name)
+        labels = {name: value for name, value in ours.labels.items() if name != ALIASES}
+        assert msgspec.to_builtins(replace(ours, labels=labels)) == msgspec.to_builtins(theirs)
+        assert compare_specs(ours, theirs) == (True, True)
+    assert stored == {}
+    networks = {one.name: one.spec for one in memory.networks() if one.spec.labels}
+    assert {one.name: canonical_network(one) for one in app.networks} == networks
+    for specs, payloads in ((app.secrets, memory.secrets()), (app.configs, memory.configs())):
+        assert {one.name: one.labels for one in specs} == {
+            one.name: {**one.labels, REPLACE: "true"} for one in payloads if one.labels
+        }
