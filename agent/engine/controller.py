@@ -188,13 +188,13 @@ class EngineController:
         started_at = container.state.started_at
         try:
             await lifecycle_hooks.post_start(self._engine.execs, self._task, container)
-        except RuntimeFailure:
+        except RuntimeFailure as failure:
             if container.restarting_by_user or container.state.started_at != started_at:
                 return  # the restart has killed the hook; `wait` runs it again
-            if not container.state.running:  # its own failure explains the hook's
-                self._check_exit(container)
             await self._stop_failed(container)
-            raise
+            # A container that crashes kills its hook, so its exit code may be the real cause.
+            code = container.state.exit_code
+            raise RuntimeFailure(f"{failure}; the container ended with {code}") from failure
 
     async def _stop_failed(self, container: Container) -> None:
         container.task_over = True
