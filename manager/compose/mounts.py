@@ -33,9 +33,12 @@ def mounts_of(document: Document, service: Element) -> Mounts:
     """Return all that a service mounts."""
     found = Mounts()
     own = [(item, _mount(document, item)) for item in service["volumes"].items()]
-    inherited = {mount.target: (item, mount) for item, mount in _inherited(document, service)}
+    inherited = {
+        posixpath.normpath(mount.target): (item, mount)
+        for item, mount in _inherited(document, service)
+    }
     for _, mount in own:
-        inherited.pop(mount.target, None)
+        inherited.pop(posixpath.normpath(mount.target), None)
     for item, mount in (*own, *inherited.values()):
         if mount.type != "bind" or mount.source.startswith("/"):
             found.mounts.append(mount)

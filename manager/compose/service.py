@@ -16,7 +16,9 @@ from manager.compose.ports import ingress_hosts, ports_of
 from manager.compose.run_labels import run_labels
 from manager.compose.security_options import security_options
 from shoal.model.defaults import is_job
+from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.reference import parse_reference
 from shoal.model.shoal_labels import ALIASES
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
@@ -81,7 +83,9 @@ def convert_service(
             IMAGE_LABEL: service["image"].text() or image,
         },
         task_template=TaskSpec(
-            container_spec=container_spec(document, service, image, mounts, privileges),
+            container_spec=container_spec(
+                document, service, _tagged(service["image"], image), mounts, privileges
+            ),
             resources=deployment.resources(service),
             restart_policy=deployment.restart_policy(service),
             placement=deployment.placement(service),
@@ -147,6 +151,15 @@ def _image(document: Document, key: str, built: str) -> str:
     if not (built or named or service["build"].is_given or service["provider"].value):
         service.refuse("give image or build")
     return built or named or f"{document.app}-{key}".lower()
+
+
+def _tagged(given: Element, image: str) -> str:
+    """Return the name of an image as the docker CLI sends it."""
+    try:
+        return parse_reference(image).tagged().familiar
+    except InvalidArgument as error:
+        given.refuse(f"{error}: give [REGISTRY/]NAME[:TAG], not {image!r}")
+        return image
 
 
 def _labels(document: Document, given: Element, derived: Mapping[str, str]) -> dict[str, str]:

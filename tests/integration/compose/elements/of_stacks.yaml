@@ -68,7 +68,7 @@ services:
           memory: 20M
           generic_resources: [{discrete_resource_spec: {kind: ssd, value: 2}}]
   job:
-    image: example/web:1
+    image: docker.io/library/busybox
     cap_add: [ALL, KILL]
     deploy: {mode: replicated-job, replicas: 2}
   everywhere:
