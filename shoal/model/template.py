@@ -34,7 +34,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     task_slot: str = "1"
 
 
-_ACTION = re.compile(r"\{\{-?\s*(.*?)\s*-?\}\}", re.DOTALL)
+_ACTION = re.compile(r"\{\{-?(.*?)-?\}\}", re.DOTALL)
 _WORD = re.compile(r'"((?:[^"\\]|\\.)*)"|`([^`]*)`|(\S+)')
 _FIELDS = {
     ".Service.ID": "service_id",
@@ -64,10 +64,10 @@ def expand(text: str, context: Context, functions: Functions = MappingProxyType(
     """
     if "{{" not in text:
         return text
-    if "{{" in _ACTION.sub("", text):
+    if text.rfind("{{") > text.rfind("}}"):  # first, or the search takes quadratic time
         raise _template_error(text, "{{ without }}")
     return _ACTION.sub(
-        lambda found: _expand_action(found.group(1), text, context, functions), text
+        lambda found: _expand_action(found.group(1).strip(), text, context, functions), text
     )
 
 
