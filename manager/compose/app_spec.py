@@ -48,11 +48,10 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AppSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything that a deploy creates or updates.
+    """Everything that a deploy creates or updates. What else its services name is external.
 
     Attributes:
         services: by their names in the document; each comes after those that it depends on.
-        external_networks: names of networks that must exist; likewise secrets and configs.
         notices: sentences for the user on what works otherwise than under Compose.
     """
 
@@ -61,7 +60,4 @@ class AppSpec(msgspec.Struct, frozen=True, kw_only=True):
     networks: tuple[NetworkSpec, ...] = ()
     secrets: tuple[PayloadSpec, ...] = ()
     configs: tuple[PayloadSpec, ...] = ()
-    external_networks: tuple[str, ...] = ()
-    external_secrets: tuple[str, ...] = ()
-    external_configs: tuple[str, ...] = ()
     notices: tuple[str, ...] = ()

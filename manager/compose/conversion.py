@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from manager.compose.app_spec import AppService, AppSpec, Condition
 from manager.compose.dependencies import ordered_dependencies
-from manager.compose.document import Document, is_external
+from manager.compose.document import Document
 from manager.compose.element import MAX_REFUSALS, Element, Findings, TooManyRefusals
 from manager.compose.mounts import volume_options
 from manager.compose.networks import DEFAULT, further_names, network_spec
@@ -16,7 +16,7 @@ from manager.compose.secrets_and_configs import payload_specs
 from manager.compose.service import NO_MODELS, UNRESOLVED, as_job, convert_service, pull_policy
 from manager.compose.spec_checks import check_converted_service
 from shoal.model.errors import InvalidArgument
-from shoal.model.spec.network import PREDEFINED_IDS, NetworkSpec
+from shoal.model.spec.network import NetworkSpec
 
 MAX_SERVICES = 500
 
@@ -98,9 +98,6 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         networks=tuple(networks[name] for name in sorted(used & networks.keys())),
         secrets=secrets,
         configs=tuple(configs.values()),
-        external_networks=tuple(sorted(used - networks.keys() - PREDEFINED_IDS.keys())),
-        external_secrets=_external(document, "secrets"),
-        external_configs=_external(document, "configs"),
         notices=tuple(findings.notices),
     )
 
@@ -117,10 +114,3 @@ def _declared_networks(document: Document) -> dict[str, NetworkSpec]:
     if (default := network_spec(document, DEFAULT)) is not None:
         found.setdefault(default.name, default)
     return found
-
-
-def _external(document: Document, section: str) -> tuple[str, ...]:
-    declared = document.root[section].entries().items()
-    return tuple(
-        sorted({document.name_of(section, key) for key, one in declared if is_external(one)})
-    )

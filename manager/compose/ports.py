@@ -93,6 +93,11 @@ def ingress_hosts(service: Element, ports: Ports) -> str:
     """Return `x-shoal-host` as the value of its label, with the port that the file names."""
     given = service["x-shoal-host"]
     candidates = _exposed(service)
+    if candidates and _has_router_without_port(service):
+        service["expose"].notice(
+            "routes of traefik labels take the published port or the image's: for this one, add"
+            f" traefik.http.services.NAME.loadbalancer.server.port={min(candidates)}"
+        )
     if not candidates and not ports.public:
         candidates = {one.target for one in ports.of_addresses if one.protocol == "tcp"}
     if not (text := ",".join(given.texts())):
@@ -109,6 +114,13 @@ def ingress_hosts(service: Element, ports: Ports) -> str:
         if not route.port and len(candidates) > 1:
             given.refuse(f"the service has several ports: name one, as in {entries[-1]}")
     return ",".join(entries)
+
+
+def _has_router_without_port(service: Element) -> bool:
+    labels = (*service["labels"].entries(), *service["deploy"]["labels"].entries())
+    names = [name.lower() for name in labels]
+    has_port = any(name.endswith(".loadbalancer.server.port") for name in names)
+    return not has_port and any(name.startswith("traefik.http.routers.") for name in names)
 
 
 def _exposed(service: Element) -> set[int]:

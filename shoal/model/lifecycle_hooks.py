@@ -9,7 +9,6 @@ from typing import Annotated
 import msgspec
 
 from shoal.model.errors import InvalidArgument
-from shoal.model.validate.limits import first_fault
 
 POST_START = "post-start"
 PRE_STOP = "pre-stop"
@@ -36,8 +35,8 @@ def parse_hooks(text: str) -> tuple[Hook, ...]:
             f'{error}: give JSON such as [{{"command": ["touch", "/ready"], "user": "root"}}]'
         ) from error
     for hook in hooks:
-        if (fault := first_fault(hook)) is not None:
-            raise InvalidArgument(" ".join(fault))
+        if "\0" in "".join((*hook.command, *hook.environment, hook.user, hook.working_dir)):
+            raise InvalidArgument("a hook must not contain a NUL character")
         if hook.working_dir and not hook.working_dir.startswith("/"):
             raise InvalidArgument(f"working_dir {hook.working_dir!r} must be an absolute path")
     return hooks

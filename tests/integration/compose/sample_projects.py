@@ -57,7 +57,6 @@ def _describe(app: AppSpec) -> Iterator[str]:
     for kind in ("networks", "secrets", "configs"):
         for spec in getattr(app, kind):
             yield f"{kind[:-1]} {_text(msgspec.to_builtins(spec, builtin_types=[bytes]))}"
-        yield from (f"external {kind[:-1]} {name}" for name in getattr(app, f"external_{kind}"))
     yield from (f"notice: {notice}" for notice in app.notices)
 
 

@@ -7,7 +7,6 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from manager.compose.app_spec import AppSpec
 from manager.control.networks import canonical_network
 from manager.control.service_networks import resolve_networks
 from manager.control.spec_defaults import canonical_service
@@ -49,13 +48,10 @@ async def stack_deploy(manager: Manager, file: Path, directory: Path) -> None:
     assert process.returncode == 0, output.decode()
 
 
-async def create_externals(manager: Manager, app: AppSpec) -> None:
-    for name in app.external_networks:
-        await manager.operations.networks.create(NetworkSpec(name=name))
-    for name in app.external_secrets:
-        await manager.operations.payloads.create_secret(PayloadSpec(name=name, data=b"x"))
-    for name in app.external_configs:
-        await manager.operations.payloads.create_config(PayloadSpec(name=name, data=b"x"))
+async def create_externals(manager: Manager) -> None:
+    await manager.operations.networks.create(NetworkSpec(name="proxy"))
+    await manager.operations.payloads.create_secret(PayloadSpec(name="existing", data=b"x"))
+    await manager.operations.payloads.create_config(PayloadSpec(name="existing", data=b"x"))
 
 
 def as_stored(manager: Manager, spec: ServiceSpec) -> ServiceSpec:
@@ -80,7 +76,7 @@ def as_stored(manager: Manager, spec: ServiceSpec) -> ServiceSpec:
 async def test_the_docker_cli_sends_the_same(file: Path, tmp_path: Path) -> None:
     app = app_of(file)
     async with running_manager(timeout=60) as manager, control_loop(manager):
-        await create_externals(manager, app)
+        await create_externals(manager)
         await stack_deploy(manager, file, tmp_path)
     memory = manager.memory
     stored = {one.spec.name: one.spec for one in memory.services()}

@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from manager.compose.app_spec import AppSpec
@@ -42,6 +42,7 @@ def test_a_port_of_one_address_is_never_public(address: str, published: str, mod
 
 
 @given(st.text("{}a.\\- \n", max_size=12))
+@example("{{" + " " * 100_000)
 def test_braces_in_a_variable_reach_the_program(value: str) -> None:
     container = spec_of(environment={"A": value}).task_template.container_spec
     assert container is not None
@@ -88,6 +89,14 @@ def test_equal_limits_of_memory_and_swap_mean_no_swap() -> None:
     resources = spec_of(mem_limit="1g", memswap_limit="1g").task_template.resources
     assert resources is not None
     assert resources.swap_bytes == 0
+
+
+def test_traefik_labels_that_rely_on_expose_get_a_notice() -> None:
+    labels = {"traefik.http.routers.web.rule": "Host(`a.test`)"}
+    (notice,) = app_of({"expose": ["8080"], "labels": labels}).notices
+    assert notice.endswith("loadbalancer.server.port=8080")
+    labels["traefik.http.services.web.loadbalancer.server.port"] = "8080"
+    assert app_of({"expose": ["8080"], "labels": labels}).notices == ()
 
 
 def test_a_successor_waits_for_the_hooks_too() -> None:
