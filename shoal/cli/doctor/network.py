@@ -143,21 +143,29 @@ def forwarding(host: CheckedHost) -> Iterable[Finding]:
     The agent sets them, but other programs may reset them.
     """
     running = (Path(host.config.run) / "pids.json").exists()
-    for name, family in (("ipv4/ip_forward", "IPv4"), ("ipv6/conf/all/forwarding", "IPv6")):
+    addresses = host.run(("ip", "-brief", "-6", "address", "show", "scope", "global")).output
+    for name, family, needed in (
+        ("ipv4/ip_forward", "IPv4", running),
+        ("ipv6/conf/all/forwarding", "IPv6", routes_ipv6(addresses, host.config.instance)),
+    ):
         switch = Path("/proc/sys/net") / name
         value = switch.read_text().strip() if switch.exists() else ""
-        yield judge_forwarding(family, value, running=running)
+        yield judge_forwarding(family, value, needed=needed)
 
 
-def judge_forwarding(family: str, value: str, *, running: bool) -> Finding:
+def routes_ipv6(addresses: str, instance: str) -> bool:
+    """Whether `ip -brief address` lists a link of Shoal with an IPv6 address."""
+    return any(row.startswith(f"{instance}-") and ":" in row for row in addresses.splitlines())
+
+
+def judge_forwarding(family: str, value: str, *, needed: bool) -> Finding:
     """Return a finding. `value` is the sysctl's value, empty if the kernel has none."""
     if not value:
         return warning(f"the kernel has no {family}", "boot a kernel that has it, if needed")
-    if value == "0" and running:
+    if value == "0" and needed:
         return warning(
             f"{family} forwarding is off though Shoal runs: something switches it off",
-            "look for it in /etc/sysctl.conf and /etc/sysctl.d; the agent sets it every 10 s,"
-            " where a container needs it",
+            "look for it in /etc/sysctl.conf and /etc/sysctl.d; the agent switches it on again",
         )
     state = "on" if value == "1" else "off; the agent switches it on with the first need"
     return ok(f"{family} forwarding is {state}")

@@ -86,11 +86,17 @@ def test_legacy_iptables() -> None:
     assert list(network.judge_legacy("iptables-legacy", "-P FORWARD ACCEPT", "shoal")) == []
 
 
+def test_a_new_host_needs_no_ipv6_forwarding() -> None:
+    uplink = "ens3  UP  2001:db8::5/64\n"
+    assert not network.routes_ipv6(uplink, "shoal")
+    assert network.routes_ipv6(f"{uplink}shoal-g  UP  fd00:5::1/120\n", "shoal")
+
+
 def test_forwarding() -> None:
-    assert network.judge_forwarding("IPv4", "1", running=True).level is Level.OK
-    assert network.judge_forwarding("IPv4", "0", running=False).level is Level.OK
-    assert network.judge_forwarding("IPv4", "0", running=True).level is Level.WARNING
-    assert network.judge_forwarding("IPv6", "", running=True).level is Level.WARNING
+    assert network.judge_forwarding("IPv4", "1", needed=True).level is Level.OK
+    assert network.judge_forwarding("IPv4", "0", needed=False).level is Level.OK
+    assert network.judge_forwarding("IPv4", "0", needed=True).level is Level.WARNING
+    assert network.judge_forwarding("IPv6", "", needed=True).level is Level.WARNING
 
 
 def test_encryption_needs_the_kernel_or_the_program() -> None:
