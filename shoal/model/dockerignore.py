@@ -6,13 +6,11 @@ matches them.
 """
 
 import posixpath
-import re
 from collections.abc import Iterable
 
 from shoal.model.path_patterns import PathPattern
 
 _MAX_PATTERN_LENGTH = 1024
-_ESCAPED_OR_BRACKET = re.compile(r"(\\.)|\[", re.DOTALL)
 Matched = tuple[bool, ...]
 """For each pattern, whether it matches a path or a directory above it."""
 
@@ -53,11 +51,8 @@ class IgnorePatterns:
 
 
 def is_ignored(path: str, lines: Iterable[str]) -> bool:
-    """Whether the lines of a `.dockerignore` leave a file out. They have no `[a-z]`."""
-    without_classes = (
-        _ESCAPED_OR_BRACKET.sub(lambda match: match[1] or r"\[", line) for line in lines
-    )
-    patterns = IgnorePatterns(without_classes)
+    """Whether the lines of a `.dockerignore` leave a file out."""
+    patterns = IgnorePatterns(lines)
     matched: Matched = ()
     parts = path.split("/")
     for end in range(1, len(parts) + 1):

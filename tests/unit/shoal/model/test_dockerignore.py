@@ -19,6 +19,8 @@ from shoal.model.dockerignore import is_ignored
         ("Dockerfile", ["**/Dockerfile"], True),
         ("Dockerfile", ["/./Dockerfile/"], True),
         ("Dockerfile", ["Dock?rfile"], True),
+        ("Dockerfile", ["[A-Z]ockerfile"], True),
+        ("Dockerfile", ["*", "![^a-z]*"], False),
         ("a.b", ["a?b", r"!a\?b"], True),
         ("a" * 40 + "x", ["*a" * 10 + "b"], False),
     ],
