@@ -48,7 +48,7 @@ def build(
     router = ContainerRouter(engine.find, engine.execs.get, gateway)
     caches = builds.builder.cache_mounts
     SystemHandlers(engine, images, caches, gateway, host, clock).add_routes(router)
-    BuildCacheHandlers(caches, engine.events, clock).add_routes(router)
+    BuildCacheHandlers(builds.builder.cache_usage, engine.events, clock).add_routes(router)
     EventHandlers(engine.events, gateway, clock).add_routes(router)
     StreamHandlers(engine, clock).add_routes(router)
     not_implemented.add_routes(router)

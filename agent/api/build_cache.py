@@ -1,7 +1,6 @@
 """Handles `/build/prune`, and describes the build cache for `/system/df`.
 
-Both are about cache mounts. The images of earlier steps are a cache, too, but they are counted
-and removed as images.
+The images of steps are pruned here, too, but `/system/df` counts them as images.
 """
 
 from datetime import datetime, timedelta
@@ -9,8 +8,8 @@ from typing import Any
 
 from aiohttp import web
 
-from agent.building.cache_mounts import CacheMounts
-from agent.building.cache_pruning import CACHE_MOUNT, CacheUsage, PruneRules
+from agent.building.cache_pruning import CacheUsage, PruneRules
+from agent.building.cache_usage import BuildCacheUsage
 from agent.engine.container_inspect import format_time
 from agent.engine.events import EventBus
 from shoal.common.clock import Clock
@@ -30,7 +29,7 @@ _FILTERS = frozenset({*_TEXTS, *_MARKS, *_TIMES, "label", "label!"})
 class BuildCacheHandlers:
     """Handlers for the build cache."""
 
-    def __init__(self, caches: CacheMounts, events: EventBus, clock: Clock) -> None:
+    def __init__(self, caches: BuildCacheUsage, events: EventBus, clock: Clock) -> None:
         self._caches = caches
         self._events = events
         self._clock = clock
@@ -39,7 +38,7 @@ class BuildCacheHandlers:
         router.add("POST", "/build/prune", self.prune)
 
     async def prune(self, call: Call) -> web.StreamResponse:
-        """Remove cache mounts. `all` is about kinds of caches that we do not have."""
+        """Remove unused caches. `all` is about kinds of caches that we do not have."""
         filters, now = call.filters(_FILTERS), self._clock.now()
         rules = PruneRules(
             filters=_selectors(filters),
@@ -62,7 +61,7 @@ def cache_row(usage: CacheUsage) -> dict[str, Any]:
     """Return a cache as Docker's JSON."""
     return {
         "ID": usage.id,
-        "Type": CACHE_MOUNT,
+        "Type": usage.kind,
         "Description": usage.description,
         "InUse": usage.in_use,
         "Shared": False,

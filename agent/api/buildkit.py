@@ -2,13 +2,10 @@
 
 from aiohttp import web
 
+from agent.buildkit.connections import HTTP2, SessionOffer
 from agent.buildkit.server import BuildKitServer
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
-from shoal.model.errors import InvalidArgument
-
-_SESSION_ID = "X-Docker-Expose-Session-Uuid"
-_SESSION_METHOD = "X-Docker-Expose-Session-Grpc-Method"
 
 
 class BuildKitHandlers:
@@ -25,9 +22,7 @@ class BuildKitHandlers:
         return await self._server.serve(call)
 
     async def session(self, call: Call) -> web.StreamResponse:
-        headers = call.request.headers
-        session_id = headers.get(_SESSION_ID, "")
-        if not session_id:
-            raise InvalidArgument(f"the header {_SESSION_ID} is missing")
-        methods = frozenset(headers.getall(_SESSION_METHOD, ()))
-        return await self._server.sessions.serve(call, session_id, methods)
+        offer = SessionOffer.from_headers(call.request.headers.items())
+        client = call.upgrade(HTTP2)
+        await self._server.sessions.serve(client, offer)
+        return client.close()

@@ -37,12 +37,19 @@ class BaseImages:
         wanted = platform or (self.platform if self._request.platform else None)
         async with self._pulls[name]:
             image = self._find(name, wanted)
-            if image is None or not _is_for(image, wanted):
+            if image is None or not _is_for(image, wanted or self._expected_of(image)):
                 image = await self._pull(name, "" if wanted is None else str(wanted), output)
             else:
                 await self._images.trust.check(name)
         self.keep(image)
         return image
+
+    def _expected_of(self, image: Image) -> Platform | None:
+        """Return the platform that an image must have even though the client names none.
+
+        A build for another platform may have pulled it, and moved the name to it.
+        """
+        return self.platform if self._request.is_buildkit and image.repo_digests else None
 
     def keep(self, image: Image) -> None:
         """Protect an image from removal until the build ends."""

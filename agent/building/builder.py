@@ -18,12 +18,14 @@ import structlog
 from agent.building.base_images import BaseImages
 from agent.building.cache import BuildCache
 from agent.building.cache_mounts import CacheMounts
+from agent.building.cache_usage import BuildCacheUsage
 from agent.building.context import Context, ContextFiles, ReceivedFiles
 from agent.building.copy_step import BuildFiles
 from agent.building.remote_cache import RemoteCache
 from agent.building.request import BuildOutput, BuildRequest
 from agent.building.run_mounts import RunMounts
-from agent.building.run_step import CONTAINER_IDS, BuildContainers, remove_running
+from agent.building.run_step import CONTAINER_IDS, BuildContainers, remove_abandoned
+from agent.building.source_reader import SourceReader
 from agent.building.stage_builder import BuildTools
 from agent.building.stage_runner import StageRunner
 from agent.dockerfile import stages
@@ -40,11 +42,11 @@ from agent.runtime.oci import rootfs
 from agent.state_files import empty
 from agent.tree_removal import temporary_directory
 from shoal.common.clock import Clock
+from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument, NotFound
 
 _log = structlog.get_logger(__name__)
 _CACHE_NAMESPACE = "BUILDKIT_CACHE_MOUNT_NS"  # a build argument, as in BuildKit
-_MAX_READERS = 2
 
 
 class Builder:
@@ -59,27 +61,28 @@ class Builder:
         clock: Clock,
     ) -> None:
         self.cache_mounts = cache_mounts
+        self.cache_usage = BuildCacheUsage(cache_mounts, images, clock)
         self._engine = engine
         self._images = images
         self._directory = directory
         self._maker = ImageMaker(images, clock)
-        self._read_limit = asyncio.Semaphore(_MAX_READERS)
+        self._reader = SourceReader()
 
     async def open(self) -> Self:
         """Remove what builds of an earlier agent process have left.
 
-        Call it after the engine has found its containers again: those of such builds that still
-        run are removed, too.
+        Call it after the engine has found its containers again: those of such builds are
+        removed, too.
         """
 
-        def clean() -> list[str]:
-            container_ids = [file.name for file in self._directory.glob(f"*/{CONTAINER_IDS}/*")]
+        def clean() -> None:
             if self._directory.exists():
                 rootfs.unmount_others(self._directory, ())
             empty(self._directory)
-            return container_ids
 
-        await remove_running(self._engine, await asyncio.to_thread(clean))
+        records = self._directory.glob(f"*/{CONTAINER_IDS}/*")
+        await remove_abandoned(self._engine, await asyncio.to_thread(list, records))
+        await asyncio.to_thread(clean)
         return self
 
     @asynccontextmanager
@@ -116,7 +119,7 @@ class Builder:
                 files or main_files,
                 self._images,
                 resolve,
-                self._read_limit,
+                self._reader,
             )
             namespace = request.build_args.get(_CACHE_NAMESPACE) or ""
             return BuildTools(
@@ -139,7 +142,7 @@ class Builder:
             if request.is_buildkit:
                 await self._images.keep_stages(image.id, runner.images())
         finally:
-            await images.release()
+            await uninterrupted(images.release())
         labels = image.config.labels
         self._engine.events.publish_image("create", image.id, image.id, labels)
         await output.write(f"Successfully built {image.short_id}\n")

@@ -24,7 +24,8 @@ from agent.building.copy_step import (
 )
 from agent.building.git_context import GitRepository, check_out, parse_source
 from agent.building.mounted_image import CopyItem, CopyRules, MountedImage
-from agent.building.source_credentials import git_authorization, http_authorization
+from agent.building.source_credentials import http_authorization
+from agent.building.source_reader import Origin
 from agent.building.sources import Source
 from agent.dockerfile.context_paths import source_paths
 from agent.dockerfile.file_modes import FileMode, parse_file_mode
@@ -137,7 +138,7 @@ class _Finder:
         self._excludes = IgnorePatterns(instruction.excludes)
         self._checksum = self._flags.get("checksum", "")
 
-    async def find(self, wanted: str, root: Path | None) -> list[LocatedSource]:
+    async def find(self, wanted: str, origin: Origin | None) -> list[LocatedSource]:
         """Return the files of a source in the context, of a URL or of a git repository."""
         name = self._instruction.name
         repository = parse_source(wanted)
@@ -153,16 +154,17 @@ class _Finder:
             return [await self._check_out(repository)]
         if is_remote:
             return [await self._download(wanted)]
-        if root is None:
+        if origin is None:
             raise InvalidArgument(f"{name} failed: missing build context")
         find = selected_sources.find_sources
         if self._flags.get("parents") == _TRUE:
             find = selected_sources.find_with_parents
+        query = (find, wanted, self._instruction.excludes)
         matches = await self._files.read_sources(
-            self._instruction, find, root, wanted, self._excludes
+            self._instruction, origin, query, lambda root: find(root, wanted, self._excludes)
         )
         unpacks = name == "ADD" and self._flags.get("unpack") != _FALSE
-        return [await self._located(root, each, unpacks=unpacks) for each in matches]
+        return [await self._located(origin.root, each, unpacks=unpacks) for each in matches]
 
     async def write(self, document: Heredoc) -> LocatedSource:
         """Write a here-document into a file."""
@@ -190,7 +192,7 @@ class _Finder:
             if algorithm != "sha256" or not expected:
                 raise InvalidArgument(f"--checksum={self._checksum}: it must be sha256:DIGEST")
             file = found.root / found.source.path
-            digest = await self._files.read(_sha256, file)
+            digest = await self._files.reader.read(_sha256, file)
             if digest != expected.lower():
                 raise InvalidArgument(
                     f"{mask_passwords(url)} has the checksum sha256:{digest}, not"
@@ -201,7 +203,7 @@ class _Finder:
         )
 
     async def _check_out(self, repository: GitRepository) -> LocatedSource:
-        keeps_git = self._flags.get("keep-git-dir") == _TRUE
+        keeps_git = self._flags.get("keep-git-dir") == _TRUE or repository.keeps_git_directory
         found = await check_out(
             replace(
                 repository,
@@ -209,13 +211,14 @@ class _Finder:
                 commit=self._checksum or repository.commit,
             ),
             self._files.new_directory(),
-            await git_authorization(self._client, repository.address),
+            self._client,
         )
-        source = await self._files.read(
+        source = await self._files.reader.read(
             selected_sources.find_sources, found.root, "", self._excludes
         )
         if keeps_git:  # the content of `.git` differs from time to time
             what = f"{found.commit}:{repository.directory}:{self._instruction.excludes}"
+            what += f":{repository.has_submodules}"
             digest = hashlib.sha256(what.encode()).hexdigest()
             source = [replace(each, digest=digest) for each in source]
         return LocatedSource(root=found.root, source=source[0])

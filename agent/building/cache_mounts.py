@@ -3,13 +3,14 @@
 A cache belongs to a key, which the step's options make. There are several with the same key if
 builds that must not share one ran at the same time. Commands write to these directories as they
 like, so nothing here follows a link in them. `agent.building.run_mounts` mounts them.
+Copies of build contexts are kept in the same way, as caches of another kind.
 """
 
 import asyncio
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
-from datetime import datetime
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Self
 from weakref import WeakValueDictionary
@@ -18,7 +19,13 @@ import msgspec
 import structlog
 
 from agent import state_files
-from agent.building.cache_pruning import CacheUsage, PruneRules, caches_to_remove, matches
+from agent.building.cache_pruning import (
+    CACHE_MOUNT,
+    CacheUsage,
+    PruneRules,
+    caches_to_remove,
+    matches,
+)
 from agent.dockerfile.run_options import Sharing
 from agent.tree_sizes import TreeSizes
 from shoal.common.child_processes import child_process
@@ -28,6 +35,7 @@ from shoal.common.uninterrupted import uninterrupted
 
 _log = structlog.get_logger(__name__)
 _RECORD, _FILES = "cache.json", "files"
+_CHANGING = "changing"
 _UNFINISHED = ".unfinished"
 _ID_LENGTH = 25
 Fill = Callable[[Path], Awaitable[None]]
@@ -42,6 +50,7 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
     created_at: datetime
     last_used_at: datetime
     usage_count: int = 0
+    kind: str = CACHE_MOUNT
 
 
 class _Cache:
@@ -94,7 +103,7 @@ class CacheMounts:
             except (OSError, msgspec.MsgspecError):
                 unusable.append(directory)
                 continue
-            if directory.suffix == _UNFINISHED:
+            if directory.suffix == _UNFINISHED or (directory / _CHANGING).exists():
                 unusable.append(directory)
             else:
                 self._caches[directory.name] = _Cache(directory, record)
@@ -102,14 +111,23 @@ class CacheMounts:
 
     @asynccontextmanager
     async def use(
-        self, key: str, description: str, sharing: Sharing, fill: Fill
+        self,
+        key: str,
+        description: str,
+        sharing: Sharing,
+        fill: Fill | None = None,
+        kind: str = CACHE_MOUNT,
     ) -> AsyncIterator[Path]:
         """Yield the directory of a cache; it is made and filled if there is none.
 
         Steps with `shared` use the same directory at the same time. With `locked`, a step waits
         until no other uses it. With `private`, it gets another one instead.
         """
-        cache = await self._take(key, description, sharing, fill)
+        now = self._clock.now()
+        new = _Record(
+            key=key, description=description, created_at=now, last_used_at=now, kind=kind
+        )
+        cache = await self._take(new, sharing, fill)
         try:
             yield cache.files
         finally:
@@ -117,9 +135,24 @@ class CacheMounts:
             cache.record = msgspec.structs.replace(cache.record, last_used_at=self._clock.now())
             released, self._released = self._released, asyncio.Event()
             released.set()
-            await uninterrupted(asyncio.to_thread(cache.save))
+            if cache.directory.name in self._caches:
+                await uninterrupted(asyncio.to_thread(cache.save))
 
-    async def _take(self, key: str, description: str, sharing: Sharing, fill: Fill) -> _Cache:
+    @asynccontextmanager
+    async def changing(self, files: Path) -> AsyncIterator[None]:
+        """Remove a private cache if the block fails, or if the agent dies in it."""
+        cache = self._caches[files.parent.name]
+        marker = cache.directory / _CHANGING
+        try:
+            marker.touch()
+            yield
+            marker.unlink()
+        except BaseException:
+            await self._discard(cache)
+            raise
+
+    async def _take(self, new: _Record, sharing: Sharing, fill: Fill | None) -> _Cache:
+        key = new.key
         lock = self._creating.setdefault(key, asyncio.Lock())
         while True:
             released = self._released
@@ -127,7 +160,7 @@ class CacheMounts:
                 caches = [each for each in self._caches.values() if each.record.key == key]
                 cache = _choose(caches, sharing)
                 if cache is None and not (caches and sharing == "locked"):
-                    cache = await self._create(key, description, fill)
+                    cache = await self._create(new, fill)
                 if cache is not None:
                     cache.users += 1
                     cache.is_shared = sharing == "shared"
@@ -139,14 +172,14 @@ class CacheMounts:
                     return cache
             await released.wait()
 
-    async def _create(self, key: str, description: str, fill: Fill) -> _Cache:
-        name, now = new_hex_id()[:_ID_LENGTH], self._clock.now()
-        record = _Record(key=key, description=description, created_at=now, last_used_at=now)
+    async def _create(self, record: _Record, fill: Fill | None) -> _Cache:
+        name = new_hex_id()[:_ID_LENGTH]
         unfinished = _Cache(self._directory / f"{name}{_UNFINISHED}", record)
         try:
-            await asyncio.to_thread(unfinished.files.mkdir, parents=True)
-            await fill(unfinished.files)
-            await asyncio.to_thread(unfinished.save)
+            await uninterrupted(asyncio.to_thread(unfinished.files.mkdir, parents=True))
+            if fill is not None:
+                await fill(unfinished.files)
+            await uninterrupted(asyncio.to_thread(unfinished.save))
             cache = _Cache(self._directory / name, record)
             unfinished.directory.rename(cache.directory)
         except BaseException:
@@ -169,6 +202,7 @@ class CacheMounts:
                 last_used_at=record.last_used_at,
                 usage_count=record.usage_count,
                 in_use=cache.users > 0,
+                kind=record.kind,
             )
             if matches(usage, filters):
                 found.append(usage)
@@ -176,18 +210,31 @@ class CacheMounts:
 
     async def prune(self, rules: PruneRules) -> list[CacheUsage]:
         """Remove caches that no step uses, and return them."""
-        free = (await asyncio.to_thread(shutil.disk_usage, self._directory)).free
-        removed = []
-        for each in caches_to_remove(await self.usage(), rules, self._clock.now(), free):
-            cache = self._caches.get(each.id)
-            if cache is None or cache.users:  # removed by another request, or in use again
-                continue
-            del self._caches[each.id]
-            hidden = cache.directory.with_suffix(_UNFINISHED)
-            cache.directory.rename(hidden)
-            if await uninterrupted(_remove(hidden)):
-                removed.append(each)
-        return removed
+        usage, free = await self.usage(), await self.free_bytes()
+        chosen = caches_to_remove(usage, rules, self._clock.now(), free)
+        return [each for each in chosen if await self.remove(each.id)]
+
+    async def free_bytes(self) -> int:
+        return (await asyncio.to_thread(shutil.disk_usage, self._directory)).free
+
+    async def trim(self, kind: str, count: int, age: timedelta) -> None:
+        """Keep `count` caches of a kind at most, and none that was unused for `age`."""
+        caches = [each for each in self._caches.values() if each.record.kind == kind]
+        caches.sort(key=lambda each: each.record.last_used_at, reverse=True)
+        for number, cache in enumerate(caches):
+            if number >= count or cache.record.last_used_at < self._clock.now() - age:
+                await self.remove(cache.directory.name)
+
+    async def remove(self, cache_id: str) -> bool:
+        """Remove a cache unless it is gone or in use, and return whether that was done."""
+        cache = self._caches.get(cache_id)
+        return cache is not None and not cache.users and await self._discard(cache)
+
+    async def _discard(self, cache: _Cache) -> bool:
+        del self._caches[cache.directory.name]
+        hidden = cache.directory.with_suffix(_UNFINISHED)
+        cache.directory.rename(hidden)
+        return await uninterrupted(_remove(hidden))
 
 
 def _choose(caches: Sequence[_Cache], sharing: Sharing) -> _Cache | None:

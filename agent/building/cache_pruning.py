@@ -1,4 +1,4 @@
-"""Decides which cache mounts `docker builder prune` and `buildx prune` remove. Pure.
+"""Decides which caches `docker builder prune` and `buildx prune` remove. Pure.
 
 Filters are BuildKit's: `id~=abc,type==exec.cachemount`, where all parts of a text must match,
 and one text of several. Sizes are limits for the cache as a whole.
@@ -13,8 +13,8 @@ import msgspec
 from shoal.common.engine_http.query import Filters
 from shoal.model.errors import InvalidArgument
 
-CACHE_MOUNT = "exec.cachemount"
-"""The type of all records: steps' images are no part of the build cache that clients prune."""
+CACHE_MOUNT, LOCAL_SOURCE, STEP = "exec.cachemount", "source.local", "regular"
+"""BuildKit's types of records: a cache mount, a copy of a context, the result of a step."""
 
 _MAX_LENGTH = 1000
 _SELECTOR = re.compile(
@@ -25,7 +25,7 @@ _SELECTOR = re.compile(
 
 
 class CacheUsage(msgspec.Struct, frozen=True, kw_only=True):
-    """What a cache mount takes, and how it is used."""
+    """What a part of the build cache takes, and how it is used."""
 
     id: str
     description: str
@@ -34,6 +34,7 @@ class CacheUsage(msgspec.Struct, frozen=True, kw_only=True):
     last_used_at: datetime
     usage_count: int
     in_use: bool
+    kind: str = CACHE_MOUNT
 
 
 class PruneRules(msgspec.Struct, frozen=True, kw_only=True):
@@ -103,9 +104,9 @@ def matches(cache: CacheUsage, filters: Iterable[str]) -> bool:
 
 
 def _matches_all(cache: CacheUsage, text: str) -> bool:
-    texts = {"id": cache.id, "description": cache.description, "type": CACHE_MOUNT}
-    marks = {"mutable": True, "private": True, "inuse": cache.in_use}
-    marks |= {"immutable": False, "shared": False}
+    texts = {"id": cache.id, "description": cache.description, "type": cache.kind}
+    marks = {"mutable": cache.kind != STEP, "private": True, "inuse": cache.in_use}
+    marks |= {"immutable": cache.kind == STEP, "shared": False}
     values = {**texts, **{name: str(mark).lower() for name, mark in marks.items()}}
     found, at = True, 0
     while at < len(text):

@@ -12,8 +12,10 @@ import msgspec
 
 from agent.building import http_sources
 from agent.building.git_context import check_out, parse_repository
+from agent.building.source_reader import Origin
 from agent.engine.files import chroot, copy_program
 from agent.images.archive_reader import DecompressingWriter
+from agent.images.image import Image
 from agent.runtime.oci.rootfs import open_inside
 from shoal.common.uninterrupted import open_in_thread
 from shoal.model import dockerignore
@@ -34,7 +36,7 @@ _COMPRESSED = (b"\x1f\x8b", b"BZh", b"\xfd7zXZ\x00")
 class ContextFiles(Protocol):
     """Gives the files of a build context."""
 
-    async def directory(self, paths: Sequence[str] = ()) -> Path | None:
+    async def directory(self, paths: Sequence[str] = ()) -> Origin | None:
         """Return a directory that has at least these paths; without any, all of them.
 
         Returns None if the build has no context.
@@ -52,11 +54,15 @@ class ReceivedFiles:
     def __init__(self, root: Path | None) -> None:
         self._root = root
 
-    async def directory(self, paths: Sequence[str] = ()) -> Path | None:
-        return self._root
+    async def directory(self, paths: Sequence[str] = ()) -> Origin | None:
+        return None if self._root is None else Origin(root=self._root)
 
     def plan(self, paths: Collection[str] | None) -> None:
         """Do nothing: all files are here."""
+
+
+NamedContext = ContextFiles | Image | str
+"""Files, an image that the trust policy need not judge any more, or the name of an image."""
 
 
 class Context(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,14 +73,14 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
         files: gives the files instead of `root` if they are not all here yet.
         dockerfile: its text.
         name: path of the Dockerfile in the context.
-        named: further contexts by name: their files, or the name of an image.
+        named: further contexts by name.
     """
 
     root: Path | None = None
     files: ContextFiles | None = None
     dockerfile: str
     name: str = _DOCKERFILE
-    named: Mapping[str, ContextFiles | str] = {}
+    named: Mapping[str, NamedContext] = {}
 
 
 async def receive(archive: AsyncIterable[bytes], directory: Path, dockerfile: str) -> Context:
@@ -85,7 +91,7 @@ async def receive(archive: AsyncIterable[bytes], directory: Path, dockerfile: st
     """
     root = directory / "context"
     await receive_files(archive, root)
-    return await asyncio.to_thread(_open_context, root, dockerfile or _DOCKERFILE)
+    return await asyncio.to_thread(open_context, root, dockerfile or _DOCKERFILE)
 
 
 async def receive_files(archive: AsyncIterable[bytes], root: Path) -> None:
@@ -108,7 +114,7 @@ async def fetch(url: str, directory: Path, dockerfile: str) -> Context:
     repository = parse_repository(url)
     if repository is not None:
         found = await check_out(repository, directory / "context")
-        return await asyncio.to_thread(_open_context, found.root, dockerfile or _DOCKERFILE)
+        return await asyncio.to_thread(open_context, found.root, dockerfile or _DOCKERFILE)
     if not http_sources.is_url(url):
         raise InvalidArgument(
             f"remoteURL ({url}) could not be recognized as URL", field="remote"
@@ -131,13 +137,10 @@ async def _prepend(head: bytes, rest: AsyncIterable[bytes]) -> AsyncIterator[byt
 
 
 async def fetch_files(url: str, directory: Path) -> Path:
-    """Download the files of a named context into a new directory, and return where they are.
+    """Download the files of a context into a new directory, and return where they are.
 
     A file that is no archive is called `context` there.
     """
-    repository = parse_repository(url)
-    if repository is not None:
-        return (await check_out(repository, directory)).root
     if not http_sources.is_url(url):
         raise InvalidArgument(f"{url} is neither a git repository nor a web address")
     async with http_sources.http_get(url) as response:
@@ -148,9 +151,7 @@ async def fetch_files(url: str, directory: Path) -> Path:
             return directory
         await asyncio.to_thread(directory.mkdir, mode=0o700)
         file = directory / _SINGLE_FILE
-        with await open_in_thread(lambda: file.open("wb")) as target:
-            async for chunk in _prepend(head, body):
-                await asyncio.to_thread(target.write, chunk)
+        await http_sources.write_chunks(file, _prepend(head, body))
         modified_at = http_sources.modification_time(response)
     await asyncio.to_thread(os.utime, file, (modified_at, modified_at))
     return directory
@@ -187,7 +188,7 @@ def _add_end_marker(file: Path) -> None:
         archive.write(bytes(-archive.tell() % _BLOCK + 2 * _BLOCK))
 
 
-def _open_context(root: Path, dockerfile: str) -> Context:
+def open_context(root: Path, dockerfile: str) -> Context:
     """Read the Dockerfile, and remove files that only had to be sent for the builder."""
     name = dockerfile
     text = read_text(root, name)
@@ -213,9 +214,10 @@ def read_text(root: Path, name: str) -> str | None:
         return None
     except OSError as error:
         raise InvalidArgument(f"{name} cannot be read: {error.strerror}") from error
+    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+        os.close(descriptor)
+        raise InvalidArgument(f"{name} is no file")
     with open(descriptor, "rb") as content:
-        if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-            raise InvalidArgument(f"{name} is no file")
         data = content.read(_MAX_TEXT_SIZE + 1)
     if len(data) > _MAX_TEXT_SIZE:
         raise InvalidArgument(f"{name} is larger than {_MAX_TEXT_SIZE} bytes")

@@ -11,10 +11,10 @@ import lzma
 import os
 import tarfile
 import zlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
 
 import msgspec
 from typing_extensions import override
@@ -22,6 +22,7 @@ from typing_extensions import override
 from agent.building import context, http_sources, mounted_image, sources
 from agent.building.context import ContextFiles
 from agent.building.mounted_image import CopyItem, MountedImage
+from agent.building.source_reader import Origin, SourceReader
 from agent.building.sources import Source
 from agent.dockerfile.config_instructions import resolve_path
 from agent.dockerfile.instructions import Instruction
@@ -35,7 +36,6 @@ _HEAD_SIZE = 1 << 20  # enough for a block of bzip2, which cannot be decompresse
 _BLOCK = 512
 _MAX_MEMORY = 1 << 28
 _NOT_IN_CONTEXT = "file not found in build context or excluded by .dockerignore: "
-T = TypeVar("T")
 
 
 class LocatedSource(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,17 +48,6 @@ class LocatedSource(msgspec.Struct, frozen=True, kw_only=True):
     root: Path
     source: Source
     is_archive: bool = False
-
-
-class Origin(msgspec.Struct, frozen=True, kw_only=True):
-    """A mounted stage, image or context.
-
-    Attributes:
-        digest: stands for the whole content; empty if it is not known without reading all.
-    """
-
-    root: Path
-    digest: str = ""
 
 
 class CopySources:
@@ -123,7 +112,6 @@ class BuildFiles:
         context_files: those of the build context.
         images: the store whose images can be mounted.
         resolve_from: returns the image of a `--from`, or None for a stage without files.
-        read_limit: limits how many sources are read at once, over all builds.
     """
 
     def __init__(
@@ -132,9 +120,9 @@ class BuildFiles:
         context_files: ContextFiles,
         images: ImageStore,
         resolve_from: Callable[[str], Awaitable[Image | None]],
-        read_limit: asyncio.Semaphore,
+        reader: SourceReader,
     ) -> None:
-        self._read_limit = read_limit
+        self.reader = reader
         self._directory = directory
         self._context = context_files
         self._images = images
@@ -151,7 +139,7 @@ class BuildFiles:
     @asynccontextmanager
     async def source_root(
         self, origin: str | None, paths: Sequence[str] = ()
-    ) -> AsyncIterator[Path | None]:
+    ) -> AsyncIterator[Origin | None]:
         """Yield the directory that a `--from` names; None: that of the build context, if any.
 
         `paths` are those that will be read there; empty: possibly all.
@@ -163,7 +151,7 @@ class BuildFiles:
             yield await self._context.directory(paths)
             return
         async with self.mount_origin(origin) as mounted:
-            yield mounted.root
+            yield mounted
 
     @asynccontextmanager
     async def mount_origin(self, origin: str) -> AsyncIterator[Origin]:
@@ -175,16 +163,16 @@ class BuildFiles:
         layers = " ".join(image.layers if image is not None else ())
         async with self.mount_image(image) as mounted:
             digest = hashlib.sha256(layers.encode()).hexdigest()
-            yield Origin(root=mounted.root, digest=f"image:{digest}")
+            yield Origin(root=mounted.root, version=f"image:{digest}")
 
     @asynccontextmanager
     async def mount_context(self, path: str) -> AsyncIterator[Origin]:
         """Mount the build context, at least `path` of it. What is written there is dropped."""
-        root = await self._context.directory((path,))
-        if root is None:
+        found = await self._context.directory((path,))
+        if found is None:
             raise InvalidArgument("there is no build context to mount")
-        async with mounted_image.mount_layers(self.new_directory(), [root]) as mounted:
-            yield Origin(root=mounted.root)
+        async with mounted_image.mount_layers(self.new_directory(), [found.root]) as mounted:
+            yield Origin(root=mounted.root, version=found.version)
 
     @asynccontextmanager
     async def find_sources(self, instruction: Instruction) -> AsyncIterator[CopySources]:
@@ -212,16 +200,17 @@ class BuildFiles:
             yield CopySources(located_sources, keeps_owners=origin is not None)
 
     async def _locate(
-        self, instruction: Instruction, wanted: str, root: Path | None
+        self, instruction: Instruction, wanted: str, origin: Origin | None
     ) -> list[LocatedSource]:
         """Find the files that one source of an ADD or COPY matches."""
         if http_sources.is_url(wanted):
             if instruction.name == "COPY":
                 raise InvalidArgument("COPY failed: source can't be a URL for COPY")
             return [await self.download(wanted, instruction.words[-1])]
-        if root is None:
+        if origin is None:
             raise InvalidArgument(f"{instruction.name} failed: missing build context")
-        matches = await self.read_sources(instruction, sources.find_sources, root, wanted)
+        root, find = origin.root, partial(sources.find_sources, wanted=wanted)
+        matches = await self.read_sources(instruction, origin, wanted, find)
         can_unpack = instruction.name == "ADD"
         return [
             LocatedSource(
@@ -233,21 +222,20 @@ class BuildFiles:
         ]
 
     async def read_sources(
-        self, instruction: Instruction, find: Callable[..., list[Source]], *arguments: Any
+        self,
+        instruction: Instruction,
+        origin: Origin,
+        query: Hashable,
+        find: Callable[[Path], list[Source]],
     ) -> list[Source]:
-        """Return what `find` finds for an instruction, which is named in the errors."""
+        """Call `SourceReader.find` for an instruction, which is named in the errors."""
         try:
-            return await self.read(find, *arguments)
+            return await self.reader.find(origin, query, find)
         except NotFound as error:
             where = "" if "from" in instruction.flags else _NOT_IN_CONTEXT
             raise InvalidArgument(f"{instruction.name} failed: {where}{error}") from error
         except InvalidArgument as error:
             raise InvalidArgument(f"{instruction.name} failed: {error}") from error
-
-    async def read(self, function: Callable[..., T], *arguments: Any) -> T:
-        """Call a function that reads sources, which can take long, in a thread."""
-        async with self._read_limit:  # leaves threads for others
-            return await asyncio.to_thread(function, *arguments)
 
     async def download(self, url: str, target: str, authorization: str = "") -> LocatedSource:
         """Download a source of ADD; the target says whether it needs a name of its own."""

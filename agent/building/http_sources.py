@@ -76,6 +76,13 @@ async def body_chunks(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
         yield chunk
 
 
+async def write_chunks(file: Path, chunks: AsyncIterator[bytes]) -> None:
+    """Write what arrives into a new file."""
+    with await open_in_thread(lambda: file.open("wb")) as target:
+        async for chunk in chunks:
+            await asyncio.to_thread(target.write, chunk)
+
+
 async def download(url: str, directory: Path, authorization: str = "") -> str:
     """Download a file into a new directory and return its name, which may be empty.
 
@@ -85,9 +92,7 @@ async def download(url: str, directory: Path, authorization: str = "") -> str:
         name = _file_name(url, response.headers.get("Content-Disposition", ""))
         await asyncio.to_thread(directory.mkdir, mode=0o700, parents=True)
         file = directory / (name or "unnamed")
-        with await open_in_thread(lambda: file.open("wb")) as target:
-            async for chunk in body_chunks(response):
-                await asyncio.to_thread(target.write, chunk)
+        await write_chunks(file, body_chunks(response))
         modified_at = modification_time(response)
 
     def finish() -> None:

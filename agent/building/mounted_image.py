@@ -149,7 +149,7 @@ async def mount_layers(directory: Path, layers: Sequence[Path]) -> AsyncIterator
         remove_tree(directory)
 
     try:
-        await asyncio.to_thread(mount)
+        await uninterrupted(asyncio.to_thread(mount))
         yield MountedImage(directory)
     finally:
         await uninterrupted(asyncio.to_thread(unmount))

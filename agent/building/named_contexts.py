@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Protocol
 
 from agent.building.base_images import BaseImages
-from agent.building.context import ContextFiles
+from agent.building.context import ContextFiles, NamedContext
 from agent.building.request import BuildOutput
 from agent.building.stage_builder import BuildTools, StageBuilder
 from agent.dockerfile.build_args import BuildArgs
@@ -33,7 +33,7 @@ class NamedContexts:
 
     def __init__(
         self,
-        contexts: Mapping[str, ContextFiles | str],
+        contexts: Mapping[str, NamedContext],
         images: BaseImages,
         tools_for: Callable[[BuildOutput, ContextFiles], BuildTools],
     ) -> None:
@@ -54,6 +54,8 @@ class NamedContexts:
         context = self._contexts[name]
         if context == _SCRATCH:
             return None
+        if isinstance(context, Image):
+            return context
         if isinstance(context, str):
             return await self._images.find_or_pull(context, platform, output)
         async with self._making[name]:

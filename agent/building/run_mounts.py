@@ -18,9 +18,10 @@ import msgspec
 from agent.building import sources
 from agent.building.build_client import BuildClient
 from agent.building.cache_mounts import CacheMounts
-from agent.building.copy_step import BuildFiles, Origin
+from agent.building.copy_step import BuildFiles
 from agent.building.mount_targets import with_real_targets
 from agent.building.mounted_image import CopyItem, copy_files
+from agent.building.source_reader import Origin
 from agent.building.ssh_socket import serve_ssh_socket
 from agent.dockerfile.config_instructions import resolve_path
 from agent.dockerfile.run_options import RunMount, RunOptions
@@ -98,11 +99,15 @@ class RunMounts:
             else self._files.mount_context(mount.source)
         )
         origin = await stack.enter_async_context(mounting)
-        if origin.digest and not mount.source:
-            whole = sources.Source(path="", kind="dir", digest=origin.digest)
+        if mount.origin and not mount.source:
+            whole = sources.Source(path="", kind="dir", digest=origin.version)
             return _OpenMount(mount=mount, origin=origin, source=whole)
         try:
-            source = await self._files.read(sources.find_path, origin.root, mount.source)
+            [source] = await self._files.reader.find(
+                origin,
+                ("mount", mount.source),
+                lambda root: [sources.find_path(root, mount.source)],
+            )
         except (InvalidArgument, NotFound) as error:
             where = f"in {mount.origin}" if mount.origin else "in the build context"
             raise InvalidArgument(f"cannot mount /{mount.source} {where}: {error}") from error
@@ -145,7 +150,7 @@ class OpenMounts:
             memory = self._files.new_directory()
             if any(each.mount.type in _IN_MEMORY for each in self._mounts):
                 stack.push_async_callback(_unmount, memory)
-                await asyncio.to_thread(mount_memory, memory, executable=True)
+                await uninterrupted(asyncio.to_thread(mount_memory, memory, executable=True))
             made = _Made(stack, memory, working_dir)
             # All builds take caches in the same order, so that none waits for another forever.
             caches = [each for each in self._mounts if each.mount.type == "cache"]
@@ -163,8 +168,10 @@ class OpenMounts:
         if mount.type == "bind" and opened.origin is not None:
             mountpoint = self._files.new_directory()
             made.stack.push_async_callback(_unmount, mountpoint)
-            await asyncio.to_thread(
-                rootfs.bind_inside, opened.origin.root, f"/{mount.source}", mountpoint
+            await uninterrupted(
+                asyncio.to_thread(
+                    rootfs.bind_inside, opened.origin.root, f"/{mount.source}", mountpoint
+                )
             )
             made.bind(mount, mountpoint)
         elif mount.type == "tmpfs":

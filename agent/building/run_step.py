@@ -15,6 +15,7 @@ from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.files.copy import NewFileTimes
 from agent.runtime.runtime import STDERR, STDOUT, Attachment
+from shoal.common.random_values import new_hex_id
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.container import (
     ContainerConfig,
@@ -27,6 +28,8 @@ from shoal.model.errors import ClusterError, NotFound
 
 CONTAINER_IDS = "containers"
 _SHORT_ID_LENGTH = 12
+_TEMPORARY = "build-"
+"""Begins the names of containers that no user wants to keep."""
 
 
 class CommandFailed(ClusterError):
@@ -40,8 +43,8 @@ class CommandFailed(ClusterError):
 class BuildContainers:
     """The containers of one build.
 
-    Their ids are also file names in `id_directory`: if the agent dies, the next one finds them
-    there and removes the containers that still run.
+    Their names or ids are also file names in `id_directory`: if the agent dies, the next one
+    finds them there (`remove_abandoned`).
     """
 
     def __init__(
@@ -95,7 +98,7 @@ class BuildContainers:
                 await self._forward_output(await attaching)
             code = await self._engine.lifecycle.wait(container)
         except asyncio.CancelledError:  # before the caller ends the mounts
-            await uninterrupted(remove_running(self._engine, [container_id]))
+            await uninterrupted(_remove_running(self._engine, [container_id]))
             raise
         if code:
             command_line = " ".join(command)
@@ -115,18 +118,27 @@ class BuildContainers:
     async def _create(self, image: str, config: ContainerConfig, host: HostConfig) -> str:
         fields = {name: getattr(config, name) for name in config.__struct_fields__}
         create_request = ContainerCreate(**{**fields, "image": image}, host_config=host)
-        container_id, warnings = await self._engine.create(create_request)
-        self._container_ids.append(container_id)
-        await asyncio.to_thread(self._record_id, container_id)
+        container_id, warnings = await uninterrupted(self._create_recorded(create_request))
         for warning in warnings:
             await self._output.write(f" ---> [Warning] {warning}\n")
         await self._output.write(f" ---> Running in {container_id[:_SHORT_ID_LENGTH]}\n")
         return container_id
 
-    def _record_id(self, container_id: str) -> None:
-        """Write the container's id down for the next agent, in case this one dies."""
+    async def _create_recorded(self, request: ContainerCreate) -> tuple[str, list[str]]:
+        """Create a container. Unlike its id, its name can be recorded before it exists."""
+        name = "" if self._keep_all else f"{_TEMPORARY}{new_hex_id()[:_SHORT_ID_LENGTH]}"
+        if name:
+            await asyncio.to_thread(self._record, name)
+        container_id, warnings = await self._engine.create(request, name)
+        self._container_ids.append(container_id)
+        if not name:
+            await asyncio.to_thread(self._record, container_id)
+        return container_id, warnings
+
+    def _record(self, name: str) -> None:
+        """Write the container's name or id down for the next agent, in case this one dies."""
         self._id_directory.mkdir(exist_ok=True)
-        (self._id_directory / container_id).touch()
+        (self._id_directory / name).touch()
 
     @asynccontextmanager
     async def layer(
@@ -142,10 +154,10 @@ class BuildContainers:
 
     async def remove(self) -> None:
         """Remove the containers so far, and report it."""
-        container_ids, self._container_ids = self._container_ids, []
-        for container_id in container_ids:
+        while self._container_ids:
+            container_id = self._container_ids.pop(0)
             try:
-                await self._engine.remove(container_id, force=True, volumes=True)
+                await uninterrupted(self._engine.remove(container_id, force=True, volumes=True))
             except NotFound:
                 continue  # somebody else has removed it
             await self._output.write(
@@ -157,7 +169,7 @@ class BuildContainers:
         for container_id in self._container_ids if not self._keep_all else ():
             with contextlib.suppress(NotFound):
                 await self._engine.remove(container_id, force=True, volumes=True)
-        await remove_running(self._engine, self._container_ids)
+        await _remove_running(self._engine, self._container_ids)
 
     async def _forward_output(self, attachment: Attachment) -> None:
         """Pass the command's output on. A character may be split between two chunks."""
@@ -175,7 +187,17 @@ class BuildContainers:
             await attachment.detach()
 
 
-async def remove_running(engine: Engine, containers: Iterable[str]) -> None:
+async def remove_abandoned(engine: Engine, records: Sequence[Path]) -> None:
+    """Remove the containers that the builds of a dead agent have recorded."""
+    for record in records:
+        if record.name.startswith(_TEMPORARY):
+            with contextlib.suppress(NotFound):
+                await engine.remove(record.name, force=True, volumes=True)
+        else:
+            await _remove_running(engine, [record.name])
+
+
+async def _remove_running(engine: Engine, containers: Iterable[str]) -> None:
     """Remove the containers that run; the others were kept on purpose."""
     for container_id in containers:
         with contextlib.suppress(NotFound):

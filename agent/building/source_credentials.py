@@ -1,7 +1,7 @@
-"""Credentials for the sources of an ADD: secrets of the client's that are named for a server.
+"""Credentials for sources and contexts: the client's secrets that are named for a server.
 
 They are sent to that server only, as the value of the header Authorization, and stored nowhere.
-As with BuildKit, GIT_AUTH_TOKEN without a server's name is for every git server of an ADD.
+As with BuildKit, GIT_AUTH_TOKEN without a server's name is for every git server of a build.
 """
 
 from base64 import b64encode

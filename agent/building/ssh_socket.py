@@ -1,4 +1,4 @@
-"""A socket in a build's container that leads to the SSH agent of the build's client."""
+"""A socket for a build's command or for git that leads to the client's SSH agent."""
 
 import asyncio
 import os
@@ -30,6 +30,7 @@ async def serve_ssh_socket(client: BuildClient, name: str, path: Path) -> AsyncI
         finally:
             writer.close()
 
+    failure: Exception | None = None
     async with asyncio.TaskGroup() as group:
 
         def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -43,10 +44,14 @@ async def serve_ssh_socket(client: BuildClient, name: str, path: Path) -> AsyncI
         server = await asyncio.start_unix_server(accept, sock=_listen(path))
         try:
             yield
+        except ClusterError as error:  # the group would wrap it, and callers not know it
+            failure = error
         finally:
             server.close()
             for task in connections:
                 task.cancel()
+    if failure is not None:
+        raise failure
 
 
 def _listen(path: Path) -> socket.socket:

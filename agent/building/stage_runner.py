@@ -14,7 +14,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from agent.building.base_images import BaseImages
-from agent.building.context import ContextFiles
+from agent.building.context import NamedContext
 from agent.building.named_contexts import NamedContexts, ToolsFor
 from agent.building.request import BuildOutput, BuildRequest, BuildStep
 from agent.building.run_step import BuildContainers
@@ -64,7 +64,7 @@ class StageRunner:
         images: BaseImages,
         output: BuildOutput,
         tools_for: ToolsFor,
-        contexts: Mapping[str, ContextFiles | str],
+        contexts: Mapping[str, NamedContext],
     ) -> None:
         self._request = request
         self._dockerfile = dockerfile

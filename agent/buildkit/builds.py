@@ -3,7 +3,8 @@
 import asyncio
 from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, contextmanager
+from pathlib import Path
 from typing import Any
 
 from agent.buildkit.progress import BuildProgress, ProgressStream
@@ -22,17 +23,22 @@ class RunningBuild:
         request: the client's `SolveRequest`.
         updates: what the client is told about the progress.
         progress: reports steps there.
-        returned: the id of the image that the client's side of the build has chosen as the
-            result, or why that failed; empty where it wants none.
+        returned: the ids of the images, one for each platform, that the client's side of the
+            build has chosen as the result, or why that failed.
         image_owners: under these names, the build keeps its images until its end.
+        fetched: remote files that the client may read, by the ids that it knows them by.
+        directories: removes those at the end.
     """
 
     def __init__(self, request: Any, clock: Clock) -> None:
         self.request = request
         self.updates = ProgressStream(request.Ref, clock)
         self.progress = BuildProgress(self.updates)
-        self.returned: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self.returned: asyncio.Future[list[str]] = asyncio.get_running_loop().create_future()
         self.image_owners: list[str] = []
+        self.has_ended = False
+        self.fetched: dict[str, Path] = {}
+        self.directories = AsyncExitStack()
 
 
 class RunningBuilds:

@@ -58,7 +58,8 @@ class CacheExporter:
                 facts["cache.manifest"] = msgspec.json.encode(index).decode()
         except ClusterError as error:
             progress.finish(error=str(error))
-            raise
+            if not place.is_optional:
+                raise
         progress.finish()
         return facts
 

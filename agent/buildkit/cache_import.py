@@ -19,11 +19,17 @@ from agent.images.platforms import Platform, is_same
 from agent.images.registry.endpoints import RegistrySettings
 from agent.images.registry.errors import RegistryError, pull_error
 from agent.images.registry.repository import Repository, open_repository
-from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.errors import ClusterError, InvalidArgument, Unimplemented
 from shoal.model.reference import Reference
 
 _CHUNK = 1 << 18
 _MAX_IMAGES = 200
+_BUILDKIT_CACHE = "application/vnd.buildkit.cacheconfig.v0"
+_BUILDKIT_INLINE_CACHE = b'"moby.buildkit.cache.v0":'
+_FOREIGN_CACHE = (
+    "BuildKit has written this cache, and its format is not supported: the steps are built"
+    " again, and --cache-to writes a cache that can be read"
+)
 
 
 class ImageSource(Protocol):
@@ -121,6 +127,9 @@ async def open_caches(
 async def read_images(source: ImageSource, name: str, platform: Platform) -> list[CachedImage]:
     """Return the image with a name or digest, or all images of an index for a platform."""
     parsed = documents.parse_manifest(await source.manifest(name))
+    parts = parsed.manifests if isinstance(parsed, documents.Index) else (parsed.config,)
+    if any(each.media_type == _BUILDKIT_CACHE for each in parts):
+        raise Unimplemented(_FOREIGN_CACHE)
     manifests = [parsed]
     if isinstance(parsed, documents.Index):
         # Others are of no use, and may be attestations instead of images.
@@ -137,6 +146,8 @@ async def read_images(source: ImageSource, name: str, platform: Platform) -> lis
         if isinstance(manifest, documents.Index):
             continue
         content = await source.config(manifest.config.digest)
+        if _BUILDKIT_INLINE_CACHE in content:
+            raise Unimplemented(_FOREIGN_CACHE)
         documents.check_image(manifest, content)
         config = documents.parse_config(content)
         found.append(CachedImage(config=config, layers=manifest.layers, read=source.layer))

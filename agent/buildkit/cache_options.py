@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 
 from shoal.model.errors import InvalidArgument, Unimplemented
+from shoal.model.numbers import parse_bool
 from shoal.model.reference import Reference, parse_reference
 
 INLINE, REGISTRY, LOCAL = "inline", "registry", "local"
@@ -14,8 +15,18 @@ _PLACES = {
     "--cache-from": {REGISTRY: "ref", LOCAL: "src"},
 }
 _MODES = {"": False, "min": False, "max": True}
-_KNOWN = ("mode", "ref", "dest", "src", "digest", "tag", "image-manifest", "oci-mediatypes")
-_SUPPORTED = {"compression": "gzip", "registry.insecure": "false", "ignore-error": "false"}
+_KNOWN = (
+    "mode",
+    "ref",
+    "dest",
+    "src",
+    "digest",
+    "tag",
+    "image-manifest",
+    "oci-mediatypes",
+    "ignore-error",
+)
+_SUPPORTED = {"compression": "gzip", "registry.insecure": "false"}
 
 
 class CachePlace(msgspec.Struct, frozen=True, kw_only=True):
@@ -26,12 +37,14 @@ class CachePlace(msgspec.Struct, frozen=True, kw_only=True):
         place: the image name or the directory.
         digest: of the index in a directory to read from.
         has_all_stages: write the steps of all stages, not only those of the result.
+        is_optional: the build succeeds even if the cache cannot be written.
     """
 
     kind: str
     place: str = ""
     digest: str = ""
     has_all_stages: bool = False
+    is_optional: bool = False
 
     @property
     def reference(self) -> Reference:
@@ -60,11 +73,15 @@ def _parse(flag: str, kind: str, options: Mapping[str, str]) -> CachePlace:
         raise InvalidArgument(f"{flag} type={kind} needs {key}=")
     if mode not in _MODES:
         raise InvalidArgument(f"{flag}: invalid mode {mode!r}: it must be min or max")
+    is_optional = parse_bool(options.get("ignore-error", "false"))
+    if is_optional is None:
+        raise InvalidArgument(f"{flag}: ignore-error must be true or false")
     found = CachePlace(
         kind=kind,
         place=options.get(key, ""),
         digest=options.get("digest", ""),
         has_all_stages=_MODES[mode],
+        is_optional=is_optional,
     )
     if kind == REGISTRY:
         _ = found.reference  # refuses an invalid name

@@ -1,11 +1,11 @@
-"""Cache mounts in BuildKit's terms, for `buildx du` and `buildx prune`. Pure."""
+"""The build cache in BuildKit's terms, for `buildx du` and `buildx prune`. Pure."""
 
 from datetime import datetime, timedelta
 from typing import Any
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from agent.building.cache_pruning import CACHE_MOUNT, CacheUsage, PruneRules
+from agent.building.cache_pruning import STEP, CacheUsage, PruneRules
 from proto.buildkit import control_pb2
 
 
@@ -13,14 +13,14 @@ def usage_record(usage: CacheUsage) -> Any:
     """Return a cache as clients show it."""
     return control_pb2.UsageRecord(
         ID=usage.id,
-        Mutable=True,
+        Mutable=usage.kind != STEP,
         InUse=usage.in_use,
         Size=usage.size,
         CreatedAt=_timestamp(usage.created_at),
         LastUsedAt=_timestamp(usage.last_used_at),
         UsageCount=usage.usage_count,
         Description=usage.description,
-        RecordType=CACHE_MOUNT,
+        RecordType=usage.kind,
     )
 
 

@@ -21,6 +21,11 @@ class ClientBlobs:
     """The blobs of one directory, which the client calls `store`."""
 
     def __init__(self, channel: grpc.aio.Channel, store: str) -> None:
+        if not (store.isascii() and store.isprintable()):  # it is sent as a header of gRPC
+            raise InvalidArgument(
+                f"the directory {store.partition(':')[2]} cannot be named in BuildKit's"
+                " protocol: use a path of ASCII characters"
+            )
         self._content: Any = content_pb2_grpc.ContentStub(channel)
         self._metadata = (("buildkit-attachable-store-id", store),)
 

@@ -5,12 +5,13 @@ import contextlib
 from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote_plus
+from urllib.parse import quote_plus, urlsplit
 
 import grpc
 
-from agent.buildkit import file_send, file_sync
+from agent.buildkit import file_send
 from agent.buildkit.client_blobs import ClientBlobs
+from agent.buildkit.file_sync import FileTransfer
 from proto.buildkit import (
     filesync_pb2,
     filesync_pb2_grpc,
@@ -24,6 +25,8 @@ from shoal.model.errors import ClusterError, NotFound
 from shoal.model.reference import DEFAULT_DOMAIN
 from shoal.model.registry_auth import RegistryAuth
 
+_DIFF_COPY = "/moby.filesync.v1.FileSync/DiffCopy"
+_UPLOAD = "/moby.upload.v1.Upload/Pull"
 _CHECK_AGENT = "/moby.sshforward.v1.SSH/CheckAgent"
 _AGENT_ID = "buildkit.ssh.id"
 _CHUNK = 1 << 15
@@ -35,20 +38,28 @@ _GET_CREDENTIALS = "/moby.filesync.v1.Auth/Credentials"
 
 
 class ClientSession:
-    """The services of one client. `methods` are those that it has."""
+    """The services of one client. `methods` are those that it has.
 
-    def __init__(self, channel: grpc.aio.Channel, methods: frozenset[str]) -> None:
+    Attributes:
+        shared_key: the same in all sessions with the same build context; may be empty.
+    """
+
+    def __init__(
+        self, channel: grpc.aio.Channel, methods: frozenset[str], shared_key: str
+    ) -> None:
+        self.shared_key = shared_key
         self._methods = methods
         self._channel = channel
-        self._files: Any = filesync_pb2_grpc.FileSyncStub(channel)
+        self._files: Any = channel.stream_stream(_DIFF_COPY)
         self._auth: Any = filesync_pb2_grpc.AuthStub(channel)
         self._secrets: Any = secrets_pb2_grpc.SecretsStub(channel)
         self._ssh: Any = ssh_pb2_grpc.SSHStub(channel)
 
+    @contextlib.asynccontextmanager
     async def directory(
         self, name: str, *, only: Sequence[str] = (), exclude: Sequence[str] = ()
-    ) -> AsyncIterator[bytes]:
-        """Yield one of the client's directories as a tar archive.
+    ) -> AsyncIterator[FileTransfer]:
+        """Begin the transfer of one of the client's directories.
 
         Args:
             name: `context`, `dockerfile`, or that of a named context.
@@ -60,12 +71,32 @@ class ClientSession:
             *_header("followpaths", only),
             *_header("exclude-patterns", exclude),
         ]
-        call = self._files.DiffCopy(metadata=metadata)
+        call = self._files(metadata=metadata)
         try:
-            async for chunk in file_sync.archive(call):
-                yield chunk
+            transfer = FileTransfer(call)
+            yield transfer
+            await transfer.finish()
         except grpc.aio.AioRpcError as error:
             raise from_status(error) from error
+        finally:
+            call.cancel()
+
+    async def upload(self, url: str) -> AsyncIterator[bytes]:
+        """Yield the archive that `docker build -` reads; the client has named it by a URL."""
+        parts = urlsplit(url)
+        pull: Any = self._channel.stream_stream(
+            _UPLOAD, response_deserializer=filesync_pb2.BytesMessage.FromString
+        )
+        call = pull(
+            metadata=[*_header("urlpath", (parts.path,)), *_header("urlhost", (parts.netloc,))]
+        )
+        try:
+            async for message in call:
+                yield message.data
+        except grpc.aio.AioRpcError as error:
+            raise from_status(error) from error
+        finally:
+            call.cancel()
 
     async def write_file(
         self, output: int, chunks: AsyncIterable[bytes], facts: Mapping[str, str]

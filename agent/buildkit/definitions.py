@@ -1,12 +1,15 @@
-"""Names images in BuildKit's graphs of operations. Pure.
+"""Images and remote sources in BuildKit's graphs of operations. Pure.
 
 Clients pass the result of one build to another in this form, as `docker buildx bake` does for
-`contexts = { base = "target:other" }`.
+`contexts = { base = "target:other" }`. They also use it to read files of a remote context.
 """
 
 import hashlib
+import posixpath
 from typing import Any
+from urllib.parse import quote, urlencode
 
+import msgspec
 from google.protobuf.message import DecodeError
 
 from proto.buildkit import ops_pb2
@@ -14,6 +17,17 @@ from shoal.model.errors import InvalidArgument, Unimplemented
 
 IMAGE = "docker-image://"
 """How graphs and named contexts call an image, before its name or id."""
+
+
+class RemoteSource(msgspec.Struct, frozen=True):
+    """Files at a URL.
+
+    Attributes:
+        file_name: for the download; empty: it is a repository, or an archive to unpack.
+    """
+
+    url: str
+    file_name: str = ""
 
 
 def definition_of(image_id: str) -> Any:
@@ -35,11 +49,59 @@ def image_of(definition: Any) -> str:
         InvalidArgument: it is no graph.
         Unimplemented: it has other operations.
     """
-    try:
-        operations = [ops_pb2.Op.FromString(each) for each in getattr(definition, "def")]
-    except DecodeError as error:
-        raise InvalidArgument(f"the build's input cannot be read: {error}") from error
+    operations = _operations(definition)
     sources = [each.source.identifier for each in operations if not each.inputs]
     if len(operations) != 2 or len(sources) != 1 or not sources[0].startswith(IMAGE):
         raise Unimplemented("a build's input can only be the result of another build")
     return str(sources[0].removeprefix(IMAGE))
+
+
+def remote_source_of(definition: Any) -> RemoteSource:
+    """Read a graph that is a repository, a directory of one, a download, or its content.
+
+    Raises:
+        InvalidArgument: it is no graph.
+        Unimplemented: it has other operations.
+    """
+    operations = _operations(definition)[:-1]  # the last one only names the result
+    copies = [action.copy for each in operations[1:] for action in each.file.actions]
+    if (len(operations), [each.dest for each in copies]) in ((1, []), (2, ["/"])):
+        source = operations[0].source
+        if source.identifier.startswith("git://") and all(
+            each.dirCopyContents for each in copies
+        ):
+            return RemoteSource(_git_url(source, copies[0].src if copies else ""))
+        if source.identifier.startswith(("http://", "https://")):
+            if not copies:
+                return RemoteSource(
+                    source.identifier, source.attrs.get("http.filename", "context")
+                )
+            if copies[0].attemptUnpackDockerCompatibility:
+                return RemoteSource(source.identifier)
+    raise Unimplemented(
+        "graphs of operations (LLB) are not supported, except for the files at one URL: build"
+        " a Dockerfile"
+    )
+
+
+def _git_url(source: Any, directory: str) -> str:
+    address, _, fragment = source.identifier.partition("#")
+    ref, _, above = fragment.partition(":")
+    options = {
+        "ref": ref,
+        "subdir": posixpath.join(above, directory.strip("/")).rstrip("/"),
+        "checksum": source.attrs.get("git.checksum"),
+        "keep-git-dir": source.attrs.get("git.keepgitdir"),
+        "submodules": "false" if source.attrs.get("git.skipsubmodules") == "true" else "",
+    }
+    query = urlencode(
+        {name: value for name, value in options.items() if value}, quote_via=quote
+    )
+    return f"{source.attrs.get('git.fullurl', address)}?{query}".rstrip("?")
+
+
+def _operations(definition: Any) -> list[Any]:
+    try:
+        return [ops_pb2.Op.FromString(each) for each in getattr(definition, "def")]
+    except DecodeError as error:
+        raise InvalidArgument(f"the build's input cannot be read: {error}") from error

@@ -34,17 +34,20 @@ def failed_in_dockerfile(
     """Return the error with the Dockerfile and the first and last line that it is about."""
     if lines is None or not all(lines):
         return BuildFailed(str(error))
-    first, last = lines
-    source = {
-        "info": {
-            "filename": context.name,
-            "data": base64.b64encode(context.dockerfile.encode(errors="replace")).decode(),
-            "language": "Dockerfile",
-        },
-        "ranges": [{"start": {"line": first}, "end": {"line": last}}],
-    }
+    source = {"info": source_info(context), "ranges": line_ranges(*lines)}
     detail = Detail(type_url=_SOURCE, value=msgspec.json.encode(source))
     return BuildFailed(str(error), [detail])
+
+
+def source_info(context: Context) -> dict[str, str]:
+    """Return the Dockerfile as JSON for clients."""
+    data = base64.b64encode(context.dockerfile.encode(errors="replace")).decode()
+    return {"filename": context.name, "data": data, "language": "Dockerfile"}
+
+
+def line_ranges(first: int, last: int) -> list[dict[str, Any]]:
+    """Return a place in the Dockerfile as JSON for clients."""
+    return [{"start": {"line": first}, "end": {"line": last}}]
 
 
 async def abort(context: Any, error: ClusterError) -> NoReturn:

@@ -2,13 +2,13 @@
 
 import asyncio
 import base64
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
-from pathlib import Path
 
 import msgspec
 
 from agent.building.builder import Builder
+from agent.building.http_sources import write_chunks
 from agent.building.mounted_image import mount_layers
 from agent.buildkit.builds import RunningBuild
 from agent.buildkit.client_session import ClientSession
@@ -16,15 +16,15 @@ from agent.buildkit.outputs import ARCHIVES, IMAGE, LOCAL, Output
 from agent.engine.files.copy import archive_of
 from agent.images import manifest as documents
 from agent.images.archive_reader import IncomingImage
-from agent.images.image import Image, Progress
+from agent.images.image import Image, Progress, platform_of
 from agent.images.manifest import Descriptor, Manifest
 from agent.images.manifest_formats import reformat
+from agent.images.platforms import is_same
 from agent.images.progress import run_with_progress
 from agent.images.push import Pusher
 from agent.images.single_image_archive import image_archive, packed_image
 from agent.images.store import ImageStore
-from shoal.common.uninterrupted import open_in_thread
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.reference import parse_reference
 
 _DIRECTORY = "export"
@@ -40,16 +40,23 @@ class Exporter:
         self._pusher = pusher
 
     async def export(
-        self, build: RunningBuild, session: ClientSession, output: Output, image: Image
+        self,
+        build: RunningBuild,
+        session: ClientSession,
+        output: Output,
+        images: Sequence[Image],
     ) -> dict[str, str]:
-        """Deliver an image, and return what the client gets to know of it.
+        """Deliver an image for each platform, and return what the client gets to know.
 
         Raises:
             ClusterError: the client or a registry does not take it.
         """
         build.progress.start(_TITLES[output.kind])
+        image = images[0]
         try:
-            if output.kind == IMAGE:
+            if len(images) > 1:
+                facts = await self._push_index(build, session, output, images)
+            elif output.kind == IMAGE:
                 facts = await self._to_store(build, session, output, image)
             elif output.kind in ARCHIVES:
                 facts = await self._to_archive(session, output, image)
@@ -86,6 +93,39 @@ class Exporter:
                 media_type=_media_type(self._images, image),
             )
             facts |= _describe(manifest)
+        return facts
+
+    async def _push_index(
+        self,
+        build: RunningBuild,
+        session: ClientSession,
+        output: Output,
+        images: Sequence[Image],
+    ) -> dict[str, str]:
+        """Push images for several platforms. Here, the names go to the one that a pull gets."""
+        platforms = [str(platform_of(each)) for each in images]
+        if len(set(platforms)) < len(images):
+            raise InvalidArgument(
+                f"the images are for {', '.join(platforms)}, but an index needs different"
+                " platforms: the last stage must start from an image for the target platform"
+            )
+        images = [await self._with_manifest(output, each) for each in images]
+        here = self._images.platform(None)
+        own = next((each for each in images if is_same(platform_of(each), here)), images[0])
+        facts = {"image.name": ",".join(output.names)}
+        for name in output.names:
+            reference = parse_reference(name)
+            auth = await session.credentials(reference.domain)
+            push = partial(self._pusher.push_images, reference, images, auth)
+            pushed = await run_with_progress(push, build.progress.pull_progress)
+            await self._images.add_names(
+                own.id, (name,), (f"{reference.name}@{pushed.digest}",)
+            )
+            facts |= _describe(
+                Descriptor(
+                    digest=pushed.digest, size=pushed.size, media_type=documents.OCI_INDEX
+                )
+            )
         return facts
 
     async def _with_manifest(self, output: Output, image: Image) -> Image:
@@ -147,7 +187,7 @@ class Exporter:
                     await session.write_file(output.number, archive, {})
                     return {}
                 packed = work / "result.tar"
-                await _write(packed, archive)
+                await write_chunks(packed, archive)
             await session.write_directory(output.number, packed)
         return {}
 
@@ -172,9 +212,3 @@ def _describe(manifest: Descriptor) -> dict[str, str]:
         "containerimage.digest": manifest.digest,
         "containerimage.descriptor": descriptor,
     }
-
-
-async def _write(file: Path, chunks: AsyncIterator[bytes]) -> None:
-    with await open_in_thread(lambda: file.open("wb")) as target:
-        async for chunk in chunks:
-            await asyncio.to_thread(target.write, chunk)

@@ -14,10 +14,10 @@ from typing import IO, Any, TypeVar
 
 import grpc
 
-from agent.buildkit.file_sync import go_mode
 from proto.buildkit import filesync_pb2
 from shoal.common.rpc import from_status
 from shoal.common.uninterrupted import open_in_thread
+from shoal.model import go_file_mode
 from shoal.model.errors import Internal, InvalidArgument, Unavailable
 
 T = TypeVar("T")
@@ -161,7 +161,7 @@ def _stat(member: tarfile.TarInfo) -> Any:
     is_link = member.issym() or member.islnk()
     return filesync_pb2.Stat(
         path=os.fsencode(member.name).decode(errors="replace"),
-        mode=go_mode(member),
+        mode=_go_mode(member),
         uid=member.uid,
         gid=member.gid,
         size=member.size if member.isreg() else 0,
@@ -170,3 +170,15 @@ def _stat(member: tarfile.TarInfo) -> Any:
         devmajor=member.devmajor if member.isdev() else 0,
         devminor=member.devminor if member.isdev() else 0,
     )
+
+
+def _go_mode(info: tarfile.TarInfo) -> int:
+    """Return the mode of a member of an archive, with the bits of Go's os.FileMode."""
+    kinds = {
+        tarfile.DIRTYPE: go_file_mode.DIRECTORY,
+        tarfile.SYMTYPE: go_file_mode.SYMLINK,
+        tarfile.FIFOTYPE: go_file_mode.FIFO,
+        tarfile.BLKTYPE: go_file_mode.DEVICE,
+        tarfile.CHRTYPE: go_file_mode.DEVICE | go_file_mode.CHARACTER_DEVICE,
+    }
+    return kinds.get(info.type, 0) | go_file_mode.from_permissions(info.mode)

@@ -11,23 +11,32 @@ import msgspec
 from msgspec.structs import replace
 
 from agent.building.request import BuildRequest
-from agent.buildkit.definitions import IMAGE, image_of
+from agent.buildkit.definitions import IMAGE, image_of, remote_source_of
 from agent.buildkit.outputs import parse_epoch
-from agent.images.platforms import parse_platform
+from agent.images.platforms import is_same, parse_platform
 from shoal.model.container import Ulimit
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.numbers import parse_integer
 from shoal.model.validate.container_settings import HOST_GATEWAY
 
 _BUILD_ARG, _LABEL, _CONTEXT = "build-arg:", "label:", "context:"
-_READ_ELSEWHERE = (_BUILD_ARG, _LABEL, _CONTEXT, "sharedkey:", "input-metadata:")
+_SESSION, _SHARED_KEY = "local-sessionid:", "sharedkey:localdir:"
+_READ_ELSEWHERE = (
+    _BUILD_ARG,
+    _LABEL,
+    _CONTEXT,
+    _SESSION,
+    "sharedkey:",
+    "input-metadata:",
+    "input:",
+)
 _WITHOUT_EFFECT = (
     *("filename", "context", "contextkey", "dockerfilekey", "cmdline", "source"),
-    "cache-imports",
+    *("cache-imports", "platform"),
 )
-"""Where the files are; the build cache is read from the request itself."""
+"""No part of a `BuildRequest`; the build cache is read from the request itself."""
 
-_KNOWN_FEATURES = frozenset({"inputs", "contexts", "gitquerystring"})
+_KNOWN_FEATURES = frozenset({"inputs", "contexts", "gitquerystring", "subrequests"})
 HOST_GATEWAY_ADDRESS = "192.0.2.1"
 """Stands for `host-gateway`. Clients need an address, but each network has its own gateway."""
 
@@ -43,7 +52,12 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         dockerfile_directory: the client's name for that; empty: it comes with a remote context.
         context_url: of the context; empty: it is the client's directory `context`.
         contexts: further contexts by name, as the client writes them: `local:NAME`,
-            `docker-image://NAME` or a URL.
+            `docker-image://NAME` or a URL. A name may end with `::PLATFORM`.
+        shared_keys: by which later builds know the directories of such contexts.
+        directory_sessions: ids of the sessions that serve directories instead of the build's
+            own. Bake has those for directories that several targets use.
+        platforms: an image is built for each; an empty one is this host's.
+        is_check: only check the Dockerfile.
     """
 
     request: BuildRequest
@@ -51,6 +65,25 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     dockerfile_directory: str
     context_url: str
     contexts: Mapping[str, str]
+    shared_keys: Mapping[str, str]
+    directory_sessions: Mapping[str, str]
+    platforms: tuple[str, ...]
+    is_check: bool
+
+    def contexts_for(self, platform: str) -> dict[str, str]:
+        """Return the named contexts of the build for a platform.
+
+        Raises:
+            InvalidArgument: one exists only for other platforms.
+        """
+        found, wanted = {}, parse_platform(platform)
+        for key, value in sorted(self.contexts.items()):  # those with a platform come later
+            name, _, only = key.partition("::")
+            if not only or is_same(parse_platform(only), wanted):
+                found[name] = value
+        for name in {key.partition("::")[0] for key in self.contexts} - found.keys():
+            raise InvalidArgument(f"the build context {name} was not built for {platform}")
+        return found
 
 
 def parse_options(attributes: Mapping[str, str], inputs: Mapping[str, Any]) -> Options:
@@ -77,15 +110,21 @@ def parse_options(attributes: Mapping[str, str], inputs: Mapping[str, Any]) -> O
             raise Unimplemented(f"the build option {name} is not supported")
         request = _SETTERS[name](request, value)
     url = attributes.get(attributes.get("contextkey", "context"), "")
+    if "context" in inputs:  # as for a bake file at a URL
+        url = remote_source_of(inputs["context"]).url
     return Options(
         request=request,
         dockerfile=attributes.get("filename") or "Dockerfile",
         dockerfile_directory=attributes.get("dockerfilekey", "" if url else "dockerfile"),
         context_url=url,
         contexts={
-            name.partition("::")[0]: _context(value, inputs)  # behind :: is a platform
+            name: _context(value, inputs)
             for name, value in _with_prefix(attributes, _CONTEXT).items()
         },
+        shared_keys=_with_prefix(attributes, _SHARED_KEY),
+        directory_sessions=_with_prefix(attributes, _SESSION),
+        platforms=_platforms(attributes.get("platform", "")),
+        is_check="requestid" in attributes,
     )
 
 
@@ -107,16 +146,23 @@ def _with_prefix(attributes: Mapping[str, str], prefix: str) -> dict[str, str]:
     }
 
 
-def _set_platform(request: BuildRequest, value: str) -> BuildRequest:
-    if "," in value:
-        raise Unimplemented("an image for several platforms at once is not supported")
-    parse_platform(value)
-    return replace(request, platform=value)
+def _platforms(value: str) -> tuple[str, ...]:
+    found = (str(parse_platform(each)) for each in value.split(",") if each)
+    return tuple(dict.fromkeys(found)) or ("",)
+
+
+def _check_call(request: BuildRequest, value: str) -> BuildRequest:
+    if value != "frontend.lint":
+        name = value.removeprefix("frontend.")
+        raise Unimplemented(f"--call={name} is not supported: use build or check")
+    return request
 
 
 def _check_index(request: BuildRequest, value: str) -> BuildRequest:
     if value not in ("", "false", "0"):
-        raise Unimplemented("an index for several platforms (multi-platform) is not supported")
+        raise Unimplemented(
+            "BUILDKIT_MULTI_PLATFORM (multi-platform) is not supported: use --platform A,B"
+        )
     return request
 
 
@@ -201,7 +247,7 @@ def _with_host(request: BuildRequest, **fields: Any) -> BuildRequest:
 
 _SETTERS: dict[str, Callable[[BuildRequest, str], BuildRequest]] = {
     "target": lambda request, value: replace(request, target=value),
-    "platform": _set_platform,
+    "requestid": _check_call,
     "no-cache": _set_no_cache,
     "frontend.caps": _check_features,
     "multi-platform": _check_index,

@@ -4,7 +4,7 @@ An attribute that the exporters do not have is refused by name, like options of 
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -22,7 +22,7 @@ _ANNOTATION = re.compile(r"annotation(?:-(?P<kind>[a-z-]+))?(?:\[[A-Za-z0-9_/-]+
 _ANNOTATED = ("", "manifest")
 
 _FIXED = {
-    **dict.fromkeys(("load", "store", "unpack", "rewrite-timestamp"), True),
+    **dict.fromkeys(("load", "store", "rewrite-timestamp"), True),
     **dict.fromkeys(
         ("push-by-digest", "registry.insecure", "name-canonical", "force-compression"), False
     ),
@@ -33,6 +33,7 @@ _FIXED = {
 _WITHOUT_EFFECT = (
     *("dest", "mode", "context", "prefer-image-digest", "buildinfo", "buildinfo-attrs"),
     *("attestation-inline", "attestation-prefix", "oci-artifact"),
+    "unpack",  # the build has unpacked every layer already
 )
 """What clients handle themselves, and what concerns attestations, which no build here has."""
 
@@ -109,6 +110,16 @@ def _parse_output(number: int, type_name: str, attributes: Mapping[str, str]) ->
     if output.push and not output.names:
         raise InvalidArgument("a name is needed to push the image: use --tag")
     return output
+
+
+def check_several_platforms(outputs: Sequence[Output]) -> None:
+    """Refuse the outputs that cannot take images for several platforms."""
+    for output in outputs:
+        if not output.push:
+            raise Unimplemented(
+                f"the output type={output.kind} cannot take images for several platforms: use"
+                " --push, or build for one platform at a time"
+            )
 
 
 def parse_epoch(value: str) -> int | None:

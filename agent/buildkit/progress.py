@@ -3,7 +3,7 @@
 import asyncio
 import hashlib
 import itertools
-from collections.abc import AsyncIterable, AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
@@ -19,8 +19,6 @@ _CANCELLED = "context canceled"
 """Clients show a vertex with this error as cancelled, not as failed."""
 
 _STDOUT, _STDERR = 1, 2
-_REPORTED_BYTES = 1 << 20
-"""How much of a transfer has to come before the client is told again."""
 
 
 class ProgressStream:
@@ -106,23 +104,21 @@ class BuildProgress:
             raise
         self.finish()
 
-    async def count_bytes(
-        self, name: str, content: AsyncIterable[bytes]
-    ) -> AsyncIterator[bytes]:
-        """Pass content on, and report how much of it has come in the current vertex."""
+    @contextmanager
+    def transfer(self, name: str) -> Iterator[Callable[[int], None]]:
+        """Yield a function that reports received bytes in the current vertex."""
         vertex = self._vertex
         title = f"transferring {name}:"
         status = control_pb2.VertexStatus(
             ID=title, name=title, vertex=vertex.digest, started=vertex.started
         )
-        reported_at = status.current
-        async for chunk in content:
-            status.current += len(chunk)
-            if status.current - reported_at >= _REPORTED_BYTES:
-                reported_at = status.current
-                status.timestamp.CopyFrom(self._stream.now())
-                self._stream.send(statuses=[status])
-            yield chunk
+
+        def count(size: int) -> None:
+            status.current += size
+            status.timestamp.CopyFrom(self._stream.now())
+            self._stream.send(statuses=[status])
+
+        yield count
         status.completed.CopyFrom(self._stream.now())
         status.timestamp.CopyFrom(status.completed)
         self._stream.send(statuses=[status])

@@ -53,7 +53,7 @@ class BuildKitServer:
         await asyncio.to_thread(self._directory.mkdir, mode=0o700, exist_ok=True)
         server = aio.server(options=OPTIONS)
         control_pb2_grpc.add_ControlServicer_to_server(
-            Control(self._builds, self._solver, self.builder.cache_mounts), server
+            Control(self._builds, self._solver, self.builder.cache_usage, self.sessions), server
         )
         gateway_pb2_grpc.add_LLBBridgeServicer_to_server(
             Gateway(self._builds, self._solver), server

@@ -1,22 +1,27 @@
 """The gRPC services that clients of BuildKit's protocol call."""
 
-import platform
+import asyncio
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
+import grpc
 from typing_extensions import override
 
-from agent.building.cache_mounts import CacheMounts
+from agent.building.cache_usage import BuildCacheUsage
 from agent.buildkit.builds import RunningBuilds
 from agent.buildkit.cache_records import prune_rules, usage_record
+from agent.buildkit.connections import SessionOffer, Sessions
 from agent.buildkit.definitions import definition_of
 from agent.buildkit.errors import BuildFailed, abort
 from agent.buildkit.options import HOST_GATEWAY_ADDRESS
+from agent.buildkit.remote_sources import read_file, stat_file
+from agent.buildkit.runnable_platforms import runnable_platforms
 from agent.buildkit.solver import Solver
-from agent.images.platforms import parse_platform
 from proto.buildkit import control_pb2, control_pb2_grpc, gateway_pb2, gateway_pb2_grpc
 from shoal import __version__
-from shoal.model.errors import ClusterError
+from shoal.common.uninterrupted import uninterrupted
+from shoal.model.errors import ClusterError, Unimplemented
 
 _BUILD_ID = "buildkit-controlapi-buildid"
 _CAPABILITIES = (
@@ -29,6 +34,14 @@ _CAPABILITIES = (
     "exporter.image.annotations",
     "frontend.inputs",
     "reference.output",
+    "gateway.evaluate",
+    # For the graphs that `definitions.remote_source_of` reads.
+    *("readfile", "statfile", "constraints", "platform", "meta.description", "file.base"),
+    *("source.http", "source.git", "source.git.fullurl", "source.git.keepgitdir"),
+    *("source.git.httpauth", "source.git.knownsshhosts", "source.git.mountsshsock"),
+    *("source.git.subdir", "source.git.checksum", "source.git.skipsubmodules"),
+    # Without these, clients drop such caches silently, and they could not be refused.
+    *("cache.gha", "cache.s3"),
 )
 _LABELS = {
     "org.mobyproject.buildkit.worker.moby.host-gateway-ip": HOST_GATEWAY_ADDRESS,
@@ -38,14 +51,14 @@ _LABELS = {
 
 
 def _worker() -> Any:
-    here = parse_platform(f"linux/{platform.machine()}")
     return control_pb2.WorkerRecord(
         ID="shoal",
         Labels=_LABELS,
         platforms=[
             control_pb2.Platform(
-                OS=here.os, Architecture=here.architecture, Variant=here.variant
+                OS=each.os, Architecture=each.architecture, Variant=each.variant
             )
+            for each in runnable_platforms()
         ],
         BuildkitVersion=_version(),
     )
@@ -55,10 +68,33 @@ def _version() -> Any:
     return control_pb2.BuildkitVersion(package="shoal", version=f"v{__version__}")
 
 
+class _SessionStream:
+    """A call of `Control.Session` as a connection; implements `Downstream`."""
+
+    def __init__(self, context: Any) -> None:
+        self._context = context
+
+    async def read(self) -> bytes:
+        try:
+            message = await self._context.read()
+        except grpc.aio.BaseError as error:
+            raise ConnectionResetError from error
+        return b"" if message is grpc.aio.EOF else bytes(message.data)
+
+    async def write(self, data: bytes) -> None:
+        try:
+            await self._context.write(control_pb2.BytesMessage(data=data))
+        except grpc.aio.BaseError as error:
+            raise ConnectionResetError from error
+
+
 class Control(control_pb2_grpc.ControlServicer):
     """Takes builds and tells their progress."""
 
-    def __init__(self, builds: RunningBuilds, solver: Solver, caches: CacheMounts) -> None:
+    def __init__(
+        self, builds: RunningBuilds, solver: Solver, caches: BuildCacheUsage, sessions: Sessions
+    ) -> None:
+        self._sessions = sessions
         self._builds = builds
         self._solver = solver
         self._caches = caches
@@ -70,15 +106,15 @@ class Control(control_pb2_grpc.ControlServicer):
             try:
                 if request.Frontend:
                     attributes = dict(request.FrontendAttrs)
-                    image = await self._solver.build(build, request.Frontend, attributes)
-                    result = image.id
+                    solved = await self._solver.build(build, request.Frontend, attributes)
+                    result = list(solved.images.values())
                 else:
                     result = await build.returned
                 facts = await self._solver.export(build, result) if result else {}
             except ClusterError as error:
                 await abort(context, error)
             finally:
-                await self._solver.release(build)
+                await uninterrupted(self._solver.release(build))
             return control_pb2.SolveResponse(ExporterResponse=facts)
 
     @override
@@ -91,6 +127,20 @@ class Control(control_pb2_grpc.ControlServicer):
             yield update
 
     @override
+    async def Session(self, request_iterator: Any, context: Any) -> None:  # type: ignore[override]
+        try:
+            offer = SessionOffer.from_headers(context.invocation_metadata())
+        except ClusterError as error:
+            await abort(context, error)
+        await self._sessions.serve(_SessionStream(context), offer)
+
+    @override
+    async def ListenBuildHistory(self, request: Any, context: Any) -> None:  # type: ignore[override]
+        await abort(
+            context, Unimplemented("buildx history is not supported: builds are not recorded")
+        )
+
+    @override
     async def ListWorkers(self, request: Any, context: Any) -> Any:
         return control_pb2.ListWorkersResponse(record=[_worker()])
 
@@ -100,7 +150,6 @@ class Control(control_pb2_grpc.ControlServicer):
 
     @override
     async def DiskUsage(self, request: Any, context: Any) -> Any:
-        """Return the cache mounts. Images of steps are no part of it: they count as images."""
         try:
             found = await self._caches.usage(request.filter)
         except ClusterError as error:
@@ -109,7 +158,7 @@ class Control(control_pb2_grpc.ControlServicer):
 
     @override
     async def Prune(self, request: Any, context: Any) -> AsyncIterator[Any]:
-        """Remove cache mounts that no build uses, and return them."""
+        """Remove caches that no build uses, and return them."""
         try:
             removed = await self._caches.prune(prune_rules(request))
         except ClusterError as error:
@@ -136,14 +185,55 @@ class Gateway(gateway_pb2_grpc.LLBBridgeServicer):
     async def Solve(self, request: Any, context: Any) -> Any:
         try:
             build = await self._builds.find(_build_id(context))
+            if not request.Frontend:
+                files = gateway_pb2.Ref(id=await self._solver.fetch(build, request.Definition))
+                return gateway_pb2.SolveResponse(result=gateway_pb2.Result(ref=files))
             options = dict(request.FrontendOpt)
             inputs = dict(request.FrontendInputs)
-            image = await self._solver.build(build, request.Frontend, options, inputs)
+            solved = await self._solver.build(build, request.Frontend, options, inputs)
         except ClusterError as error:
             await abort(context, error)
-        reference = gateway_pb2.Ref(id=image.id, **{"def": definition_of(image.id)})
-        result = gateway_pb2.Result(ref=reference)
-        return gateway_pb2.SolveResponse(ref=image.id, result=result)
+        references = {
+            platform: gateway_pb2.Ref(id=image_id, **{"def": definition_of(image_id)})
+            for platform, image_id in solved.images.items()
+        }
+        if len(references) == 1:
+            [only] = references.values()
+            return gateway_pb2.SolveResponse(ref=only.id, result=gateway_pb2.Result(ref=only))
+        result = gateway_pb2.Result(
+            refs=gateway_pb2.RefMap(refs=references), metadata=solved.report
+        )
+        return gateway_pb2.SolveResponse(result=result)
+
+    @override
+    async def StatFile(self, request: Any, context: Any) -> Any:
+        try:
+            root = await self._fetched(request.Ref, context)
+            found = await asyncio.to_thread(stat_file, root, request.Path)
+        except ClusterError as error:
+            await abort(context, error)
+        return gateway_pb2.StatFileResponse(stat=found)
+
+    @override
+    async def ReadFile(self, request: Any, context: Any) -> Any:
+        part = (request.Range.Offset, request.Range.Length)
+        try:
+            root = await self._fetched(request.Ref, context)
+            data = await asyncio.to_thread(read_file, root, request.FilePath, *part)
+        except ClusterError as error:
+            await abort(context, error)
+        return gateway_pb2.ReadFileResponse(Data=data)
+
+    async def _fetched(self, key: str, context: Any) -> Path:
+        build = await self._builds.find(_build_id(context))
+        if key not in build.fetched:
+            raise Unimplemented("clients cannot read a result's files: use --output type=local")
+        return build.fetched[key]
+
+    @override
+    async def Evaluate(self, request: Any, context: Any) -> Any:
+        """Answer at once: unlike BuildKit's, a result here is built when `Solve` returns it."""
+        return gateway_pb2.EvaluateResponse()
 
     @override
     async def Return(self, request: Any, context: Any) -> Any:
@@ -158,7 +248,10 @@ class Gateway(gateway_pb2_grpc.LLBBridgeServicer):
                 build.returned.set_exception(failure)
             else:
                 result = request.result
-                build.returned.set_result(result.ref.id or result.refDeprecated)
+                by_platform = result.refs.refs
+                ids = [by_platform[platform].id for platform in sorted(by_platform)]
+                single = result.ref.id or result.refDeprecated
+                build.returned.set_result([single] if single else ids)
         return gateway_pb2.ReturnResponse()
 
 

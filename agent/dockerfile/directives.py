@@ -35,6 +35,20 @@ def parse_buildkit_dockerfile(
         Unimplemented: it is in another language.
         InvalidArgument: a line is wrong, or it wants to fail for what the checks say.
     """
+    return _with_warnings(*_parse(text, name, build_args))
+
+
+def check_dockerfile(
+    text: str, name: str, build_args: Mapping[str, str | None]
+) -> list[checks.Finding]:
+    """Return what the checks say of a Dockerfile. Raises like a build if it is wrong."""
+    return _findings(*_parse(text, name, build_args))
+
+
+def _parse(
+    text: str, name: str, build_args: Mapping[str, str | None]
+) -> tuple[Dockerfile, dict[str, str]]:
+    """Return the Dockerfile and the options of its checks."""
     directives = lines.read_directives(text)
     syntax = (build_args.get(_SYNTAX_ARGUMENT) or directives.get("syntax", "")).partition(" ")[
         0
@@ -45,7 +59,7 @@ def parse_buildkit_dockerfile(
         )
     dockerfile = parse_dockerfile(text, name, is_buildkit=True)
     check = build_args.get(_CHECK_ARGUMENT) or directives.get("check", "")
-    return _with_warnings(dockerfile, _check_options(check))
+    return dockerfile, _check_options(check)
 
 
 def _check_options(text: str) -> dict[str, str]:
@@ -65,20 +79,24 @@ def _check_options(text: str) -> dict[str, str]:
     return options
 
 
-def _with_warnings(dockerfile: Dockerfile, options: Mapping[str, str]) -> Dockerfile:
-    """Return the Dockerfile with what the checks say, except the skipped rules."""
+def _findings(dockerfile: Dockerfile, options: Mapping[str, str]) -> list[checks.Finding]:
+    """Return what the checks say, except skipped rules. The parser's warnings have no line."""
     skipped = {rule.strip() for rule in options.get("skip", "").split(",")}
     found = [
-        (_EMPTY_LINES if text.startswith(lines.EMPTY_CONTINUATION) else "", text)
+        checks.Finding(
+            _EMPTY_LINES if text.startswith(lines.EMPTY_CONTINUATION) else "", 0, text
+        )
         for text in dockerfile.warnings
     ]
-    found += [(each.rule, str(each)) for each in checks.find(dockerfile)]
-    kept = [
-        (rule, text)
-        for rule, text in found
-        if not rule or (rule not in skipped and "all" not in skipped)
-    ]
-    kept = kept[:_MAX_WARNINGS]
+    found += checks.find(dockerfile)
+    kept = [each for each in found if not each.rule or skipped.isdisjoint((each.rule, "all"))]
+    return kept[:_MAX_WARNINGS]
+
+
+def _with_warnings(dockerfile: Dockerfile, options: Mapping[str, str]) -> Dockerfile:
+    """Return the Dockerfile with what the checks say."""
+    found = _findings(dockerfile, options)
+    kept = [(each.rule, str(each) if each.line else each.text) for each in found]
     broken = [text for rule, text in kept if rule]
     if broken and parse_bool(options["error"]):
         raise InvalidArgument(f"the Dockerfile fails its checks: {'; '.join(broken)}")

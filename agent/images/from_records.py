@@ -44,6 +44,7 @@ def with_names(image: Image, record: ImageRecord) -> Image:
         unpublished_manifests=_unpublished_manifests(record),
         tagged_at=record.tagged_at,
         parent=record.parent,
+        stages=record.stages,
         is_cache=record.is_cache and not record.tagged_at,
     )
 

@@ -20,6 +20,55 @@ else:
 DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
+class BytesMessage(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DATA_FIELD_NUMBER: _builtins.int
+    data: _builtins.bytes
+    def __init__(
+        self,
+        *,
+        data: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BytesMessage: _TypeAlias = BytesMessage  # noqa: Y015
+
+@_typing.final
+class BuildHistoryRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BuildHistoryRequest: _TypeAlias = BuildHistoryRequest  # noqa: Y015
+
+@_typing.final
+class BuildHistoryEvent(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BuildHistoryEvent: _TypeAlias = BuildHistoryEvent  # noqa: Y015
+
+@_typing.final
 class DiskUsageRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -199,14 +248,19 @@ class SolveRequest(_message.Message):
     CACHE_FIELD_NUMBER: _builtins.int
     ENTITLEMENTS_FIELD_NUMBER: _builtins.int
     INTERNAL_FIELD_NUMBER: _builtins.int
+    SOURCEPOLICY_FIELD_NUMBER: _builtins.int
     EXPORTERS_FIELD_NUMBER: _builtins.int
     ENABLESESSIONEXPORTER_FIELD_NUMBER: _builtins.int
+    SOURCEPOLICYSESSION_FIELD_NUMBER: _builtins.int
     Ref: _builtins.str
     ExporterDeprecated: _builtins.str
     Session: _builtins.str
     Frontend: _builtins.str
     Internal: _builtins.bool
+    SourcePolicy: _builtins.bytes
+    """a message, of which only its presence matters"""
     EnableSessionExporter: _builtins.bool
+    SourcePolicySession: _builtins.str
     @_builtins.property
     def ExporterAttrsDeprecated(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property
@@ -229,12 +283,14 @@ class SolveRequest(_message.Message):
         Cache: Global___CacheOptions | None = ...,
         Entitlements: _abc.Iterable[_builtins.str] | None = ...,
         Internal: _builtins.bool = ...,
+        SourcePolicy: _builtins.bytes = ...,
         Exporters: _abc.Iterable[Global___Exporter] | None = ...,
         EnableSessionExporter: _builtins.bool = ...,
+        SourcePolicySession: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["Cache", b"Cache"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["Cache", b"Cache", "EnableSessionExporter", b"EnableSessionExporter", "Entitlements", b"Entitlements", "ExporterAttrsDeprecated", b"ExporterAttrsDeprecated", "ExporterDeprecated", b"ExporterDeprecated", "Exporters", b"Exporters", "Frontend", b"Frontend", "FrontendAttrs", b"FrontendAttrs", "Internal", b"Internal", "Ref", b"Ref", "Session", b"Session"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["Cache", b"Cache", "EnableSessionExporter", b"EnableSessionExporter", "Entitlements", b"Entitlements", "ExporterAttrsDeprecated", b"ExporterAttrsDeprecated", "ExporterDeprecated", b"ExporterDeprecated", "Exporters", b"Exporters", "Frontend", b"Frontend", "FrontendAttrs", b"FrontendAttrs", "Internal", b"Internal", "Ref", b"Ref", "Session", b"Session", "SourcePolicy", b"SourcePolicy", "SourcePolicySession", b"SourcePolicySession"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -65,6 +65,16 @@ class ControlStub:
                 request_serializer=proto_dot_buildkit_dot_control__pb2.InfoRequest.SerializeToString,
                 response_deserializer=proto_dot_buildkit_dot_control__pb2.InfoResponse.FromString,
                 _registered_method=True)
+        self.Session = channel.stream_stream(
+                '/moby.buildkit.v1.Control/Session',
+                request_serializer=proto_dot_buildkit_dot_control__pb2.BytesMessage.SerializeToString,
+                response_deserializer=proto_dot_buildkit_dot_control__pb2.BytesMessage.FromString,
+                _registered_method=True)
+        self.ListenBuildHistory = channel.unary_stream(
+                '/moby.buildkit.v1.Control/ListenBuildHistory',
+                request_serializer=proto_dot_buildkit_dot_control__pb2.BuildHistoryRequest.SerializeToString,
+                response_deserializer=proto_dot_buildkit_dot_control__pb2.BuildHistoryEvent.FromString,
+                _registered_method=True)
 
 
 class ControlServicer:
@@ -107,6 +117,19 @@ class ControlServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Session(self, request_iterator, context):
+        """The same as /session, with the connection's bytes as messages.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListenBuildHistory(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ControlServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -139,6 +162,16 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.Info,
                     request_deserializer=proto_dot_buildkit_dot_control__pb2.InfoRequest.FromString,
                     response_serializer=proto_dot_buildkit_dot_control__pb2.InfoResponse.SerializeToString,
+            ),
+            'Session': grpc.stream_stream_rpc_method_handler(
+                    servicer.Session,
+                    request_deserializer=proto_dot_buildkit_dot_control__pb2.BytesMessage.FromString,
+                    response_serializer=proto_dot_buildkit_dot_control__pb2.BytesMessage.SerializeToString,
+            ),
+            'ListenBuildHistory': grpc.unary_stream_rpc_method_handler(
+                    servicer.ListenBuildHistory,
+                    request_deserializer=proto_dot_buildkit_dot_control__pb2.BuildHistoryRequest.FromString,
+                    response_serializer=proto_dot_buildkit_dot_control__pb2.BuildHistoryEvent.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -304,6 +337,60 @@ class Control:
             '/moby.buildkit.v1.Control/Info',
             proto_dot_buildkit_dot_control__pb2.InfoRequest.SerializeToString,
             proto_dot_buildkit_dot_control__pb2.InfoResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Session(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/moby.buildkit.v1.Control/Session',
+            proto_dot_buildkit_dot_control__pb2.BytesMessage.SerializeToString,
+            proto_dot_buildkit_dot_control__pb2.BytesMessage.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListenBuildHistory(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/moby.buildkit.v1.Control/ListenBuildHistory',
+            proto_dot_buildkit_dot_control__pb2.BuildHistoryRequest.SerializeToString,
+            proto_dot_buildkit_dot_control__pb2.BuildHistoryEvent.FromString,
             options,
             channel_credentials,
             insecure,

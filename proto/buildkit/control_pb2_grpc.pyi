@@ -39,6 +39,9 @@ class ControlStub:
     Status: _grpc.UnaryStreamMultiCallable[_control_pb2.StatusRequest, _control_pb2.StatusResponse]
     ListWorkers: _grpc.UnaryUnaryMultiCallable[_control_pb2.ListWorkersRequest, _control_pb2.ListWorkersResponse]
     Info: _grpc.UnaryUnaryMultiCallable[_control_pb2.InfoRequest, _control_pb2.InfoResponse]
+    Session: _grpc.StreamStreamMultiCallable[_control_pb2.BytesMessage, _control_pb2.BytesMessage]
+    """The same as /session, with the connection's bytes as messages."""
+    ListenBuildHistory: _grpc.UnaryStreamMultiCallable[_control_pb2.BuildHistoryRequest, _control_pb2.BuildHistoryEvent]
 
 @_typing.type_check_only
 class ControlAsyncStub(ControlStub):
@@ -51,6 +54,9 @@ class ControlAsyncStub(ControlStub):
     Status: _aio.UnaryStreamMultiCallable[_control_pb2.StatusRequest, _control_pb2.StatusResponse]  # type: ignore[assignment]
     ListWorkers: _aio.UnaryUnaryMultiCallable[_control_pb2.ListWorkersRequest, _control_pb2.ListWorkersResponse]  # type: ignore[assignment]
     Info: _aio.UnaryUnaryMultiCallable[_control_pb2.InfoRequest, _control_pb2.InfoResponse]  # type: ignore[assignment]
+    Session: _aio.StreamStreamMultiCallable[_control_pb2.BytesMessage, _control_pb2.BytesMessage]  # type: ignore[assignment]
+    """The same as /session, with the connection's bytes as messages."""
+    ListenBuildHistory: _aio.UnaryStreamMultiCallable[_control_pb2.BuildHistoryRequest, _control_pb2.BuildHistoryEvent]  # type: ignore[assignment]
 
 class ControlServicer(metaclass=_abc_1.ABCMeta):
     """What `docker build`, `buildx` and `docker compose build` ask an engine for."""
@@ -96,5 +102,20 @@ class ControlServicer(metaclass=_abc_1.ABCMeta):
         request: _control_pb2.InfoRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_control_pb2.InfoResponse, _abc.Awaitable[_control_pb2.InfoResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def Session(
+        self,
+        request_iterator: _MaybeAsyncIterator[_control_pb2.BytesMessage],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_control_pb2.BytesMessage], _abc.AsyncIterator[_control_pb2.BytesMessage]]:
+        """The same as /session, with the connection's bytes as messages."""
+
+    @_abc_1.abstractmethod
+    def ListenBuildHistory(
+        self,
+        request: _control_pb2.BuildHistoryRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_control_pb2.BuildHistoryEvent], _abc.AsyncIterator[_control_pb2.BuildHistoryEvent]]: ...
 
 def add_ControlServicer_to_server(servicer: ControlServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -87,6 +87,37 @@ class Packet(_message.Message):
 Global___Packet: _TypeAlias = Packet  # noqa: Y015
 
 @_typing.final
+class StatBatch(_message.Message):
+    """Shoal's own reading of one or several packets of a list: see agent.buildkit.list_batching."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TYPE_FIELD_NUMBER: _builtins.int
+    STAT_FIELD_NUMBER: _builtins.int
+    DATA_FIELD_NUMBER: _builtins.int
+    PADDING_FIELD_NUMBER: _builtins.int
+    type: Global___Packet.PacketType.ValueType
+    data: _builtins.bytes
+    padding: _builtins.int
+    @_builtins.property
+    def stat(self) -> _containers.RepeatedCompositeFieldContainer[Global___Stat]: ...
+    def __init__(
+        self,
+        *,
+        type: Global___Packet.PacketType.ValueType = ...,
+        stat: _abc.Iterable[Global___Stat] | None = ...,
+        data: _builtins.bytes = ...,
+        padding: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "padding", b"padding", "stat", b"stat", "type", b"type"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StatBatch: _TypeAlias = StatBatch  # noqa: Y015
+
+@_typing.final
 class Stat(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

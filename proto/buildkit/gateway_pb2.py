@@ -24,10 +24,11 @@ _sym_db = _symbol_database.Default()
 
 from google.protobuf import any_pb2 as google_dot_protobuf_dot_any__pb2
 from proto.buildkit import control_pb2 as proto_dot_buildkit_dot_control__pb2
+from proto.buildkit import filesync_pb2 as proto_dot_buildkit_dot_filesync__pb2
 from proto.buildkit import ops_pb2 as proto_dot_buildkit_dot_ops__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cproto/buildkit/gateway.proto\x12\x19moby.buildkit.v1.frontend\x1a\x19google/protobuf/any.proto\x1a\x1cproto/buildkit/control.proto\x1a\x18proto/buildkit/ops.proto\"\r\n\x0bPingRequest\"\xaf\x01\n\x0cPongResponse\x12:\n\x0f\x46rontendAPICaps\x18\x01 \x03(\x0b\x32!.moby.buildkit.v1.frontend.APICap\x12\x32\n\x07LLBCaps\x18\x02 \x03(\x0b\x32!.moby.buildkit.v1.frontend.APICap\x12/\n\x07Workers\x18\x03 \x03(\x0b\x32\x1e.moby.buildkit.v1.WorkerRecord\"%\n\x06\x41PICap\x12\n\n\x02ID\x18\x01 \x01(\t\x12\x0f\n\x07\x45nabled\x18\x02 \x01(\x08\"\xc4\x03\n\x0cSolveRequest\x12\x10\n\x08\x46rontend\x18\x02 \x01(\t\x12M\n\x0b\x46rontendOpt\x18\x03 \x03(\x0b\x32\x38.moby.buildkit.v1.frontend.SolveRequest.FrontendOptEntry\x12\x19\n\x11\x61llowResultReturn\x18\x05 \x01(\x08\x12\x1b\n\x13\x61llowResultArrayRef\x18\x06 \x01(\x08\x12\x39\n\x0c\x43\x61\x63heImports\x18\x0c \x03(\x0b\x32#.moby.buildkit.v1.CacheOptionsEntry\x12S\n\x0e\x46rontendInputs\x18\r \x03(\x0b\x32;.moby.buildkit.v1.frontend.SolveRequest.FrontendInputsEntry\x12\x10\n\x08\x45valuate\x18\x0e \x01(\x08\x1a\x32\n\x10\x46rontendOptEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x45\n\x13\x46rontendInputsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x1d\n\x05value\x18\x02 \x01(\x0b\x32\x0e.pb.Definition:\x02\x38\x01\"O\n\rSolveResponse\x12\x0b\n\x03ref\x18\x01 \x01(\t\x12\x31\n\x06result\x18\x03 \x01(\x0b\x32!.moby.buildkit.v1.frontend.Result\"\x81\x02\n\x06Result\x12\x17\n\rrefDeprecated\x18\x01 \x01(\tH\x00\x12-\n\x03ref\x18\x03 \x01(\x0b\x32\x1e.moby.buildkit.v1.frontend.RefH\x00\x12\x31\n\x04refs\x18\x04 \x01(\x0b\x32!.moby.buildkit.v1.frontend.RefMapH\x00\x12\x41\n\x08metadata\x18\n \x03(\x0b\x32/.moby.buildkit.v1.frontend.Result.MetadataEntry\x1a/\n\rMetadataEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c:\x02\x38\x01\x42\x08\n\x06result\".\n\x03Ref\x12\n\n\x02id\x18\x01 \x01(\t\x12\x1b\n\x03\x64\x65\x66\x18\x02 \x01(\x0b\x32\x0e.pb.Definition\"\x90\x01\n\x06RefMap\x12\x39\n\x04refs\x18\x01 \x03(\x0b\x32+.moby.buildkit.v1.frontend.RefMap.RefsEntry\x1aK\n\tRefsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12-\n\x05value\x18\x02 \x01(\x0b\x32\x1e.moby.buildkit.v1.frontend.Ref:\x02\x38\x01\"t\n\rReturnRequest\x12\x31\n\x06result\x18\x01 \x01(\x0b\x32!.moby.buildkit.v1.frontend.Result\x12\x30\n\x05\x65rror\x18\x02 \x01(\x0b\x32!.moby.buildkit.v1.frontend.Status\"N\n\x06Status\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0f\n\x07message\x18\x02 \x01(\t\x12%\n\x07\x64\x65tails\x18\x03 \x03(\x0b\x32\x14.google.protobuf.Any\"\x10\n\x0eReturnResponse2\x9f\x02\n\tLLBBridge\x12W\n\x04Ping\x12&.moby.buildkit.v1.frontend.PingRequest\x1a\'.moby.buildkit.v1.frontend.PongResponse\x12Z\n\x05Solve\x12\'.moby.buildkit.v1.frontend.SolveRequest\x1a(.moby.buildkit.v1.frontend.SolveResponse\x12]\n\x06Return\x12(.moby.buildkit.v1.frontend.ReturnRequest\x1a).moby.buildkit.v1.frontend.ReturnResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1cproto/buildkit/gateway.proto\x12\x19moby.buildkit.v1.frontend\x1a\x19google/protobuf/any.proto\x1a\x1cproto/buildkit/control.proto\x1a\x1dproto/buildkit/filesync.proto\x1a\x18proto/buildkit/ops.proto\",\n\x0fStatFileRequest\x12\x0b\n\x03Ref\x18\x01 \x01(\t\x12\x0c\n\x04Path\x18\x02 \x01(\t\"8\n\x10StatFileResponse\x12$\n\x04stat\x18\x01 \x01(\x0b\x32\x16.moby.filesync.v1.Stat\"e\n\x0fReadFileRequest\x12\x0b\n\x03Ref\x18\x01 \x01(\t\x12\x10\n\x08\x46ilePath\x18\x02 \x01(\t\x12\x33\n\x05Range\x18\x03 \x01(\x0b\x32$.moby.buildkit.v1.frontend.FileRange\"+\n\tFileRange\x12\x0e\n\x06Offset\x18\x01 \x01(\x03\x12\x0e\n\x06Length\x18\x02 \x01(\x03\" \n\x10ReadFileResponse\x12\x0c\n\x04\x44\x61ta\x18\x01 \x01(\x0c\"\x11\n\x0f\x45valuateRequest\"\x12\n\x10\x45valuateResponse\"\r\n\x0bPingRequest\"\xaf\x01\n\x0cPongResponse\x12:\n\x0f\x46rontendAPICaps\x18\x01 \x03(\x0b\x32!.moby.buildkit.v1.frontend.APICap\x12\x32\n\x07LLBCaps\x18\x02 \x03(\x0b\x32!.moby.buildkit.v1.frontend.APICap\x12/\n\x07Workers\x18\x03 \x03(\x0b\x32\x1e.moby.buildkit.v1.WorkerRecord\"%\n\x06\x41PICap\x12\n\n\x02ID\x18\x01 \x01(\t\x12\x0f\n\x07\x45nabled\x18\x02 \x01(\x08\"\xe8\x03\n\x0cSolveRequest\x12\"\n\nDefinition\x18\x01 \x01(\x0b\x32\x0e.pb.Definition\x12\x10\n\x08\x46rontend\x18\x02 \x01(\t\x12M\n\x0b\x46rontendOpt\x18\x03 \x03(\x0b\x32\x38.moby.buildkit.v1.frontend.SolveRequest.FrontendOptEntry\x12\x19\n\x11\x61llowResultReturn\x18\x05 \x01(\x08\x12\x1b\n\x13\x61llowResultArrayRef\x18\x06 \x01(\x08\x12\x39\n\x0c\x43\x61\x63heImports\x18\x0c \x03(\x0b\x32#.moby.buildkit.v1.CacheOptionsEntry\x12S\n\x0e\x46rontendInputs\x18\r \x03(\x0b\x32;.moby.buildkit.v1.frontend.SolveRequest.FrontendInputsEntry\x12\x10\n\x08\x45valuate\x18\x0e \x01(\x08\x1a\x32\n\x10\x46rontendOptEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\x45\n\x13\x46rontendInputsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x1d\n\x05value\x18\x02 \x01(\x0b\x32\x0e.pb.Definition:\x02\x38\x01\"O\n\rSolveResponse\x12\x0b\n\x03ref\x18\x01 \x01(\t\x12\x31\n\x06result\x18\x03 \x01(\x0b\x32!.moby.buildkit.v1.frontend.Result\"\x81\x02\n\x06Result\x12\x17\n\rrefDeprecated\x18\x01 \x01(\tH\x00\x12-\n\x03ref\x18\x03 \x01(\x0b\x32\x1e.moby.buildkit.v1.frontend.RefH\x00\x12\x31\n\x04refs\x18\x04 \x01(\x0b\x32!.moby.buildkit.v1.frontend.RefMapH\x00\x12\x41\n\x08metadata\x18\n \x03(\x0b\x32/.moby.buildkit.v1.frontend.Result.MetadataEntry\x1a/\n\rMetadataEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c:\x02\x38\x01\x42\x08\n\x06result\".\n\x03Ref\x12\n\n\x02id\x18\x01 \x01(\t\x12\x1b\n\x03\x64\x65\x66\x18\x02 \x01(\x0b\x32\x0e.pb.Definition\"\x90\x01\n\x06RefMap\x12\x39\n\x04refs\x18\x01 \x03(\x0b\x32+.moby.buildkit.v1.frontend.RefMap.RefsEntry\x1aK\n\tRefsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12-\n\x05value\x18\x02 \x01(\x0b\x32\x1e.moby.buildkit.v1.frontend.Ref:\x02\x38\x01\"t\n\rReturnRequest\x12\x31\n\x06result\x18\x01 \x01(\x0b\x32!.moby.buildkit.v1.frontend.Result\x12\x30\n\x05\x65rror\x18\x02 \x01(\x0b\x32!.moby.buildkit.v1.frontend.Status\"N\n\x06Status\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0f\n\x07message\x18\x02 \x01(\t\x12%\n\x07\x64\x65tails\x18\x03 \x03(\x0b\x32\x14.google.protobuf.Any\"\x10\n\x0eReturnResponse2\xce\x04\n\tLLBBridge\x12W\n\x04Ping\x12&.moby.buildkit.v1.frontend.PingRequest\x1a\'.moby.buildkit.v1.frontend.PongResponse\x12Z\n\x05Solve\x12\'.moby.buildkit.v1.frontend.SolveRequest\x1a(.moby.buildkit.v1.frontend.SolveResponse\x12]\n\x06Return\x12(.moby.buildkit.v1.frontend.ReturnRequest\x1a).moby.buildkit.v1.frontend.ReturnResponse\x12\x63\n\x08\x45valuate\x12*.moby.buildkit.v1.frontend.EvaluateRequest\x1a+.moby.buildkit.v1.frontend.EvaluateResponse\x12\x63\n\x08StatFile\x12*.moby.buildkit.v1.frontend.StatFileRequest\x1a+.moby.buildkit.v1.frontend.StatFileResponse\x12\x63\n\x08ReadFile\x12*.moby.buildkit.v1.frontend.ReadFileRequest\x1a+.moby.buildkit.v1.frontend.ReadFileResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -42,36 +43,50 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_RESULT_METADATAENTRY']._serialized_options = b'8\001'
   _globals['_REFMAP_REFSENTRY']._loaded_options = None
   _globals['_REFMAP_REFSENTRY']._serialized_options = b'8\001'
-  _globals['_PINGREQUEST']._serialized_start=142
-  _globals['_PINGREQUEST']._serialized_end=155
-  _globals['_PONGRESPONSE']._serialized_start=158
-  _globals['_PONGRESPONSE']._serialized_end=333
-  _globals['_APICAP']._serialized_start=335
-  _globals['_APICAP']._serialized_end=372
-  _globals['_SOLVEREQUEST']._serialized_start=375
-  _globals['_SOLVEREQUEST']._serialized_end=827
-  _globals['_SOLVEREQUEST_FRONTENDOPTENTRY']._serialized_start=706
-  _globals['_SOLVEREQUEST_FRONTENDOPTENTRY']._serialized_end=756
-  _globals['_SOLVEREQUEST_FRONTENDINPUTSENTRY']._serialized_start=758
-  _globals['_SOLVEREQUEST_FRONTENDINPUTSENTRY']._serialized_end=827
-  _globals['_SOLVERESPONSE']._serialized_start=829
-  _globals['_SOLVERESPONSE']._serialized_end=908
-  _globals['_RESULT']._serialized_start=911
-  _globals['_RESULT']._serialized_end=1168
-  _globals['_RESULT_METADATAENTRY']._serialized_start=1111
-  _globals['_RESULT_METADATAENTRY']._serialized_end=1158
-  _globals['_REF']._serialized_start=1170
-  _globals['_REF']._serialized_end=1216
-  _globals['_REFMAP']._serialized_start=1219
-  _globals['_REFMAP']._serialized_end=1363
-  _globals['_REFMAP_REFSENTRY']._serialized_start=1288
-  _globals['_REFMAP_REFSENTRY']._serialized_end=1363
-  _globals['_RETURNREQUEST']._serialized_start=1365
-  _globals['_RETURNREQUEST']._serialized_end=1481
-  _globals['_STATUS']._serialized_start=1483
-  _globals['_STATUS']._serialized_end=1561
-  _globals['_RETURNRESPONSE']._serialized_start=1563
-  _globals['_RETURNRESPONSE']._serialized_end=1579
-  _globals['_LLBBRIDGE']._serialized_start=1582
-  _globals['_LLBBRIDGE']._serialized_end=1869
+  _globals['_STATFILEREQUEST']._serialized_start=173
+  _globals['_STATFILEREQUEST']._serialized_end=217
+  _globals['_STATFILERESPONSE']._serialized_start=219
+  _globals['_STATFILERESPONSE']._serialized_end=275
+  _globals['_READFILEREQUEST']._serialized_start=277
+  _globals['_READFILEREQUEST']._serialized_end=378
+  _globals['_FILERANGE']._serialized_start=380
+  _globals['_FILERANGE']._serialized_end=423
+  _globals['_READFILERESPONSE']._serialized_start=425
+  _globals['_READFILERESPONSE']._serialized_end=457
+  _globals['_EVALUATEREQUEST']._serialized_start=459
+  _globals['_EVALUATEREQUEST']._serialized_end=476
+  _globals['_EVALUATERESPONSE']._serialized_start=478
+  _globals['_EVALUATERESPONSE']._serialized_end=496
+  _globals['_PINGREQUEST']._serialized_start=498
+  _globals['_PINGREQUEST']._serialized_end=511
+  _globals['_PONGRESPONSE']._serialized_start=514
+  _globals['_PONGRESPONSE']._serialized_end=689
+  _globals['_APICAP']._serialized_start=691
+  _globals['_APICAP']._serialized_end=728
+  _globals['_SOLVEREQUEST']._serialized_start=731
+  _globals['_SOLVEREQUEST']._serialized_end=1219
+  _globals['_SOLVEREQUEST_FRONTENDOPTENTRY']._serialized_start=1098
+  _globals['_SOLVEREQUEST_FRONTENDOPTENTRY']._serialized_end=1148
+  _globals['_SOLVEREQUEST_FRONTENDINPUTSENTRY']._serialized_start=1150
+  _globals['_SOLVEREQUEST_FRONTENDINPUTSENTRY']._serialized_end=1219
+  _globals['_SOLVERESPONSE']._serialized_start=1221
+  _globals['_SOLVERESPONSE']._serialized_end=1300
+  _globals['_RESULT']._serialized_start=1303
+  _globals['_RESULT']._serialized_end=1560
+  _globals['_RESULT_METADATAENTRY']._serialized_start=1503
+  _globals['_RESULT_METADATAENTRY']._serialized_end=1550
+  _globals['_REF']._serialized_start=1562
+  _globals['_REF']._serialized_end=1608
+  _globals['_REFMAP']._serialized_start=1611
+  _globals['_REFMAP']._serialized_end=1755
+  _globals['_REFMAP_REFSENTRY']._serialized_start=1680
+  _globals['_REFMAP_REFSENTRY']._serialized_end=1755
+  _globals['_RETURNREQUEST']._serialized_start=1757
+  _globals['_RETURNREQUEST']._serialized_end=1873
+  _globals['_STATUS']._serialized_start=1875
+  _globals['_STATUS']._serialized_end=1953
+  _globals['_RETURNRESPONSE']._serialized_start=1955
+  _globals['_RETURNRESPONSE']._serialized_end=1971
+  _globals['_LLBBRIDGE']._serialized_start=1974
+  _globals['_LLBBRIDGE']._serialized_end=2564
 # @@protoc_insertion_point(module_scope)

@@ -9,6 +9,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from proto.buildkit import control_pb2 as _control_pb2
+from proto.buildkit import filesync_pb2 as _filesync_pb2
 from proto.buildkit import ops_pb2 as _ops_pb2
 import builtins as _builtins
 import sys
@@ -20,6 +21,145 @@ else:
     from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+@_typing.final
+class StatFileRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REF_FIELD_NUMBER: _builtins.int
+    PATH_FIELD_NUMBER: _builtins.int
+    Ref: _builtins.str
+    Path: _builtins.str
+    def __init__(
+        self,
+        *,
+        Ref: _builtins.str = ...,
+        Path: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["Path", b"Path", "Ref", b"Ref"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StatFileRequest: _TypeAlias = StatFileRequest  # noqa: Y015
+
+@_typing.final
+class StatFileResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STAT_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def stat(self) -> _filesync_pb2.Stat: ...
+    def __init__(
+        self,
+        *,
+        stat: _filesync_pb2.Stat | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["stat", b"stat"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["stat", b"stat"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StatFileResponse: _TypeAlias = StatFileResponse  # noqa: Y015
+
+@_typing.final
+class ReadFileRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REF_FIELD_NUMBER: _builtins.int
+    FILEPATH_FIELD_NUMBER: _builtins.int
+    RANGE_FIELD_NUMBER: _builtins.int
+    Ref: _builtins.str
+    FilePath: _builtins.str
+    @_builtins.property
+    def Range(self) -> Global___FileRange: ...
+    def __init__(
+        self,
+        *,
+        Ref: _builtins.str = ...,
+        FilePath: _builtins.str = ...,
+        Range: Global___FileRange | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["Range", b"Range"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["FilePath", b"FilePath", "Range", b"Range", "Ref", b"Ref"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadFileRequest: _TypeAlias = ReadFileRequest  # noqa: Y015
+
+@_typing.final
+class FileRange(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OFFSET_FIELD_NUMBER: _builtins.int
+    LENGTH_FIELD_NUMBER: _builtins.int
+    Offset: _builtins.int
+    Length: _builtins.int
+    def __init__(
+        self,
+        *,
+        Offset: _builtins.int = ...,
+        Length: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["Length", b"Length", "Offset", b"Offset"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FileRange: _TypeAlias = FileRange  # noqa: Y015
+
+@_typing.final
+class ReadFileResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DATA_FIELD_NUMBER: _builtins.int
+    Data: _builtins.bytes
+    def __init__(
+        self,
+        *,
+        Data: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["Data", b"Data"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReadFileResponse: _TypeAlias = ReadFileResponse  # noqa: Y015
+
+@_typing.final
+class EvaluateRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EvaluateRequest: _TypeAlias = EvaluateRequest  # noqa: Y015
+
+@_typing.final
+class EvaluateResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EvaluateResponse: _TypeAlias = EvaluateResponse  # noqa: Y015
 
 @_typing.final
 class PingRequest(_message.Message):
@@ -131,6 +271,7 @@ class SolveRequest(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    DEFINITION_FIELD_NUMBER: _builtins.int
     FRONTEND_FIELD_NUMBER: _builtins.int
     FRONTENDOPT_FIELD_NUMBER: _builtins.int
     ALLOWRESULTRETURN_FIELD_NUMBER: _builtins.int
@@ -143,6 +284,8 @@ class SolveRequest(_message.Message):
     allowResultArrayRef: _builtins.bool
     Evaluate: _builtins.bool
     @_builtins.property
+    def Definition(self) -> _ops_pb2.Definition: ...
+    @_builtins.property
     def FrontendOpt(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property
     def CacheImports(self) -> _containers.RepeatedCompositeFieldContainer[_control_pb2.CacheOptionsEntry]: ...
@@ -151,6 +294,7 @@ class SolveRequest(_message.Message):
     def __init__(
         self,
         *,
+        Definition: _ops_pb2.Definition | None = ...,
         Frontend: _builtins.str = ...,
         FrontendOpt: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         allowResultReturn: _builtins.bool = ...,
@@ -159,9 +303,9 @@ class SolveRequest(_message.Message):
         FrontendInputs: _abc.Mapping[_builtins.str, _ops_pb2.Definition] | None = ...,
         Evaluate: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["Definition", b"Definition"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["CacheImports", b"CacheImports", "Evaluate", b"Evaluate", "Frontend", b"Frontend", "FrontendInputs", b"FrontendInputs", "FrontendOpt", b"FrontendOpt", "allowResultArrayRef", b"allowResultArrayRef", "allowResultReturn", b"allowResultReturn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["CacheImports", b"CacheImports", "Definition", b"Definition", "Evaluate", b"Evaluate", "Frontend", b"Frontend", "FrontendInputs", b"FrontendInputs", "FrontendOpt", b"FrontendOpt", "allowResultArrayRef", b"allowResultArrayRef", "allowResultReturn", b"allowResultReturn"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -50,6 +50,21 @@ class LLBBridgeStub:
                 request_serializer=proto_dot_buildkit_dot_gateway__pb2.ReturnRequest.SerializeToString,
                 response_deserializer=proto_dot_buildkit_dot_gateway__pb2.ReturnResponse.FromString,
                 _registered_method=True)
+        self.Evaluate = channel.unary_unary(
+                '/moby.buildkit.v1.frontend.LLBBridge/Evaluate',
+                request_serializer=proto_dot_buildkit_dot_gateway__pb2.EvaluateRequest.SerializeToString,
+                response_deserializer=proto_dot_buildkit_dot_gateway__pb2.EvaluateResponse.FromString,
+                _registered_method=True)
+        self.StatFile = channel.unary_unary(
+                '/moby.buildkit.v1.frontend.LLBBridge/StatFile',
+                request_serializer=proto_dot_buildkit_dot_gateway__pb2.StatFileRequest.SerializeToString,
+                response_deserializer=proto_dot_buildkit_dot_gateway__pb2.StatFileResponse.FromString,
+                _registered_method=True)
+        self.ReadFile = channel.unary_unary(
+                '/moby.buildkit.v1.frontend.LLBBridge/ReadFile',
+                request_serializer=proto_dot_buildkit_dot_gateway__pb2.ReadFileRequest.SerializeToString,
+                response_deserializer=proto_dot_buildkit_dot_gateway__pb2.ReadFileResponse.FromString,
+                _registered_method=True)
 
 
 class LLBBridgeServicer:
@@ -74,6 +89,24 @@ class LLBBridgeServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Evaluate(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def StatFile(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReadFile(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_LLBBridgeServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -91,6 +124,21 @@ def add_LLBBridgeServicer_to_server(servicer, server):
                     servicer.Return,
                     request_deserializer=proto_dot_buildkit_dot_gateway__pb2.ReturnRequest.FromString,
                     response_serializer=proto_dot_buildkit_dot_gateway__pb2.ReturnResponse.SerializeToString,
+            ),
+            'Evaluate': grpc.unary_unary_rpc_method_handler(
+                    servicer.Evaluate,
+                    request_deserializer=proto_dot_buildkit_dot_gateway__pb2.EvaluateRequest.FromString,
+                    response_serializer=proto_dot_buildkit_dot_gateway__pb2.EvaluateResponse.SerializeToString,
+            ),
+            'StatFile': grpc.unary_unary_rpc_method_handler(
+                    servicer.StatFile,
+                    request_deserializer=proto_dot_buildkit_dot_gateway__pb2.StatFileRequest.FromString,
+                    response_serializer=proto_dot_buildkit_dot_gateway__pb2.StatFileResponse.SerializeToString,
+            ),
+            'ReadFile': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadFile,
+                    request_deserializer=proto_dot_buildkit_dot_gateway__pb2.ReadFileRequest.FromString,
+                    response_serializer=proto_dot_buildkit_dot_gateway__pb2.ReadFileResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -175,6 +223,87 @@ class LLBBridge:
             '/moby.buildkit.v1.frontend.LLBBridge/Return',
             proto_dot_buildkit_dot_gateway__pb2.ReturnRequest.SerializeToString,
             proto_dot_buildkit_dot_gateway__pb2.ReturnResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Evaluate(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/moby.buildkit.v1.frontend.LLBBridge/Evaluate',
+            proto_dot_buildkit_dot_gateway__pb2.EvaluateRequest.SerializeToString,
+            proto_dot_buildkit_dot_gateway__pb2.EvaluateResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def StatFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/moby.buildkit.v1.frontend.LLBBridge/StatFile',
+            proto_dot_buildkit_dot_gateway__pb2.StatFileRequest.SerializeToString,
+            proto_dot_buildkit_dot_gateway__pb2.StatFileResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/moby.buildkit.v1.frontend.LLBBridge/ReadFile',
+            proto_dot_buildkit_dot_gateway__pb2.ReadFileRequest.SerializeToString,
+            proto_dot_buildkit_dot_gateway__pb2.ReadFileResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -36,6 +36,9 @@ class LLBBridgeStub:
     Ping: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.PingRequest, _gateway_pb2.PongResponse]
     Solve: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.SolveRequest, _gateway_pb2.SolveResponse]
     Return: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.ReturnRequest, _gateway_pb2.ReturnResponse]
+    Evaluate: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.EvaluateRequest, _gateway_pb2.EvaluateResponse]
+    StatFile: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.StatFileRequest, _gateway_pb2.StatFileResponse]
+    ReadFile: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.ReadFileRequest, _gateway_pb2.ReadFileResponse]
 
 @_typing.type_check_only
 class LLBBridgeAsyncStub(LLBBridgeStub):
@@ -45,6 +48,9 @@ class LLBBridgeAsyncStub(LLBBridgeStub):
     Ping: _aio.UnaryUnaryMultiCallable[_gateway_pb2.PingRequest, _gateway_pb2.PongResponse]  # type: ignore[assignment]
     Solve: _aio.UnaryUnaryMultiCallable[_gateway_pb2.SolveRequest, _gateway_pb2.SolveResponse]  # type: ignore[assignment]
     Return: _aio.UnaryUnaryMultiCallable[_gateway_pb2.ReturnRequest, _gateway_pb2.ReturnResponse]  # type: ignore[assignment]
+    Evaluate: _aio.UnaryUnaryMultiCallable[_gateway_pb2.EvaluateRequest, _gateway_pb2.EvaluateResponse]  # type: ignore[assignment]
+    StatFile: _aio.UnaryUnaryMultiCallable[_gateway_pb2.StatFileRequest, _gateway_pb2.StatFileResponse]  # type: ignore[assignment]
+    ReadFile: _aio.UnaryUnaryMultiCallable[_gateway_pb2.ReadFileRequest, _gateway_pb2.ReadFileResponse]  # type: ignore[assignment]
 
 class LLBBridgeServicer(metaclass=_abc_1.ABCMeta):
     """Where a client that runs the build's frontend itself, as buildx does, has the Dockerfile built."""
@@ -69,5 +75,26 @@ class LLBBridgeServicer(metaclass=_abc_1.ABCMeta):
         request: _gateway_pb2.ReturnRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_gateway_pb2.ReturnResponse, _abc.Awaitable[_gateway_pb2.ReturnResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def Evaluate(
+        self,
+        request: _gateway_pb2.EvaluateRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_gateway_pb2.EvaluateResponse, _abc.Awaitable[_gateway_pb2.EvaluateResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def StatFile(
+        self,
+        request: _gateway_pb2.StatFileRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_gateway_pb2.StatFileResponse, _abc.Awaitable[_gateway_pb2.StatFileResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def ReadFile(
+        self,
+        request: _gateway_pb2.ReadFileRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_gateway_pb2.ReadFileResponse, _abc.Awaitable[_gateway_pb2.ReadFileResponse]]: ...
 
 def add_LLBBridgeServicer_to_server(servicer: LLBBridgeServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

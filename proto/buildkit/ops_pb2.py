@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18proto/buildkit/ops.proto\x12\x02pb\"\x8a\x01\n\nDefinition\x12\x0b\n\x03\x64\x65\x66\x18\x01 \x03(\x0c\x12.\n\x08metadata\x18\x02 \x03(\x0b\x32\x1c.pb.Definition.MetadataEntry\x1a?\n\rMetadataEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x1d\n\x05value\x18\x02 \x01(\x0b\x32\x0e.pb.OpMetadata:\x02\x38\x01\"=\n\x02Op\x12\x19\n\x06inputs\x18\x01 \x03(\x0b\x32\t.pb.Input\x12\x1c\n\x06source\x18\x03 \x01(\x0b\x32\x0c.pb.SourceOp\"&\n\x05Input\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x03\"\x1e\n\x08SourceOp\x12\x12\n\nidentifier\x18\x01 \x01(\t\"a\n\nOpMetadata\x12&\n\x04\x63\x61ps\x18\x05 \x03(\x0b\x32\x18.pb.OpMetadata.CapsEntry\x1a+\n\tCapsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x08:\x02\x38\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18proto/buildkit/ops.proto\x12\x02pb\"\x8a\x01\n\nDefinition\x12\x0b\n\x03\x64\x65\x66\x18\x01 \x03(\x0c\x12.\n\x08metadata\x18\x02 \x03(\x0b\x32\x1c.pb.Definition.MetadataEntry\x1a?\n\rMetadataEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x1d\n\x05value\x18\x02 \x01(\x0b\x32\x0e.pb.OpMetadata:\x02\x38\x01\"W\n\x02Op\x12\x19\n\x06inputs\x18\x01 \x03(\x0b\x32\t.pb.Input\x12\x1c\n\x06source\x18\x03 \x01(\x0b\x32\x0c.pb.SourceOp\x12\x18\n\x04\x66ile\x18\x04 \x01(\x0b\x32\n.pb.FileOp\"&\n\x05Input\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\r\n\x05index\x18\x02 \x01(\x03\"t\n\x08SourceOp\x12\x12\n\nidentifier\x18\x01 \x01(\t\x12&\n\x05\x61ttrs\x18\x02 \x03(\x0b\x32\x17.pb.SourceOp.AttrsEntry\x1a,\n\nAttrsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\")\n\x06\x46ileOp\x12\x1f\n\x07\x61\x63tions\x18\x02 \x03(\x0b\x32\x0e.pb.FileAction\".\n\nFileAction\x12 \n\x04\x63opy\x18\x04 \x01(\x0b\x32\x12.pb.FileActionCopy\"n\n\x0e\x46ileActionCopy\x12\x0b\n\x03src\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x65st\x18\x02 \x01(\t\x12\x17\n\x0f\x64irCopyContents\x18\x06 \x01(\x08\x12(\n attemptUnpackDockerCompatibility\x18\x07 \x01(\x08\"a\n\nOpMetadata\x12&\n\x04\x63\x61ps\x18\x05 \x03(\x0b\x32\x18.pb.OpMetadata.CapsEntry\x1a+\n\tCapsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x08:\x02\x38\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,6 +33,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_DEFINITION_METADATAENTRY']._loaded_options = None
   _globals['_DEFINITION_METADATAENTRY']._serialized_options = b'8\001'
+  _globals['_SOURCEOP_ATTRSENTRY']._loaded_options = None
+  _globals['_SOURCEOP_ATTRSENTRY']._serialized_options = b'8\001'
   _globals['_OPMETADATA_CAPSENTRY']._loaded_options = None
   _globals['_OPMETADATA_CAPSENTRY']._serialized_options = b'8\001'
   _globals['_DEFINITION']._serialized_start=33
@@ -40,13 +42,21 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DEFINITION_METADATAENTRY']._serialized_start=108
   _globals['_DEFINITION_METADATAENTRY']._serialized_end=171
   _globals['_OP']._serialized_start=173
-  _globals['_OP']._serialized_end=234
-  _globals['_INPUT']._serialized_start=236
-  _globals['_INPUT']._serialized_end=274
-  _globals['_SOURCEOP']._serialized_start=276
-  _globals['_SOURCEOP']._serialized_end=306
-  _globals['_OPMETADATA']._serialized_start=308
-  _globals['_OPMETADATA']._serialized_end=405
-  _globals['_OPMETADATA_CAPSENTRY']._serialized_start=362
-  _globals['_OPMETADATA_CAPSENTRY']._serialized_end=405
+  _globals['_OP']._serialized_end=260
+  _globals['_INPUT']._serialized_start=262
+  _globals['_INPUT']._serialized_end=300
+  _globals['_SOURCEOP']._serialized_start=302
+  _globals['_SOURCEOP']._serialized_end=418
+  _globals['_SOURCEOP_ATTRSENTRY']._serialized_start=374
+  _globals['_SOURCEOP_ATTRSENTRY']._serialized_end=418
+  _globals['_FILEOP']._serialized_start=420
+  _globals['_FILEOP']._serialized_end=461
+  _globals['_FILEACTION']._serialized_start=463
+  _globals['_FILEACTION']._serialized_end=509
+  _globals['_FILEACTIONCOPY']._serialized_start=511
+  _globals['_FILEACTIONCOPY']._serialized_end=621
+  _globals['_OPMETADATA']._serialized_start=623
+  _globals['_OPMETADATA']._serialized_end=720
+  _globals['_OPMETADATA_CAPSENTRY']._serialized_start=677
+  _globals['_OPMETADATA_CAPSENTRY']._serialized_end=720
 # @@protoc_insertion_point(module_scope)

@@ -1,88 +1,92 @@
-"""Docker Compose's own binary: the build client that buildx is, as a package of PyPI has it."""
+"""The stock clients of BuildKit's protocol: buildx, and Compose, which calls it."""
 
 import json
 import os
-import shutil
+import re
 import subprocess
-import sys
-import tarfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
-import pytest
-
-from tests.e2e.cluster import ROOT, Cluster
-
-_PACKAGE = "compose-go==2.40.3"
-_KEPT = ROOT / "build" / "compose"
-
-
-def compose_binary() -> Path:
-    """Return it, fetched once; skips the test where it cannot be had."""
-    binary = _KEPT / "docker-compose"
-    if not binary.exists():
-        _KEPT.mkdir(parents=True, exist_ok=True)
-        command = [sys.executable, "-m", "pip", "download", "-q", "--no-deps", "-d", str(_KEPT)]
-        done = subprocess.run(
-            [*command, "--no-binary", ":all:", _PACKAGE],
-            capture_output=True,
-            text=True,
-            timeout=150,
-            check=False,
-        )
-        archives = sorted(_KEPT.glob("compose_go-*.tar.gz"))
-        if not archives:
-            pytest.skip(f"{_PACKAGE} cannot be had here: {done.stderr[-200:]}")
-        with tarfile.open(archives[0]) as archive:
-            member = next(m for m in archive if m.name.endswith("/src/compose/docker-compose"))
-            content = archive.extractfile(member)
-            assert content is not None
-            unfinished = _KEPT / f"{binary.name}.{os.getpid()}"  # others may be at it, too
-            with unfinished.open("wb") as file:
-                shutil.copyfileobj(content, file)
-        unfinished.chmod(0o755)
-        unfinished.rename(binary)
-        archives[0].unlink(missing_ok=True)
-    return binary
+from tests.e2e.cluster import Cluster
+from tests.tools import tool
 
 
 class BuildKitClient:
-    """Builds with BuildKit's protocol on a host, by `docker compose build`."""
+    """Builds on one host. `config` is an empty directory that stands for `~/.docker`.
 
-    def __init__(self, binary: Path, host: str) -> None:
-        self._binary = binary
-        self._host = host
+    The progress and errors are in `stderr`.
+    """
+
+    def __init__(self, cluster: Cluster, host: str, config: Path) -> None:
+        self.config = config
+        self._buildx = tool("docker-buildx")
+        (config / "cli-plugins").mkdir()
+        (config / "cli-plugins" / "docker-buildx").symlink_to(self._buildx)
+        self.environment = {
+            "PATH": os.environ["PATH"],
+            "DOCKER_HOST": cluster.hosts[host]["docker_host"],
+            "DOCKER_CONFIG": str(config),
+            "BUILDKIT_PROGRESS": "plain",
+        }
+
+    def run(
+        self, *command: str | Path, cwd: Path | None = None, stdin: IO[bytes] | None = None
+    ) -> subprocess.CompletedProcess[str]:
+        """Run a program that talks to the host."""
+        return subprocess.run(
+            command,
+            cwd=cwd,
+            env=self.environment,
+            stdin=stdin or subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=False,
+        )
+
+    def buildx(self, *words: str, cwd: Path | None = None) -> str:
+        """Run a command of buildx that must succeed, and return all its output."""
+        done = self.run(self._buildx, *words, cwd=cwd)
+        assert done.returncode == 0, done.stderr
+        return done.stdout + done.stderr
 
     def build(
-        self, context: Path, tag: str, *flags: str, project: Any = None, **build: Any
+        self, context: Path | str, tag: str, *flags: str
     ) -> subprocess.CompletedProcess[str]:
-        """Build a directory.
+        """Build a context; `tag` may be empty."""
+        return self.run(*self._command(context, tag, *flags))
 
-        `build` are further keys of the service's `build`, `project` those of the Compose file.
-        """
-        with self.running(context, tag, *flags, project=project, **build) as running:
-            stdout, stderr = running.communicate(timeout=120)
-            return subprocess.CompletedProcess([], running.returncode, stdout, stderr)
+    def metadata(self, context: Path | str, tag: str, *flags: str) -> dict[str, Any]:
+        """Build a context, which must succeed, and return what `--metadata-file` gets."""
+        file = self.config / "metadata.json"
+        done = self.build(context, tag, f"--metadata-file={file}", *flags)
+        assert done.returncode == 0, done.stderr
+        return dict(json.loads(file.read_text()))
 
+    @contextmanager
     def running(
-        self, context: Path, tag: str, *flags: str, project: Any = None, **build: Any
-    ) -> subprocess.Popen[str]:
-        """Start the same and return at once."""
-        service = {"image": tag, "build": {"context": str(context), **build}}
-        file = context.parent / f"{context.name}.json"
-        file.write_text(
-            json.dumps({"name": "built", "services": {"it": service}, **(project or {})})
-        )
-        return subprocess.Popen(
-            [str(self._binary), "-f", str(file), "--progress", "plain", "build", *flags],
-            env={**os.environ, "DOCKER_HOST": self._host, "COMPOSE_BAKE": "false"},
+        self, context: Path | str, tag: str, *flags: str
+    ) -> Iterator[subprocess.Popen[str]]:
+        """Start a build; the client is killed at the end of the block."""
+        with subprocess.Popen(
+            self._command(context, tag, *flags),
+            env=self.environment,
             stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
-        )
+        ) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    def _command(self, context: Path | str, tag: str, *flags: str) -> list[str | Path]:
+        return [self._buildx, "build", *(("-t", tag) if tag else ()), *flags, context]
 
 
-def buildkit_client(cluster: Cluster, host: str = "m1") -> BuildKitClient:
-    """Return a client of one host."""
-    return BuildKitClient(compose_binary(), cluster.hosts[host]["docker_host"])
+def cached_steps(progress: str) -> dict[str, bool]:
+    """Return each RUN and COPY of a build's progress, and whether it was cached."""
+    steps = re.findall(r"^(#\d+) \[.*?\] ((?:RUN|COPY) .*)", progress, re.MULTILINE)
+    return {step: f"{number} CACHED" in progress for number, step in steps}

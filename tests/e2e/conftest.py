@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster, build_images
 
 IMAGES = ("busybox-latest", "demo-sleep-1", "demo-web-1", "demo-web-2", "demo-fail-1")
@@ -47,3 +48,9 @@ def host(shared_host: Cluster) -> Cluster:
     while "Deleted" in shared_host.docker("m1", "system", "prune", "-f", "--volumes"):
         continue  # an image's parents are dangling once it is gone
     return shared_host
+
+
+@pytest.fixture
+def client(host: Cluster, tmp_path_factory: pytest.TempPathFactory) -> BuildKitClient:
+    """buildx for that host, as a user has it who has never built there."""
+    return BuildKitClient(host, "m1", tmp_path_factory.mktemp("docker"))

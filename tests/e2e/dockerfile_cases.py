@@ -144,7 +144,7 @@ REFUSALS = [
     ("FROM busybox\nCOPY deep /etc/passwd", "cannot copy to non-directory"),
     ("FROM busybox\nARG i=busybox\nCOPY --from=$i / /x", "variables are not replaced"),
     ("FROM busybox\nCOPY https://h/x /x", "use ADD"),
-    ("FROM busybox\nADD git@h:x.git /x", "no SSH keys"),
+    ("FROM busybox\nADD git@127.0.0.1:x.git /x", "no SSH keys"),
     ("FROM busybox\nADD --checksum=sha256:00 a.txt /x", "--checksum needs"),
     ('FROM busybox\nARG a\nENV b="${a:?must be given}"', "a: must be given"),
     ("FROM --platform=$none busybox", "the platform is empty"),
@@ -171,6 +171,6 @@ REMOTE = [
 REMOTE_REFUSALS = [
     ("ADD --checksum=sha256:{commit} {url}/a.txt /x", "has the checksum sha256:{digest}"),
     ("ADD --checksum={commit} {url}/x.git /x", "has commit"),
-    ("ADD {url}/x.git?submodules=1 /x", "'submodules=1' is not supported"),
+    ("ADD {url}/x.git?depth=1 /x", "'depth=1' is not supported"),
     ("ADD {url}/none /x", "404"),
 ]

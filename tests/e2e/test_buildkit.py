@@ -1,11 +1,13 @@
-"""Builds by BuildKit's protocol, with Docker Compose's own client."""
+"""Builds by BuildKit's protocol, with buildx."""
 
+import json
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.buildkit_client import BuildKitClient, buildkit_client
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.buildkit_client import BuildKitClient
+from tests.e2e.cluster import Cluster
+from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
@@ -20,11 +22,6 @@ CMD cat said; find context -type f | sort; stat -c %a context/run; readlink cont
 """
 
 
-@pytest.fixture(scope="module")
-def client(host: Cluster) -> BuildKitClient:
-    return buildkit_client(host)
-
-
 def test_an_image_and_its_progress(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -37,17 +34,17 @@ def test_an_image_and_its_progress(
     (tmp_path / "run").write_text("2")
     (tmp_path / "run").chmod(0o750)
     (tmp_path / "link").symlink_to("run")
-    done = client.build(tmp_path, "kit:1", args={"greeting": "hi"})
+    done = client.run("docker", "build", "-tkit:1", "--build-arg=greeting=hi", tmp_path)
     assert done.returncode == 0, done.stderr
-    assert "RUN echo $greeting > /said" in done.stdout
-    assert "to stderr" in done.stdout
+    assert "RUN echo $greeting > /said" in done.stderr
+    assert "to stderr" in done.stderr
     assert host.docker("m1", "run", "--rm", "kit:1").splitlines() == [
         "hi",
         *("context/.dockerignore", "context/Dockerfile", "context/deep/empty"),
         *("context/größe", "context/run", "750", "run"),
     ]
-    again = client.build(tmp_path, "kit:1", args={"greeting": "hi"})
-    assert again.stdout.count("CACHED") >= 3
+    again = client.run("docker", "build", "-tkit:1", "--build-arg=greeting=hi", tmp_path)
+    assert again.stderr.count("CACHED") >= 3
 
 
 def test_a_failed_build_is_no_success(
@@ -59,7 +56,7 @@ def test_a_failed_build_is_no_success(
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN echo last words; exit 7\n")
     done = client.build(tmp_path, "kit:old")
     assert done.returncode != 0
-    assert "last words" in done.stdout + done.stderr
+    assert "last words" in done.stderr
     assert "did not complete successfully: exit code: 7" in done.stderr
     assert host.docker("m1", "run", "--rm", "kit:old") == "old"
 
@@ -68,18 +65,56 @@ def test_what_is_not_supported_is_refused_by_name(
     client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\n")
-    done = client.build(
-        tmp_path, "kit:2", additional_contexts={"other": "oci-layout://x@sha256:" + "0" * 64}
-    )
+    for flag, said in (
+        ("--call=outline", "--call=outline is not supported"),
+        ("--sbom=true", "Attestations are not supported"),
+        ("--build-arg=BUILDKIT_SYNTAX=my/language", "syntax my/language is not supported"),
+        ("--cache-to=type=s3", "--cache-to type=s3 is not supported"),
+    ):
+        assert said in client.build(tmp_path, "kit:2", flag).stderr
+    (tmp_path / "Dockerfile.rego").write_text('package docker\ndecision := {"allow": false}\n')
+    done = client.build(tmp_path, "kit:2")
     assert done.returncode != 0
-    assert "build context other" in done.stderr
+    assert "source policies" in done.stderr
 
 
-def test_a_client_that_leaves_ends_its_build(
-    host: Cluster, client: BuildKitClient, tmp_path: Path
+def test_checks_without_a_build(client: BuildKitClient, tmp_path: Path) -> None:
+    (tmp_path / "Dockerfile").write_text("FROM busybox as a\nRUN exit 3\n")
+    done = client.build(tmp_path, "", "--check")
+    assert done.returncode == 1
+    assert "WARNING: FromAsCasing" in done.stdout
+    assert "1 | >>> FROM busybox as a" in done.stdout
+    skip = "--build-arg=BUILDKIT_DOCKERFILE_CHECK=skip=all"
+    assert "no warnings found" in client.buildx("build", "--check", skip, str(tmp_path))
+
+
+@pytest.mark.parametrize("program", ["bake", "compose"])
+def test_services_that_share_a_directory_and_build_on_each_other(
+    host: Cluster, client: BuildKitClient, tmp_path: Path, program: str
 ) -> None:
-    (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN sleep 1000\n")
-    with client.running(tmp_path, "kit:3") as building:
-        eventually(lambda: host.docker("m1", "ps", "-q"), bool)
-        building.terminate()
-    eventually(lambda: host.docker("m1", "ps", "-aq", "-f", "status=running"), lambda s: not s)
+    (tmp_path / "text").write_text(program)
+    (tmp_path / "Dockerfile").write_text(
+        "FROM busybox AS one\nCOPY text /1\nFROM busybox AS two\nCOPY text /2\n"
+    )
+    other = {"additional_contexts": {"busybox": "service:one"}}
+    services = {
+        "one": {"image": "kit:one", "build": {"context": ".", "target": "one"}},
+        "two": {"image": "kit:two", "build": {"context": ".", **other}},
+    }
+    (tmp_path / "compose.yaml").write_text(json.dumps({"services": services}))
+    if program == "bake":
+        client.buildx("bake", cwd=tmp_path)
+    else:
+        if "v0.0.0" in client.buildx("version"):
+            pytest.skip("Compose refuses this buildx, which was built without its version")
+        done = client.run(tool("docker-compose"), "build", cwd=tmp_path)
+        assert done.returncode == 0, done.stderr
+    assert host.docker("m1", "run", "--rm", "kit:two", "cat", "/1", "/2") == program * 2
+
+
+def test_the_builder_describes_itself(host: Cluster, client: BuildKitClient) -> None:
+    platform = host.docker("m1", "version", "-f", "{{.Server.Os}}/{{.Server.Arch}}")
+    for command in ("ls", "inspect"):
+        said = client.buildx(command)
+        assert "running" in said
+        assert platform in said

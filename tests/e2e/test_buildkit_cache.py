@@ -5,8 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.buildkit_client import buildkit_client
-from tests.e2e.buildkit_outputs_client import Built, Output, OutputsClient
+from tests.e2e.buildkit_client import BuildKitClient, cached_steps
 from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import registry_on
 
@@ -24,11 +23,6 @@ COPY --from=made /never-the-same /
 
 
 @pytest.fixture(scope="module")
-def client(host: Cluster) -> OutputsClient:
-    return OutputsClient(host.hosts["m1"]["docker_host"])
-
-
-@pytest.fixture(scope="module")
 def registry(host: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with registry_on(host, "m1", tmp_path_factory.mktemp("registry")) as address:
         yield address
@@ -43,10 +37,8 @@ def context(tmp_path: Path) -> Path:
     return found
 
 
-def forget(host: Cluster, built: Built) -> None:
+def forget(host: Cluster, image: str) -> None:
     """Remove a built image and the cache."""
-    assert not built.error
-    image = built.facts["containerimage.config.digest"]
     host.docker("m1", "rmi", "-f", image)
     while "Deleted" in host.docker("m1", "image", "prune", "-f"):
         pass
@@ -55,48 +47,43 @@ def forget(host: Cluster, built: Built) -> None:
 
 @pytest.mark.parametrize("kind", ["registry", "local"])
 def test_the_cache_of_all_stages(
-    host: Cluster, client: OutputsClient, context: Path, registry: str, kind: str
+    host: Cluster, client: BuildKitClient, context: Path, registry: str, kind: str
 ) -> None:
-    image = Output("image", {"name": "cached"})
-    directory = context.parent / "cache"
-    to, source = {"ref": f"{registry}/cache:1"}, {"ref": f"{registry}/cache:1"}
+    to = source = f"type=registry,ref={registry}/cache:1"
     if kind == "local":
-        directory.mkdir()
-        to, source = {"dest": str(directory)}, {"src": str(directory)}
-    first = client.build(context, image, cache_to=[(kind, {"mode": "max", **to})])
-    forget(host, first)
-    if kind == "local":
-        source["digest"] = first.manifest["digest"]
-    again = client.build(context, image, cache_from=[(kind, source)])
-    assert again.facts["containerimage.digest"] == first.facts["containerimage.digest"]
-    steps = [cached for name, cached in again.steps if "RUN" in name or "COPY" in name]
-    assert steps == [True] * 4
-    forget(host, again)
+        to, source = (f"type=local,{key}={context.parent}/cache" for key in ("dest", "src"))
+    image = client.metadata(context, "cached", f"--cache-to={to},mode=max")[
+        "containerimage.digest"
+    ]
+    forget(host, image)
+    again = client.build(context, "cached", f"--cache-from={source}")
+    assert list(cached_steps(again.stderr).values()) == [True] * 4
+    assert host.docker("m1", "inspect", "-f", "{{.Id}}", "cached") == image
+    forget(host, image)
 
 
 def test_an_image_is_the_cache_of_its_own_steps(
-    host: Cluster, context: Path, registry: str
+    host: Cluster, client: BuildKitClient, context: Path, registry: str
 ) -> None:
-    """By Compose, whose client refuses a cache if it thinks that the engine has none."""
-    compose, name = buildkit_client(host), f"{registry}/inline:1"
+    name = f"{registry}/inline:1"
     (context / "Dockerfile").write_text("FROM busybox\nRUN head -c 9 /dev/urandom > /random\n")
-    done = compose.build(context, name, "--push", cache_to=["type=inline"])
+    done = client.build(context, name, "--push", "--cache-to=type=inline")
     assert done.returncode == 0, done.stderr
     first = host.docker("m1", "inspect", "-f", "{{.Id}}", name)
     host.docker("m1", "rmi", name)
-    done = compose.build(
-        context, name, cache_from=[name], cache_to=[f"type=registry,ref={registry}/other:1"]
-    )
-    assert "CACHED" in done.stdout, done.stderr
+    done = client.build(context, name, f"--cache-from={name}", f"--cache-to={registry}/other:1")
+    assert "CACHED" in done.stderr, done.stderr
     assert host.docker("m1", "inspect", "-f", "{{.Id}}", name) == first
 
 
 def test_a_cache_that_is_not_there_fails_nothing(
-    client: OutputsClient, context: Path, registry: str
+    client: BuildKitClient, context: Path, registry: str
 ) -> None:
-    places = [("registry", {"ref": f"{registry}/nothing:1"})]
-    built = client.build(context, cache_from=places)
-    assert not built.error
-    assert client.build(context, cache_to=[("azblob", {})]).error.startswith(
-        "--cache-to type=azblob"
+    unwritable = f"--cache-to=type=local,dest={context.parent}/größe"
+    done = client.build(
+        context, "", f"--cache-from={registry}/nothing:1", f"{unwritable},ignore-error=true"
     )
+    assert done.returncode == 0, done.stderr
+    done = client.build(context, "", unwritable)
+    assert done.returncode != 0
+    assert "use a path of ASCII characters" in done.stderr

@@ -1,21 +1,16 @@
 """Files for builds of BuildKit's clients: which travel, and from where."""
 
-import re
+import fcntl
+import signal
 import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.buildkit_client import BuildKitClient, buildkit_client
-from tests.e2e.buildkit_outputs_client import Output, OutputsClient
-from tests.e2e.cluster import Cluster
+from tests.e2e.buildkit_client import BuildKitClient, cached_steps
+from tests.e2e.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
-
-
-@pytest.fixture(scope="module")
-def client(host: Cluster) -> BuildKitClient:
-    return buildkit_client(host)
 
 
 def test_only_needed_files_travel(
@@ -32,8 +27,7 @@ def test_only_needed_files_travel(
     )
     done = client.build(tmp_path, "files:1")
     assert done.returncode == 0, done.stderr
-    [size] = re.findall(r"transferring context: ([\d.]+)kB .*done", done.stdout)
-    assert float(size) < 20
+    assert "transferring context: 2B" in done.stderr
     assert host.docker("m1", "run", "--rm", "files:1").split() == ["two.txt"]
 
 
@@ -49,7 +43,7 @@ def test_triggers_of_a_base_image_get_all_files(
     done = client.build(tmp_path, "files:2")
     assert done.returncode == 0, done.stderr
     assert host.docker("m1", "run", "--rm", "files:2").split() == ["Dockerfile", "one"]
-    assert "3/4] ONBUILD RUN echo trigger" in done.stdout
+    assert "3/4] ONBUILD RUN echo trigger" in done.stderr
 
 
 def test_named_contexts(host: Cluster, client: BuildKitClient, tmp_path: Path) -> None:
@@ -72,7 +66,8 @@ def test_named_contexts(host: Cluster, client: BuildKitClient, tmp_path: Path) -
         "second": str(other),
         "named:3": str(other),
     }
-    done = client.build(main, "files:3", additional_contexts=contexts)
+    flags = [f"--build-context={name}={value}" for name, value in contexts.items()]
+    done = client.build(main, "files:3", *flags)
     assert done.returncode == 0, done.stderr
     assert host.docker("m1", "run", "--rm", "files:3").splitlines() == [
         *("replaced", "from elsewhere", "from elsewhere", "text"),
@@ -84,27 +79,61 @@ def test_hosts_and_networks(host: Cluster, client: BuildKitClient, tmp_path: Pat
         "FROM busybox\nRUN ip route | sed -n 's/default via \\([0-9.]*\\).*/\\1/p' > /gateway\n"
         "RUN cat /etc/hosts > /hosts\nCMD cat gateway hosts\n"
     )
-    hosts = ["outside:host-gateway", "other=10.1.2.3"]
-    done = client.build(tmp_path, "files:5", extra_hosts=hosts)
+    hosts = ["--add-host=outside:host-gateway", "--add-host=other=10.1.2.3"]
+    done = client.build(tmp_path, "files:5", *hosts)
     assert done.returncode == 0, done.stderr
     gateway, *found = host.docker("m1", "run", "--rm", "files:5").splitlines()
     assert f"{gateway}\toutside" in found
     assert "10.1.2.3\tother" in found
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN ! ip link | grep eth0\n")
-    assert client.build(tmp_path, "files:6", network="none").returncode == 0
+    assert client.build(tmp_path, "files:6", "--network=none").returncode == 0
 
 
-def test_the_result_of_another_build(host: Cluster, tmp_path: Path) -> None:
-    """The client gives an id, with a platform behind the context's name."""
-    (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN echo first > /text\n")
-    client = OutputsClient(host.hosts["m1"]["docker_host"])
-    first = client.build(tmp_path, Output("moby", {"name": "files:7"}))
-    image_id = first.facts["containerimage.config.digest"]
-    (tmp_path / "Dockerfile").write_text("FROM busybox\nCMD cat /text\n")
-    attributes = {"context:busybox::linux/amd64": f"docker-image://{image_id}"}
-    done = client.build(tmp_path, Output("moby", {"name": "files:7"}), attributes=attributes)
-    assert not done.error
-    assert host.docker("m1", "run", "--rm", "files:7") == "first"
+def test_only_changed_files_travel_again(
+    host: Cluster, client: BuildKitClient, tmp_path: Path
+) -> None:
+    (tmp_path / "Dockerfile").write_text("FROM busybox\nCOPY . /all\n")
+    for number in range(300):
+        (tmp_path / f"{number}.txt").write_text("old\n")
+    client.metadata(tmp_path, "files:7")
+    assert cached_steps(client.build(tmp_path, "files:7").stderr) == {"COPY . /all": True}
+    (tmp_path / "1.txt").unlink()
+    (tmp_path / "2.txt").write_text("new\n")
+    assert "transferring context: 4B" in client.build(tmp_path, "files:7").stderr
+    found = host.docker("m1", "run", "--rm", "files:7", "sh", "-c", "cat /all/*.txt")
+    assert sorted(found.split()) == ["new"] + ["old"] * 298
+
+
+@pytest.mark.parametrize("who_dies", ["client", "agent"])
+def test_half_a_transfer_leaves_nothing(
+    host: Cluster, client: BuildKitClient, tmp_path: Path, who_dies: str
+) -> None:
+    (tmp_path / "Dockerfile").write_text("FROM busybox\nCOPY . /all\n")
+    held = tmp_path / "held"
+    held.write_text("old")
+    client.buildx("prune", "-f")
+    old = client.metadata(tmp_path, "files:9")["containerimage.digest"]
+    held.write_text(who_dies)
+    state = host.run_directory("m1").with_name("state")
+    with held.open() as file:
+        # A lease makes the client wait when it opens the file. Its signal must be harmless.
+        fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
+        fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+        with client.running(tmp_path, "files:9") as building:
+            eventually(
+                lambda: fcntl.fcntl(file, fcntl.F_GETLEASE), lambda kind: kind != fcntl.F_WRLCK
+            )
+            if who_dies == "agent":
+                host.sandbox("kill", "m1", "agent")
+            else:
+                building.kill()
+    eventually(
+        lambda: [*state.glob("tmp/*"), *state.glob("build-caches/*")], lambda left: not left
+    )
+    eventually(lambda: host.run("m1", "ps").returncode, lambda code: code == 0)
+    assert host.docker("m1", "inspect", "-f", "{{.Id}}", "files:9") == old
+    client.metadata(tmp_path, "files:9")
+    assert host.docker("m1", "run", "--rm", "files:9", "cat", "/all/held") == who_dies
 
 
 def test_contexts_from_a_server(host: Cluster, client: BuildKitClient, tmp_path: Path) -> None:
@@ -127,27 +156,27 @@ def test_contexts_from_a_server(host: Cluster, client: BuildKitClient, tmp_path:
     network = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
     address = f"http://{host.docker('m1', 'inspect', '-f', network, server)}"
     try:
-        done = OutputsClient(host.hosts["m1"]["docker_host"]).build(
-            tmp_path,
-            Output("moby", {"name": "files:8"}),
-            attributes={
-                "context": f"{address}/all.tgz",
-                "context:archive": f"{address}/all.tgz",
-                "context:single": f"{address}/file",
-            },
+        named = (
+            f"--build-context=archive={address}/all.tgz",
+            f"--build-context=single={address}/file",
         )
+        image = client.metadata(f"{address}/all.tgz", "files:8", *named)[
+            "containerimage.digest"
+        ]
+        with (served / "all.tgz").open("rb") as archive:
+            piped = client.run("docker", "build", "-q", *named, "-", stdin=archive)
+        assert piped.stdout.strip() == image, piped.stderr
+        done = client.build(remote, "", f"--file={address}/file")
+        assert ">>> single" in done.stderr  # read as a Dockerfile
     finally:
         host.docker("m1", "rm", "-f", server)
-    assert not done.error
     assert host.docker("m1", "run", "--rm", "files:8").split() == ["remote", "remote", "single"]
 
 
-def test_stages_without_the_cache(host: Cluster, tmp_path: Path) -> None:
+def test_stages_without_the_cache(client: BuildKitClient, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text(
         "FROM busybox AS one\nRUN echo 1 > /1\nFROM busybox\nRUN echo 2\nCOPY --from=one /1 /\n"
     )
-    client = OutputsClient(host.hosts["m1"]["docker_host"])
-    assert not client.build(tmp_path).error
-    built = client.build(tmp_path, attributes={"no-cache": "one"})
-    assert dict(built.steps)["[one 2/2] RUN echo 1 > /1"] is False
-    assert dict(built.steps)["[stage-1 2/3] RUN echo 2"] is True
+    client.metadata(tmp_path, "")
+    steps = cached_steps(client.build(tmp_path, "", "--no-cache-filter=one").stderr)
+    assert (steps["RUN echo 1 > /1"], steps["RUN echo 2"]) == (False, True)

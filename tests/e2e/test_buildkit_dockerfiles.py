@@ -8,11 +8,10 @@ import tarfile
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from tests.e2e.buildkit_client import BuildKitClient, buildkit_client
+from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster
 from tests.e2e.dockerfile_cases import (
     COMMANDS,
@@ -45,13 +44,11 @@ _REPOSITORY = """
 git init -q work; cd work; git config user.name a; git config user.email a@b
 mkdir sub; touch sub/old; git add .; git commit -qm a; git tag v1; touch new; git add .
 git commit -qm b; git clone -q --bare . ../x.git; cd ../x.git; git update-server-info
-git rev-parse --short v1
+export GIT_COMMITTER_DATE=2024-01-01T00:00Z; git rev-parse --short v1
+cd ../work; printf 'FROM busybox\\nCOPY . /git\\n' > sub/Dockerfile; git add .; git commit -qm c
+echo '{"target": {"default": {"context": "sub", "tags": ["cases:baked"]}}}' > docker-bake.json
+git add .; git commit -qm d; git push -q ../x.git HEAD:app; git -C ../x.git update-server-info
 """
-
-
-@pytest.fixture(scope="module")
-def client(host: Cluster) -> BuildKitClient:
-    return buildkit_client(host)
 
 
 @pytest.fixture
@@ -79,18 +76,16 @@ def look(host: Cluster, image: str, cases: Sequence[Case]) -> None:
     }
 
 
-def build(client: BuildKitClient, context: Path, name: str, text: str, **options: Any) -> str:
+def build(client: BuildKitClient, context: Path, name: str, text: str, *flags: str) -> str:
     """Build a Dockerfile and return the progress.
 
     It is outside the context, so that several can be built at once.
     """
     file = context.parent / f"{name}.Dockerfile"
     file.write_text(text)
-    directory = context.parent / name
-    directory.symlink_to(context)
-    done = client.build(directory, f"cases:{name}", dockerfile=str(file), **options)
+    done = client.build(context, f"cases:{name}", f"--file={file}", *flags)
     assert done.returncode == 0, done.stderr
-    return done.stdout
+    return done.stderr
 
 
 def test_files(host: Cluster, client: BuildKitClient, context: Path) -> None:
@@ -114,8 +109,6 @@ def test_commands_and_settings(host: Cluster, client: BuildKitClient, context: P
     assert "WARN: MultipleInstructionsDisallowed: a later CMD" in progress
     look(host, "cases:commands", COMMANDS)
     config = json.loads(host.docker("m1", "inspect", "cases:commands"))[0]["Config"]
-    labels = config["Labels"].items()
-    config["Labels"] = {name: v for name, v in labels if not name.startswith("com.docker.")}
     assert {key: config[key] for _, key, _ in SETTINGS} == {
         key: value for _, key, value in SETTINGS
     }
@@ -124,12 +117,8 @@ def test_commands_and_settings(host: Cluster, client: BuildKitClient, context: P
 def test_variables(host: Cluster, client: BuildKitClient, context: Path) -> None:
     lines = ["ARG one=1", "ARG outside=$one-2", "FROM --platform=$BUILDPLATFORM busybox"]
     lines += [case.dockerfile for case in VARIABLES]
-    given = {"given": "from the client"}
-    build(
-        *(client, context, "variables", "\n".join(lines)),
-        args=given,
-        platforms=["linux/arm64"],
-    )
+    flags = ("--build-arg=given=from the client", "--platform=linux/arm64")
+    build(client, context, "variables", "\n".join(lines), *flags)
     look(host, "cases:variables", VARIABLES)
 
 
@@ -139,11 +128,9 @@ def refusals(
     """Build Dockerfiles that must fail; return what is said of those that say it wrongly."""
 
     def refusal(number: int) -> str:
-        directory = context.parent / f"refused{number}"
-        directory.symlink_to(context)
         file = context.parent / f"{number}.Dockerfile"
         file.write_text(cases[number][0])
-        done = client.build(directory, "cases:refused", dockerfile=str(file))
+        done = client.build(context, "cases:refused", f"--file={file}")
         return "built" if done.returncode == 0 else done.stderr
 
     with ThreadPoolExecutor(4) as pool:
@@ -184,3 +171,16 @@ def test_remote_sources(
         for text, part in REMOTE_REFUSALS
     ]
     assert refusals(client, context, cases) == {}
+
+
+def test_a_repository_as_the_context(
+    host: Cluster, client: BuildKitClient, server: dict[str, str]
+) -> None:
+    url = f"{server['url']}/x.git"
+    client.metadata(f"{url}?branch=app&subdir=sub", "cases:git")
+    assert host.docker("m1", "run", "--rm", "cases:git", "ls", "/git") == "Dockerfile\nold"
+    client.buildx("bake", "--no-cache", f"{url}#app")
+    first, second = host.docker(
+        "m1", "inspect", "-f{{.Id}}", "cases:git", "cases:baked"
+    ).split()
+    assert first == second

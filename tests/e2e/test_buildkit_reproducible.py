@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.buildkit_outputs_client import Output, OutputsClient
+from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
@@ -29,12 +29,6 @@ RUN --mount=type=cache,target=/c/d --mount=type=bind,target=/context cp /context
 RUN stat -c %Y /in/given > /seen; echo $SOURCE_DATE_EPOCH >> /seen
 """
 EDITED = 1_700_000_000
-NO_CACHE = {"no-cache": ""}
-
-
-@pytest.fixture(scope="module")
-def client(host: Cluster) -> OutputsClient:
-    return OutputsClient(host.hosts["m1"]["docker_host"])
 
 
 @pytest.fixture
@@ -60,13 +54,11 @@ def times(archive: Path) -> dict[str, int]:
 
 
 def test_the_same_image_again(
-    host: Cluster, client: OutputsClient, context: Path, tmp_path: Path
+    host: Cluster, client: BuildKitClient, context: Path, tmp_path: Path
 ) -> None:
-    image = Output("image", {"name": "again"})
-    archive = Output("docker", {}, tmp_path / "image.tar")
-    first, second = (client.build(context, image, archive, attributes=NO_CACHE) for _ in "12")
-    assert not first.error
-    assert first.facts == second.facts
+    flags = ("--no-cache", "--output=type=image", f"-otype=docker,dest={tmp_path}/image.tar")
+    first, second = (client.metadata(context, "again", *flags) for _ in "12")
+    assert first["containerimage.digest"] == second["containerimage.digest"]
     [about] = json.loads(host.docker("m1", "inspect", "again"))
     seen = times(tmp_path / "image.tar")
     assert seen["in/given"] == EDITED  # as Docker keeps it
@@ -77,16 +69,17 @@ def test_the_same_image_again(
 
 
 def test_times_that_the_client_sets(
-    host: Cluster, client: OutputsClient, context: Path, tmp_path: Path
+    host: Cluster, client: BuildKitClient, context: Path, tmp_path: Path
 ) -> None:
     """With SOURCE_DATE_EPOCH, not even the times of the client's files count."""
     ids = []
-    attributes = {"build-arg:SOURCE_DATE_EPOCH": "1600000000", **NO_CACHE}
+    flags = ("--build-arg=SOURCE_DATE_EPOCH=1600000000", "--no-cache")
     for edited in (EDITED, EDITED + 5):
         os.utime(context / "given", (edited, edited))
-        archive = Output("docker", {"name": "fixed"}, tmp_path / "image.tar")
-        built = client.build(context, archive, attributes=attributes)
-        ids.append(built.facts["containerimage.config.digest"])
+        built = client.metadata(
+            context, "fixed", f"-otype=docker,dest={tmp_path}/image.tar", *flags
+        )
+        ids.append(built["containerimage.config.digest"])
     assert ids[0] == ids[1]
     assert set(times(tmp_path / "image.tar").values()) == {1_600_000_000}
     created = host.docker("m1", "inspect", "-f", "{{.Created}}", ids[0])

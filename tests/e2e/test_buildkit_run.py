@@ -1,18 +1,16 @@
-"""`RUN --mount` and `RUN --network`, with Docker Compose's own client."""
+"""`RUN --mount` and `RUN --network`, with buildx."""
 
+import re
 import socket
 import subprocess
 import threading
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
-import grpc
 import pytest
 
-from proto.buildkit import control_pb2, control_pb2_grpc
 from shoal.common.mountinfo import mount_points_below
-from tests.e2e.buildkit_client import BuildKitClient, buildkit_client
+from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
@@ -21,17 +19,12 @@ SECRET = "s3cr3t-value"
 LIST_KEYS, NO_KEYS = b"\0\0\0\1\x0b", b"\0\0\0\5\x0c\0\0\0\0"
 
 
-@pytest.fixture(scope="module")
-def client(host: Cluster) -> BuildKitClient:
-    return buildkit_client(host)
-
-
-def build(client: BuildKitClient, directory: Path, dockerfile: str, **keys: object) -> str:
+def build(client: BuildKitClient, directory: Path, dockerfile: str, *flags: str) -> str:
     """Build an image `run:1` and return the output."""
     (directory / "Dockerfile").write_text(dockerfile)
-    done = client.build(directory, "run:1", **keys)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+    done = client.build(directory, "run:1", *flags)
+    assert done.returncode == 0, done.stderr
+    return done.stderr
 
 
 def test_files_of_stages_and_the_context(
@@ -79,8 +72,8 @@ def test_secrets_leave_no_trace(host: Cluster, client: BuildKitClient, tmp_path:
             && [ ! -e /other ] && [ "$(stat -fc %T /a/b)" = tmpfs ]
         RUN [ ! -e /run/secrets/token ] && [ -z "$TOKEN" ]
     """
-    secrets = {"secrets": {"token": {"file": str(tmp_path / "token")}}}
-    build(client, tmp_path, dockerfile, project=secrets, secrets=["token"])
+    secret = f"--secret=id=token,src={tmp_path}/token"
+    build(client, tmp_path, dockerfile, secret)
     assert host.docker("m1", "run", "--rm", "run:1", "cat", "/result") == "7 440"
     assert SECRET not in host.docker("m1", "history", "--no-trunc", "run:1")
     assert SECRET not in host.docker("m1", "inspect", "run:1")
@@ -128,7 +121,7 @@ def test_an_ssh_agent(
             echo $SSH_AUTH_SOCK $(stat -c %a $SSH_AUTH_SOCK) > /result && [ ! -e /other ] \\
             && timeout 20 sh -c 'while [ ! -e /asked ]; do sleep 0.1; done'
     """)
-    with client.running(context, "run:1", ssh=[f"default={ssh_agent}"]) as building:
+    with client.running(context, "run:1", f"--ssh=default={ssh_agent}") as building:
         [container] = eventually(lambda: host.docker("m1", "ps", "-q").split(), bool)
         pid = host.docker("m1", "inspect", "-f", "{{.State.Pid}}", container)
         with socket.socket(socket.AF_UNIX) as asking:
@@ -140,6 +133,8 @@ def test_an_ssh_agent(
         assert building.wait(30) == 0
     result = host.docker("m1", "run", "--rm", "run:1", "cat", "/result")
     assert result == "/run/buildkit/ssh_agent.0 666"
+    (context / "Dockerfile").write_text("FROM busybox\nRUN --mount=type=ssh exit 4\n")
+    assert "exit code: 4" in client.build(context, "", f"--ssh=default={ssh_agent}").stderr
 
 
 def test_networks(host: Cluster, client: BuildKitClient, tmp_path: Path) -> None:
@@ -153,7 +148,7 @@ def test_networks(host: Cluster, client: BuildKitClient, tmp_path: Path) -> None
     done = client.build(tmp_path, "run:2")
     assert done.returncode != 0
     assert "RUN --network=host needs the entitlement network.host" in done.stderr
-    assert client.build(tmp_path, "run:2", entitlements=["network.host"]).returncode == 0
+    assert client.build(tmp_path, "run:2", "--allow=network.host").returncode == 0
     (tmp_path / "Dockerfile").write_text("FROM busybox\n\nRUN --security=insecure true\n")
     done = client.build(tmp_path, "run:2")
     assert "line 3: RUN --security=insecure is not supported" in done.stderr
@@ -184,19 +179,16 @@ def test_caches_outlive_builds_and_are_counted_and_removed(
     build(client, tmp_path, write(4, ",from=start,source=/start,id=other"))
     assert result() == ["4", "4", "755"]
     assert host.docker("m1", "system", "df", "-v").count("exec.cachemount") == 2
-    with grpc.insecure_channel(f"unix:{host.run_directory('m1')}/buildkit/grpc") as channel:
-        control: Any = control_pb2_grpc.ControlStub(channel)
-        found = control.DiskUsage(control_pb2.DiskUsageRequest()).record
-        assert {each.Description for each in found} == {
-            "cached mount /cache",
-            'cached mount /cache with id "other"',
-        }
-        filters = ["description~=other"]
-        assert len(list(control.Prune(control_pb2.PruneRequest(filter=filters)))) == 1
+    usage = client.buildx("du", "--verbose", "--filter=type=exec.cachemount")
+    assert set(re.findall(r"Description: +(.*)", usage)) == {
+        "cached mount /cache",
+        'cached mount /cache with id "other"',
+    }
+    assert client.buildx("prune", "-f", "--filter=description~=other").count("true") == 1
     assert "Total reclaimed space: 0B" in host.docker(
         *("m1", "builder", "prune", "-f", "--filter", "until=24h")
     )
-    removed = host.docker("m1", "builder", "prune", "-f")
+    removed = host.docker("m1", "builder", "prune", "-f", "--filter=type=exec.cachemount")
     assert len(removed.partition("\n\n")[0].splitlines()) == 2
     assert "exec.cachemount" not in host.docker("m1", "system", "df", "-v")
     build(client, tmp_path, write(5))
@@ -217,9 +209,9 @@ def test_a_running_command_has_no_secret_on_disk_and_leaves_no_mount(
             --mount=from=busybox,source=/bin,target=/other \\
             cp /token /fast/ && sleep 1000
     """)
-    secrets = {"secrets": {"token": {"file": str(tmp_path / "token")}}}
+    secret = f"--secret=id=token,src={tmp_path}/token"
     state = host.run_directory("m1").with_name("state")
-    with client.running(context, "run:3", project=secrets, secrets=["token"]) as building:
+    with client.running(context, "run:3", secret) as building:
         [container] = eventually(lambda: host.docker("m1", "ps", "-q").split(), bool)
         assert SECRET in host.docker("m1", "exec", container, "env")
         assert SECRET not in host.docker("m1", "inspect", container)
@@ -229,12 +221,14 @@ def test_a_running_command_has_no_secret_on_disk_and_leaves_no_mount(
         )
         assert found.stdout == ""
         if who_dies == "client":
-            building.terminate()
+            building.kill()
         else:
             host.sandbox("kill", "m1", "agent")
+        assert building.wait(60) != 0
     eventually(lambda: host.run("m1", "ps").returncode, lambda code: code == 0)
     eventually(lambda: mount_points_below(state / "tmp"), lambda left: not left)
     eventually(lambda: list((state / "tmp").iterdir()), lambda left: not left)
     assert host.docker("m1", "ps", "-aq") == ""
+    assert host.docker("m1", "images", "-q", "run:3") == ""
     host.docker("m1", "builder", "prune", "-f")
     assert list((state / "build-caches").iterdir()) == []

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.buildkit_client import BuildKitClient, buildkit_client
+from tests.e2e.buildkit_client import BuildKitClient, cached_steps
 from tests.e2e.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
@@ -29,22 +29,17 @@ COPY said /
 """
 
 
-@pytest.fixture(scope="module")
-def client(host: Cluster) -> BuildKitClient:
-    return buildkit_client(host)
-
-
 def test_only_needed_stages_run_and_side_by_side(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text(STAGES)
     (tmp_path / "said").write_text("later\n")
-    with client.running(tmp_path, "stages:1", target="3") as building:
+    with client.running(tmp_path, "stages:1", "--target=3") as building:
         eventually(lambda: host.docker("m1", "ps", "-q").split(), lambda ids: len(ids) == 2)
-        stdout, stderr = building.communicate(timeout=60)
+        _, stderr = building.communicate(timeout=60)
     assert building.returncode == 0, stderr
     assert host.docker("m1", "run", "--rm", "stages:1").split() == ["left", "right", "later"]
-    assert set(re.findall(r"^#\d+ \[it (.*)", stdout, re.MULTILINE)) == {
+    assert set(re.findall(r"^#\d+ \[(.*)", stderr, re.MULTILINE)) == {
         "internal] load build definition from Dockerfile",
         "internal] load build context",
         "left 1/2] FROM docker.io/library/busybox:latest",
@@ -67,7 +62,7 @@ def test_a_failure_ends_the_other_stages(
     )
     done = client.build(tmp_path, "stages:2")
     assert done.returncode != 0
-    assert "stage-1 2/3] RUN sleep 1; exit 3" in done.stderr + done.stdout
+    assert "stage-1 2/3] RUN sleep 1; exit 3" in done.stderr
     assert host.docker("m1", "ps", "-aq") == ""
 
 
@@ -90,6 +85,22 @@ def test_images_of_stages_belong_to_the_result(
     assert client.build(tmp_path, "stages:4").returncode == 0
     assert len(host.docker("m1", "images", "-q").split()) == len(shown) + 1
     host.docker("m1", "image", "prune", "-f")
-    assert client.build(tmp_path, "stages:4").stdout.count("CACHED") == 4
+    client.buildx("prune", "-f")
+    assert client.build(tmp_path, "stages:4").stderr.count("CACHED") == 4
     host.docker("m1", "rmi", "stages:4")
     assert set(host.docker("m1", "images", "-aq").split()) <= set(before)
+
+
+def test_steps_that_no_image_needs_are_build_cache(
+    client: BuildKitClient, tmp_path: Path
+) -> None:
+    (tmp_path / "Dockerfile").write_text(
+        "FROM busybox\nCOPY Dockerfile /left\nENV a=b\nCOPY no /\n"
+    )
+    assert client.build(tmp_path, "stages:5").returncode != 0
+    usage = client.buildx("du", "--verbose")
+    assert "in /left" in usage
+    assert "local source for context" in usage
+    client.buildx("prune", "-f")
+    assert "ID:" not in client.buildx("du", "--verbose")
+    assert not cached_steps(client.build(tmp_path, "stages:5").stderr)["COPY Dockerfile /left"]

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.buildkit_client import buildkit_client
+from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
@@ -35,7 +35,10 @@ STACK = """
 services:
   web:
     image: from/source:1
+    build: {context: source, secrets: [password]}
     deploy: {mode: global, update_config: {parallelism: 0, monitor: 1s}}
+secrets:
+  password: {file: ./password}
 """
 
 
@@ -46,14 +49,10 @@ def test_what_was_built_runs_on_every_host(cluster: Cluster, tmp_path: Path) -> 
     (source / "Dockerfile").write_text(DOCKERFILE)
     (tmp_path / "password").write_text("open")
     (tmp_path / "stack.yaml").write_text(STACK)
-    client = buildkit_client(cluster, "m2")
-    secrets = {"password": {"file": str(tmp_path / "password")}}
+    client = BuildKitClient(cluster, "m2", tmp_path)
     for page in ("first", "second"):
         (source / "page").write_text(f"{page}\n")
-        built = client.build(
-            source, "from/source:1", project={"secrets": secrets}, secrets=["password"]
-        )
-        assert built.returncode == 0, built.stderr
+        client.buildx("bake", "--file=stack.yaml", cwd=tmp_path)
         cluster.docker(
             "m2", "stack", "deploy", "-d=false", "-c", str(tmp_path / "stack.yaml"), "source"
         )

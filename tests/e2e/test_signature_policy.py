@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster, eventually
 from tests.integration.images.signing import ACCEPT, write_policy
 
@@ -77,3 +78,19 @@ def test_what_is_refused_is_not_built_upon(
     assert "image other:latest is refused by the rule 'default'" in refused
     refused = strict.docker("m1", "pull", "other", check=False)
     assert "image other:latest is refused by the rule 'default'" in refused
+
+
+def test_the_unnamed_result_of_another_build_is_like_a_stage(
+    strict: Cluster, tmp_path: Path
+) -> None:
+    client = BuildKitClient(strict, "m1", tmp_path)
+    (tmp_path / "Dockerfile").write_text("FROM busybox\nENV a=${a}x\n")
+    targets = {
+        "base": {},
+        "default": {"contexts": {"busybox": "target:base"}, "tags": ["baked"]},
+    }
+    (tmp_path / "docker-bake.json").write_text(json.dumps({"target": targets}))
+    client.buildx("bake", cwd=tmp_path)
+    assert "a=xx" in strict.docker("m1", "inspect", "baked")
+    refused = client.build(tmp_path, "", "--build-context=busybox=docker-image://baked")
+    assert "image baked:latest is refused" in refused.stderr

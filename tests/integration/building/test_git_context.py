@@ -18,6 +18,12 @@ _MADE = """
 git init -q -b trunk work; cd work; git config user.name a; git config user.email a@b
 mkdir inner; echo 'FROM a' > Dockerfile; echo 'FROM b' > inner/Dockerfile; ln -s / inner/up
 git add .; git commit -qm a; git tag v1; echo 'FROM c' > Dockerfile; git commit -qam b
+with_submodule() {
+    git checkout -qb $1 trunk; printf '[submodule "s"]\\npath=s\\nurl=%s\\n' $2 > .gitmodules
+    git add .gitmodules; git update-index --add --cacheinfo 160000,$(git rev-parse v1),s
+    git commit -qm s; git checkout -q trunk
+}
+with_submodule relative ../x.git; with_submodule local $PWD
 git clone -q --bare . ../x.git; cd ../x.git; git update-server-info
 """
 
@@ -55,3 +61,13 @@ async def test_what_it_has_not(address: str, tmp_path: Path) -> None:
 async def test_its_links_stay_in_it(address: str, tmp_path: Path) -> None:
     found = await context.fetch(f"{address}#:inner/up/inner", tmp_path, "")
     assert found.root == tmp_path / "context" / "inner"
+
+
+async def test_submodules(address: str, tmp_path: Path) -> None:
+    found = await context.fetch(f"{address}#relative:s", tmp_path / "with", "")
+    assert found.dockerfile == "FROM a\n"
+    assert not list((tmp_path / "with").rglob(".git"))
+    with pytest.raises(InvalidArgument, match="transport 'file' not allowed"):
+        await context.fetch(f"{address}#local", tmp_path / "refused", "")
+    await context.fetch(f"{address}?submodules=false#local", tmp_path / "without", "")
+    assert not list((tmp_path / "without/context/s").iterdir())

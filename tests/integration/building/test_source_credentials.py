@@ -49,7 +49,9 @@ def server(tmp_path: Path) -> Iterator[str]:
         def do_GET(self) -> None:
             wanted = "Basic eC1hY2Nlc3MtdG9rZW46dA==" if ".git" in self.path else "Bearer t"
             if self.headers.get("Authorization") != wanted:
-                self.send_error(401)
+                self.send_response(401)
+                self.send_header("WWW-Authenticate", "Basic realm=test")
+                self.end_headers()
             elif self.path == "/away.git/info/refs":
                 self.send_response(302)
                 self.send_header("Location", "/x.git/info/refs")
@@ -75,14 +77,13 @@ async def test_files(server: str, tmp_path: Path) -> None:
 async def test_repositories(server: str, tmp_path: Path) -> None:
     repository = GitRepository(address=f"{server}/x.git")
     client = Secrets(GIT_AUTH_TOKEN="t")
-    header = await git_authorization(client, repository.address)
-    found = await check_out(repository, tmp_path / "a", header)
+    found = await check_out(repository, tmp_path / "a", client)
     assert (found.root / "file").read_text() == "1\n"
     with pytest.raises(InvalidArgument, match="error fetching"):
         await check_out(repository, tmp_path / "b")
     away = GitRepository(address=f"{server}/away.git")
     with pytest.raises(InvalidArgument, match="error fetching"):
-        await check_out(away, tmp_path / "c", header)
+        await check_out(away, tmp_path / "c", client)
 
 
 async def test_which_secret_counts() -> None:
@@ -91,3 +92,13 @@ async def test_which_secret_counts() -> None:
     assert await git_authorization(named, "git://h/x.git") == ""
     with pytest.raises(ClusterError, match="GIT_AUTH_HEADER cannot be sent"):
         await git_authorization(Secrets(GIT_AUTH_HEADER="a\nb: c"), "https://h/x.git")
+
+
+async def test_a_login_in_the_address_is_not_kept(server: str, tmp_path: Path) -> None:
+    address = f"{server}/x.git".replace("//", "//x-access-token:t@")
+    found = await check_out(
+        GitRepository(address=address, keeps_git_directory=True), tmp_path / "a"
+    )
+    files = [each for each in (found.root / ".git").rglob("*") if each.is_file()]
+    assert files
+    assert not [each for each in files if b"x-access-token" in each.read_bytes()]

@@ -54,9 +54,8 @@ def test_sources_of_add(url: str, found: GitRepository | None) -> None:
 @pytest.mark.parametrize(
     ("url", "reason"),
     [
-        ("git@h:x.git", "no SSH keys"),
         ("https://h/x.git?ref=--upload-pack=x", "is not supported"),
-        ("https://h/x.git?submodules=1", "is not supported"),
+        ("https://h/x.git?submodules=some", "is not supported"),
     ],
 )
 def test_sources_that_are_refused(url: str, reason: str) -> None:

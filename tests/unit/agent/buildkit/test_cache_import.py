@@ -3,12 +3,14 @@
 from collections.abc import AsyncIterator
 
 import msgspec
+import pytest
 
 from agent.buildkit.cache_import import read_images
 from agent.images import manifest as documents
 from agent.images.image import HistoryEntry
 from agent.images.manifest import Descriptor
 from agent.images.platforms import Platform
+from shoal.model.errors import Unimplemented
 
 HERE = Platform(os="linux", architecture="amd64")
 
@@ -68,3 +70,17 @@ async def test_images_of_an_index_for_the_platform() -> None:
     found = await read_images(source, index.digest, HERE)
     steps = [each.created_by for one in found for each in one.config.history or ()]
     assert steps == ["RUN a", "RUN c"]
+
+
+async def test_caches_of_buildkit_are_named() -> None:
+    source = Source()
+    kind = "application/vnd.buildkit.cacheconfig.v0"
+    records = msgspec.structs.replace(source.add(b"{}"), media_type=kind)
+    inline = source.add(b'{"moby.buildkit.cache.v0":"W10="}')
+    for document in (
+        documents.compose_index([records]),
+        documents.compose_manifest(records, []),
+        documents.compose_manifest(inline, []),
+    ):
+        with pytest.raises(Unimplemented, match="BuildKit has written this cache"):
+            await read_images(source, source.add(document).digest, HERE)

@@ -17,7 +17,9 @@ def test_contexts() -> None:
         "context": "https://x.invalid/y.git",
     }
     found = parse_options(attributes, inputs)
-    assert found.contexts == {"a": "docker-image://sha256:1", "b": "local:b"}
+    assert found.contexts_for("linux/amd64") == {"a": "docker-image://sha256:1", "b": "local:b"}
+    with pytest.raises(ClusterError, match="a was not built for linux/arm64"):
+        found.contexts_for("linux/arm64")
     assert found.context_url == "https://x.invalid/y.git"
     assert (found.dockerfile_directory, found.dockerfile) == ("", "Dockerfile")
     assert parse_options({}, {}).dockerfile_directory == "dockerfile"
@@ -36,7 +38,7 @@ def test_hosts_and_stages_without_cache() -> None:
     ("name", "value", "reason"),
     [
         ("contextsubdir", "x", "the build option contextsubdir is not supported"),
-        ("requestid", "x", "the build option requestid is not supported"),
+        ("requestid", "x", "--call=x is not supported"),
         ("frontend.caps", "moby.buildkit.frontend.x", "the client needs x"),
         ("context:a", "input:b", "has not sent the build context input:b"),
         ("add-hosts", "a=b", "invalid extra host 'a=b'"),

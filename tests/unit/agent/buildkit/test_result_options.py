@@ -17,7 +17,7 @@ def test_defaults_of_clients_are_no_wishes() -> None:
         ({"attest:provenance": "mode=max"}, "attest:provenance"),
         ({"attest:sbom": ""}, "attest:sbom"),
         ({"multi-platform": "true"}, "multi-platform"),
-        ({"platform": "linux/amd64,linux/arm64"}, "several platforms"),
+        ({"platform": "linux/amd64,z80"}, "z80"),
         ({"build-arg:SOURCE_DATE_EPOCH": "now"}, "SOURCE_DATE_EPOCH"),
     ],
 )

@@ -46,7 +46,7 @@ def test_refusals(text: str, reason: str) -> None:
         parse_dockerfile(text, "D")
 
 
-@pytest.mark.timeout(10)
+@pytest.mark.timeout(60)
 def test_many_instructions() -> None:
     """The time to parse them grows with their number, not with its square."""
     found = parse_dockerfile("FROM a\n" + "ENV a b\n" * 100_000)

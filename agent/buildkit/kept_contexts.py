@@ -1,0 +1,96 @@
+"""Copies of clients' directories that stay in the build cache for the next build.
+
+A file counts as unchanged if its size, time, mode and owner are, as in BuildKit and rsync. A
+copy belongs to one build at a time; another build at the same moment gets one of its own.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack
+from datetime import timedelta
+from pathlib import Path
+
+import msgspec
+
+from agent.building.cache_mounts import CacheMounts
+from agent.building.cache_pruning import LOCAL_SOURCE
+from agent.building.source_reader import Origin
+from agent.buildkit.directory_copy import update_copy
+from agent.buildkit.file_lists import ListedFile, has_true_times
+from agent.buildkit.file_sync import FileTransfer
+from agent.runtime.oci.pidfd import boot_id
+from shoal.common.random_values import new_hex_id
+from shoal.common.uninterrupted import uninterrupted
+
+_MAX_COPIES = 50
+_MAX_AGE = timedelta(days=2)
+
+
+class _Listing(msgspec.Struct, frozen=True):
+    """What a copy holds.
+
+    Attributes:
+        boot: files are not synced to the disk, so they count only until the machine restarts.
+        version: as in `Origin`.
+    """
+
+    boot: str = ""
+    version: str = ""
+    files: list[ListedFile] = []
+
+
+class KeptContexts:
+    """The copies that one build uses, until `stack` closes.
+
+    Args:
+        repositories: those of the build's result. buildx tells directories apart by the last
+            part of their path only, which many projects have in common.
+        use_cache: if false, all files travel again.
+    """
+
+    def __init__(
+        self,
+        caches: CacheMounts,
+        stack: AsyncExitStack,
+        repositories: Sequence[str] = (),
+        *,
+        use_cache: bool = True,
+    ) -> None:
+        self._caches = caches
+        self._stack = stack
+        self._repositories = repositories
+        self._use_cache = use_cache
+
+    async def receive(
+        self,
+        name: str,
+        key: Sequence[str],
+        transfer: FileTransfer,
+        on_received: Callable[[int], None],
+    ) -> Origin:
+        """Update the copy of a directory, which is known by the client's name and a key."""
+        full_key = msgspec.json.encode((name, key, self._repositories)).decode()
+        directory = await self._stack.enter_async_context(
+            self._caches.use(full_key, f"local source for {name}", "private", kind=LOCAL_SOURCE)
+        )
+        root, file = directory / "tree", directory / "listing"
+        files = await transfer.read_list()
+        listing = _Listing()
+        if self._use_cache and has_true_times(files):
+            listing = await asyncio.to_thread(_read_listing, file)
+        if not listing.version or listing.files != files:
+            await self._caches.trim(LOCAL_SOURCE, _MAX_COPIES, _MAX_AGE)
+            async with self._caches.changing(directory):
+                await update_copy(root, listing.files, files, transfer, on_received)
+                listing = _Listing(boot_id(), new_hex_id(), files)
+                content = msgspec.msgpack.encode(listing)
+                await uninterrupted(asyncio.to_thread(file.write_bytes, content))
+        return Origin(root=root, version=listing.version)
+
+
+def _read_listing(file: Path) -> _Listing:
+    try:
+        listing = msgspec.msgpack.decode(file.read_bytes(), type=_Listing)
+    except (FileNotFoundError, msgspec.MsgspecError):
+        return _Listing()
+    return listing if listing.boot == boot_id() else _Listing()

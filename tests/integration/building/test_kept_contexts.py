@@ -1,0 +1,151 @@
+"""Copies of a client's directory on a real disk: what travels, and what is refused."""
+
+import os
+from collections import deque
+from contextlib import AsyncExitStack
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import grpc
+import pytest
+
+from agent.building.cache_mounts import CacheMounts
+from agent.building.cache_pruning import LOCAL_SOURCE
+from agent.building.source_reader import Origin, SourceReader
+from agent.building.sources import find_sources
+from agent.buildkit.file_sync import FileTransfer
+from agent.buildkit.kept_contexts import KeptContexts
+from proto.buildkit.filesync_pb2 import Packet, Stat
+from shoal.common.clock import SystemClock
+from shoal.model.errors import ClusterError
+from shoal.model.go_file_mode import DEVICE, DIRECTORY, FIFO, SOCKET, SYMLINK
+
+pytestmark = pytest.mark.root
+
+
+def file(path: str, kind: int = 0, *, time: int = 1, size: int = 2, link: str = "") -> Stat:
+    return Stat(path=path, mode=kind | 0o750, size=size, modTime=time, linkname=link)
+
+
+class Client:
+    """A `DiffCopy` stream whose files all have the same content."""
+
+    def __init__(self, *files: Stat, content: bytes = b"hi") -> None:
+        self.packets = deque([*(Packet(stat=each) for each in files), Packet()])
+        self.requested: list[str] = []
+        self._files = files
+        self._content = content
+
+    async def read(self) -> Any:
+        return self.packets.popleft().SerializeToString() if self.packets else grpc.aio.EOF
+
+    async def write(self, message: bytes) -> None:
+        number = Packet.FromString(message).ID
+        self.requested.append(self._files[number].path)
+        for data in (self._content, b""):
+            self.packets.append(Packet(type=Packet.PACKET_DATA, ID=number, data=data))
+
+
+@pytest.fixture
+async def caches(tmp_path: Path) -> CacheMounts:
+    return await CacheMounts(tmp_path / "caches", SystemClock()).open()
+
+
+async def receive(
+    caches: CacheMounts, client: Client, *names: str, use_cache: bool = True
+) -> Origin:
+    async with AsyncExitStack() as stack:
+        kept = KeptContexts(caches, stack, names, use_cache=use_cache)
+        return await kept.receive("context", ("key",), FileTransfer(client), lambda _: None)
+
+
+async def test_each_kind_of_file_can_become_each_other(caches: CacheMounts) -> None:
+    forms = [
+        [],
+        [file("x")],
+        [file("x", size=0)],
+        [file("x", DIRECTORY), file("x/y")],
+        [file("x", SYMLINK, link="d")],
+        [file("x", link="a")],
+        [file("x", FIFO)],
+        [file("x", SOCKET)],
+    ]
+    others = (file("a"), file("d", DIRECTORY))
+    for now in forms:
+        fresh = await receive(caches, Client(*others, *now), use_cache=False)
+        wanted = find_sources(fresh.root, ".")
+        for before in forms:
+            await receive(caches, Client(*others, *before))
+            client = Client(*others, *now)
+            assert find_sources((await receive(caches, client)).root, ".") == wanted
+            assert "a" not in client.requested
+
+
+async def test_hard_links_and_times_follow_a_change(caches: CacheMounts) -> None:
+    directory, link = file("d", DIRECTORY, time=5 * 10**9), file("z", link="d/a")
+    await receive(caches, Client(directory, file("d/a"), link))
+    copy = await receive(caches, Client(directory, file("d/a", time=2), link, content=b"ho"))
+    assert (copy.root / "z").read_bytes() == b"ho"
+    assert (copy.root / "d").stat().st_mtime == 5
+
+
+async def test_unchanged_files_are_not_read_again(caches: CacheMounts) -> None:
+    reader, read = SourceReader(), []
+    for time in (1, 1, 2, 2):
+        origin = await receive(caches, Client(file("a", time=time)))
+        read.append(await reader.find(origin, "a", lambda root: find_sources(root, "a")))
+    assert read[0] is read[1] is not read[2] is read[3]
+
+
+@pytest.mark.parametrize(
+    ("time", "name", "use_cache"), [(10**9, "app", True), (1, "other", True), (1, "app", False)]
+)
+async def test_when_size_and_time_are_not_believed(
+    caches: CacheMounts, time: int, name: str, use_cache: bool
+) -> None:
+    await receive(caches, Client(file("a", time=time)), "app")
+    changed = Client(file("a", time=time), content=b"ho")
+    copy = await receive(caches, changed, name, use_cache=use_cache)
+    assert (copy.root / "a").read_bytes() == b"ho"
+
+
+async def test_old_copies_go_and_cache_mounts_stay(caches: CacheMounts) -> None:
+    async with caches.use("key", "mount", "shared") as mount:
+        first, second = [await receive(caches, Client(file("a")), name) for name in "12"]
+    await caches.trim(LOCAL_SOURCE, 1, timedelta(days=1))
+    assert (first.root.exists(), second.root.exists()) == (False, True)
+    await caches.trim(LOCAL_SOURCE, 1, timedelta())
+    assert (second.root.exists(), mount.exists()) == (False, True)
+
+
+@pytest.mark.parametrize(
+    ("files", "reason"),
+    [
+        ([file("../a")], "not its directory"),
+        ([file("/a")], "not its directory"),
+        ([file("..", DIRECTORY)], "invalid or repeated"),
+        ([file("a", SYMLINK, link="b"), file("a")], "invalid or repeated"),
+        ([file("a", SYMLINK, link=".."), file("a/b")], "not its directory"),
+        ([file("a", link="../listing")], "no listed file"),
+        ([file("a", DEVICE)], "is a device"),
+        ([file("a", size=1)], "has changed while"),
+        ([file("a", size=3)], "has changed while"),
+        ([file("a", size=1 << 40)], "larger than 64 GiB"),
+        ([file("a" * 300)], "name too long"),
+    ],
+)
+async def test_wrong_lists_leave_nothing(
+    caches: CacheMounts, tmp_path: Path, files: list[Stat], reason: str
+) -> None:
+    with pytest.raises(ClusterError, match=reason):
+        await receive(caches, Client(*files))
+    assert os.listdir(tmp_path / "caches") == []
+
+
+async def test_a_client_that_ends_the_transfer(caches: CacheMounts) -> None:
+    client = Client()
+    client.packets = deque([Packet(type=Packet.PACKET_ERR, data=b"no access")])
+    for reason in ("cannot send its files: no access", "has ended the transfer"):
+        with pytest.raises(ClusterError, match=reason):
+            await receive(caches, client)
