@@ -7,6 +7,7 @@ from typing import Any
 
 from scripts.benchmarks import (
     api,
+    build,
     endpoints,
     failover,
     idle,
@@ -56,6 +57,9 @@ def main() -> int:
     store_parser = benchmarks.add_parser("store")
     for flag, default in (("configs", 300), ("rounds", 3)):
         store_parser.add_argument(f"--{flag}", type=int, default=default)
+    build_parser = benchmarks.add_parser("build")
+    for flag, default in (("files", 5000), ("rounds", 9)):
+        build_parser.add_argument(f"--{flag}", type=int, default=default)
     image_parser = benchmarks.add_parser("image")
     for flag, default in (("replicas", 20), ("megabytes", 200)):
         image_parser.add_argument(f"--{flag}", type=int, default=default)
@@ -83,6 +87,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.services, arguments.askers, arguments.seconds
     ),
     "store": lambda arguments: store.store(arguments.configs, arguments.rounds),
+    "build": lambda arguments: build.build(arguments.files, arguments.rounds),
     "image": lambda arguments: image.image(arguments.replicas, arguments.megabytes),
     "schedule": lambda arguments: schedule.schedule(
         arguments.tasks, arguments.nodes, arguments.more, arguments.passes
