@@ -83,9 +83,19 @@ class SecretsAndConfigs:
 
     async def remove(self, task: TaskID) -> None:
         """Delete the files of a task that has ended. Idempotent."""
-        task_directory = self._directory / task
+        task_directory = self.directory_of(task)
         if task_directory.exists():
             await asyncio.to_thread(shutil.rmtree, task_directory, ignore_errors=True)
+
+    def directory_of(self, task: str) -> Path:
+        return self._directory / task
+
+    def make_directory(self, task: str) -> Path:
+        """Create a task's directory in memory; it is deleted when the task ends. Blocking."""
+        with self._mounting:
+            mount_memory(self._directory)
+        self.directory_of(task).mkdir(mode=0o700, exist_ok=True)
+        return self.directory_of(task)
 
     def _references(self, task: AssignedTask) -> Iterable[_FileReference]:
         for secret in task.container.secrets:
@@ -108,19 +118,17 @@ class SecretsAndConfigs:
     def _provide(
         self, task: str, references: tuple[_FileReference, ...]
     ) -> tuple[ProvidedFile, ...]:
-        task_directory = self._directory / task
+        task_directory = self.directory_of(task)
         files = [task_directory / f"{number}" for number in range(len(references))]
         missing = [(f, w) for f, w in zip(files, references, strict=True) if not f.exists()]
         for _, each in missing:
             _check_payload(each)
         if missing:
-            with self._mounting:
-                mount_memory(self._directory)
-            task_directory.mkdir(mode=0o700, exist_ok=True)
+            self.make_directory(task)
         for file, each in missing:
             payload = each.payload()
             if payload is not None:
-                _write(file, payload.data, each.file)
+                write_file(file, payload.data, each.file)
         return tuple(
             ProvidedFile(str(file), each.target)
             for file, each in zip(files, references, strict=True)
@@ -151,7 +159,7 @@ def mount_memory(directory: Path, *, executable: bool = False) -> None:
     raise Unavailable(f"no memory for secrets at {directory}: {os.strerror(number)}")
 
 
-def _write(file: Path, data: bytes, reference: ReferenceFile) -> None:
+def write_file(file: Path, data: bytes, reference: ReferenceFile) -> None:
     """Write a file with its owner and mode; it appears complete, by a rename."""
     temporary = file.with_name(file.name + ".new")
     with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as target:

@@ -22,10 +22,12 @@ from manager.control.store_writer import StoreWriter
 from manager.disk_reserve import keep_disk_reserve
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.dispatcher.draining_updates import DrainingUpdates
+from manager.dispatcher.exposed_ports import ExposedPortsFinder
 from manager.dispatcher.image_copies import ImageCopies
 from manager.dispatcher.image_hosts import ImageHosts
 from manager.dispatcher.image_locations import ACCESS as IMAGES_ACCESS
 from manager.dispatcher.image_locations import ImageLocations
+from manager.dispatcher.ingress_delivery import IngressDelivery
 from manager.dispatcher.manager_lease import ManagerLease
 from manager.dispatcher.networks import NetworkAssignments
 from manager.dispatcher.service import ACCESS as DISPATCHER_ACCESS
@@ -131,6 +133,7 @@ class ActiveManager:
             parts,
             Attachments(StoreWriter(kv, self.memory, self.barrier, ids), self.memory, clock),
         )
+        self._dispatcher.ingress = IngressDelivery(self.memory, self.sealer)
         self._balancer = SessionBalancer(self.memory, self._sessions, node, is_listening)
         self._certificates = CertificateService(
             StoreCABackend(self.authorities, self.memory, self.barrier), clock
@@ -138,10 +141,15 @@ class ActiveManager:
         self._admission = MembersService(
             self.members, self.managers, self.memory, self.barrier, data_key
         )
-        self._join_listener = JoiningListener(
-            NodeRegistrar(self.authorities, self.memory, self.commit, self.barrier, clock, ids),
-            current,
-            clock,
+        self._join_listener = self._new_join_listener(ids)
+
+    def _new_join_listener(self, ids: IdSource) -> JoiningListener:
+        return JoiningListener(
+            NodeRegistrar(
+                self.authorities, self.memory, self.commit, self.barrier, self._clock, ids
+            ),
+            self.current,
+            self._clock,
         )
 
     @property
@@ -173,6 +181,7 @@ class ActiveManager:
                 "demotions": Demotions(self.memory, self.managers).run,
                 "manager addresses": ManagerAddresses(self.memory, self._agents).run,
                 "image copies": ImageCopies(self.memory, self._image_hosts, self._agents).run,
+                "exposed ports": ExposedPortsFinder(self.memory, self._agents).run,
                 "restart grace": RestartGrace(self.memory, self._clock, self._answers).run,
                 "CA rotation": RootRotation(
                     self.memory, self.sealer, self._clock, random_bytes

@@ -17,7 +17,9 @@ from agent.cluster.worker import Worker
 from agent.config import AgentConfig
 from agent.engine.controller import Credentials, EngineControllers
 from agent.engine.engine import Engine
+from agent.images.new_image import ImageMaker
 from agent.images.store import ImageStore
+from agent.ingress.proxies import Proxies
 from agent.network.host_network import HostNetwork
 from agent.secrets_and_configs import SecretsAndConfigs
 from agent.state_files import StateFiles
@@ -72,20 +74,23 @@ class ClusterAgentFactory:
             Credentials(), SecretsAndConfigs(self._config.run / "payloads")
         )
         images = NodeImages(self._images, current, lambda: agent.manager_addresses())
+        files = in_memory_secrets.dependencies
+        proxies = Proxies(
+            EngineControllers(self._engine, images, in_memory_secrets.credentials, files),
+            ImageMaker(self._images, self._clock),
+            files,
+            self._network,
+        )
         worker = Worker(
             Journal(self._config.state, self._files),
-            EngineControllers(
-                self._engine,
-                images,
-                in_memory_secrets.credentials,
-                in_memory_secrets.dependencies,
-            ),
+            proxies,
             in_memory_secrets,
             HostClusterNetwork(self._network, host.data_path, current.get().node_id),
             Reports(),
             self._clock,
             self.rng,
         )
+        worker.proxies = proxies
         agent = ClusterAgent(
             current,
             worker,

@@ -11,6 +11,7 @@ from typing import Protocol
 from shoal.common.config import HostConfig, label_map
 from shoal.common.engine_http import versions
 from shoal.common.identity import CurrentIdentity
+from shoal.model.ingress.traefik_source import CAPABLE_LABEL
 from shoal.model.objects import (
     EngineDescription,
     NodeDescription,
@@ -71,7 +72,7 @@ class NodeDescriber:
                 ),
                 engine=EngineDescription(
                     engine_version=versions.ENGINE,
-                    labels=label_map(self._config.labels),
+                    labels={**label_map(self._config.labels), CAPABLE_LABEL: "true"},
                     plugins=_PLUGINS,
                 ),
             ),

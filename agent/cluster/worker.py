@@ -7,7 +7,7 @@ without a manager. `run` works until cancelled. `agent.cluster.session` talks to
 
 import asyncio
 import random
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Protocol
 
 import structlog
@@ -84,6 +84,25 @@ class Payloads(Protocol):
         ...
 
 
+class Ingress(Protocol):
+    """Configures this host's Traefik, if it has one."""
+
+    @property
+    def loaded(self) -> bool:
+        """Whether Traefik has loaded the routes of the last assignments."""
+        ...
+
+    async def restore(self, assignments: Assignments) -> None:
+        """Leave the Traefik of the journal's tasks as it is, until `update` is called."""
+        ...
+
+    def update(self, assignments: Assignments) -> None: ...
+
+    async def run(self, on_change: Callable[[], None]) -> None:
+        """Work until cancelled; `on_change` is called when `loaded` may have changed."""
+        ...
+
+
 class Worker:
     """All tasks of this node."""
 
@@ -120,6 +139,7 @@ class Worker:
         self._has_failed_updates = False
         self._ended = asyncio.Event()
         self._strays_removed = False
+        self.proxies: Ingress | None = None
 
     @property
     def reports(self) -> Reports:
@@ -138,13 +158,14 @@ class Worker:
 
     @property
     def network_applied(self) -> bool:
-        """Whether the kernel's network is as the last assignments want it."""
+        """Whether the kernel's network and Traefik are as the last assignments want them."""
         assignments = self._assignments
         return (
             assignments.mesh == self._mesh
             and self._networks is not None
             and _unchanged(self._networks, _networks(assignments))
             and assignments.ingress == self._ingress
+            and (self.proxies is None or self.proxies.loaded)
         )
 
     def statuses(self) -> dict[TaskID, TaskStatus]:
@@ -160,6 +181,8 @@ class Worker:
         self._statuses = dict(content.statuses)
         self._assignments = content.assignments
         await self._set_up_network()
+        if self.proxies is not None:
+            await self.proxies.restore(content.assignments)
         self._update_tasks(content.assignments)
 
     async def apply(self, stamp: Stamp, assignments: Assignments) -> None:
@@ -169,6 +192,8 @@ class Worker:
         self._journal_content = replace(self._journal_content, stamp=stamp)
         await self._save()
         await self._set_up_network()  # networks first, since the tasks need them
+        if self.proxies is not None:
+            self.proxies.update(assignments)
         self._update_tasks(assignments)
         if not self._strays_removed:
             self._strays_removed = True
@@ -191,6 +216,8 @@ class Worker:
     async def remove_all(self) -> None:
         """Stop and remove every task of this node; return when none is left."""
         self._assignments = NOTHING
+        if self.proxies is not None:
+            self.proxies.update(NOTHING)
         self._update_tasks(NOTHING)
         while self._managers:
             self._ended.clear()
@@ -278,6 +305,8 @@ class Worker:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._keep_journal(), name="journal")
             group.create_task(self._keep_network(), name="cluster network")
+            if self.proxies is not None:
+                group.create_task(self.proxies.run(self._reports.wake_session), name="ingress")
             while True:
                 manager = await self._started.get()
                 group.create_task(self._run_task(manager), name=f"task {manager.task.id}")

@@ -24,12 +24,13 @@ async def stop(
     timeout = container.record.config.stop_timeout
     grace = DEFAULT_GRACE_PERIOD if timeout is None else timeout
     deadline = asyncio.get_running_loop().time() + grace * DRAIN_FRACTION
-    await _wait_for_connections(container, deadline)
+    await wait_for_connections(container, deadline)
     await pre_stop()
     await lifecycle.stop(container)
 
 
-async def _wait_for_connections(container: Container, deadline: float) -> None:
+async def wait_for_connections(container: Container, deadline: float) -> None:
+    """Wait until nobody is connected to the container, or until the loop's time is over."""
     loop = asyncio.get_running_loop()
     while container.state.running and container.record.endpoint is not None:
         if await asyncio.to_thread(_inbound, container.state.pid) == 0:

@@ -20,7 +20,7 @@ from agent.images.image import Image, Progress
 from agent.images.progress import PullProgress
 from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
 from agent.runtime.task_controller import ContainerState, RuntimeFailure
-from agent.secrets_and_configs import SecretsAndConfigs
+from agent.secrets_and_configs import ProvidedFile, SecretsAndConfigs
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.errors import (
     ClusterError,
@@ -117,14 +117,18 @@ class EngineController:
         self._pull_progress = PullProgress()
 
     async def prepare(self) -> None:
-        if self._find_container() is not None:
+        if self.find_container() is not None:
             return
         files = await self._secrets_and_configs.provide(self._task)
         request = container_of(self._task)
         await self._ensure_image(request.image)
         await check_images(self._images, request)
+        await self.create(files)
+
+    async def create(self, files: Iterable[ProvidedFile] = ()) -> None:
+        """Create the container from an image that this host has."""
         await self._engine.create(
-            request,
+            container_of(self._task),
             self._task.name,
             owner=self._task.id,
             attachments=attachments_of(self._task),
@@ -203,7 +207,7 @@ class EngineController:
         await self._secrets_and_configs.remove(self._task.id)
 
     async def shutdown(self) -> None:
-        container = self._find_container()
+        container = self.find_container()
         if container is not None:
             container.task_over = True
             hooks = partial(lifecycle_hooks.pre_stop, self._engine.execs, self._task, container)
@@ -212,7 +216,7 @@ class EngineController:
 
     async def remove(self) -> None:
         await self._secrets_and_configs.remove(self._task.id)
-        container = self._find_container()
+        container = self.find_container()
         if container is None:
             return
         try:
@@ -224,7 +228,7 @@ class EngineController:
         return str(self._pull_progress)
 
     def state(self) -> ContainerState:
-        container = self._find_container()
+        container = self.find_container()
         if container is None:
             return ContainerState()
         state, endpoint = container.state, container.record.endpoint
@@ -242,14 +246,14 @@ class EngineController:
             ports=tuple((p.protocol, p.container_port, p.host_port) for p in ports),
         )
 
-    def _find_container(self) -> Container | None:
+    def find_container(self) -> Container | None:
         for container in self._engine.registry:
             if container.record.owner == self._task.id:
                 return container
         return None
 
     def _existing_container(self) -> Container:
-        container = self._find_container()
+        container = self.find_container()
         if container is None:
             raise RuntimeFailure("the task's container was removed from this host")
         return container

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 
 import msgspec
 
-from shoal.model.ingress.certificates import KeyPair
+from shoal.model.ingress.certificates import CHALLENGE_PATH, KeyPair
 from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT, LOCAL_PORT, Routing
 from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE
 from shoal.model.ingress.traefik_options import Options
 
 DIRECTORY = "/run/ingress"
-CHALLENGE_PATH, CHALLENGE_PORT = "/.well-known/acme-challenge/", 8083
+CHALLENGE_PORT = 8083
 VERSION_PATH = "/api/version"
 FLAGS = (
     f"--entrypoints.{HTTP}.address=:80",
@@ -73,6 +73,9 @@ def configuration_of(
     if certificates:
         pairs = [{"certFile": each.chain, "keyFile": each.key} for each in certificates]
         file["tls"] = {"certificates": pairs}
+        if routing.default_certificate is not None:
+            default = {"defaultCertificate": pairs[routing.default_certificate]}
+            file["tls"]["stores"] = {"default": default}
     probe = f"/loaded/{hashlib.sha256(msgspec.json.encode(file)).hexdigest()}"
     routers["loaded"] = _router(LOCAL_ENTRY_POINT, probe, NO_SERVICE)
     return Configuration(_as_yaml(file), probe)

@@ -33,6 +33,7 @@ from agent.network.dns.service_discovery import ServiceDiscovery
 from agent.network.host_routes import HostRoutes
 from agent.network.link_plan import kernel_names
 from agent.network.local_networks import LocalNetwork
+from agent.network.proxy_access import Backends
 from agent.network.published_ports.userland_proxy import UserlandProxy
 from agent.network.reconciler import NetworkReconciler
 from shoal.common.clock import Clock, SystemClock
@@ -265,13 +266,17 @@ class HostNetwork:
         self._published = frozenset(b.address for each in entries for b in each.backends)
         await self._call(self._require_started().set_ingress, entries)
 
+    async def set_proxy_access(self, container: str, backends: Backends) -> None:
+        """Let a container connect to exactly these ports of tasks, until it is detached."""
+        await self._call(self._require_started().set_proxy_access, container, backends)
+
     async def repair(self) -> None:
         """Compare the kernel with the desired state and correct what differs."""
         await self._call(self._require_started().repair)
 
     async def rules(self) -> str:
         """Return our nftables table as text, for people and tests."""
-        return await self._call(self._require_started().list_rules)
+        return await self._call(self._require_started().port_publisher.list_rules)
 
     async def run(self) -> None:
         """Repair after changes by others and every 30 s, and run the userland proxy.

@@ -51,6 +51,7 @@ from agent.network.netlink import link_requests
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel
 from agent.network.nftables.other_firewalls import OtherFirewalls
+from agent.network.proxy_access import Backends
 from agent.network.published_ports.port_publisher import PortPublisher
 from agent.network.sysctls import has_ipv6
 from shoal.model.errors import AlreadyExists, Conflict, FailedPrecondition, NotFound
@@ -111,11 +112,7 @@ class NetworkReconciler:
         self._update_other_firewalls()
 
     def endpoint(self, container: str) -> Endpoint:
-        """Return how a container is attached.
-
-        Raises:
-            NotFound: it is not.
-        """
+        """Return how a container is attached; raises `NotFound` if it is not."""
         return self._attached.get(container)
 
     def attach(
@@ -195,9 +192,10 @@ class NetworkReconciler:
         endpoint = self._attached.remove(container)
         if endpoint is None:
             return
+        had_access = self.port_publisher.proxy_access.pop(container, None)
         if self._cluster_networks.keep_only(self._attached.networks()):
             self._apply()
-        elif endpoint.ports:
+        elif endpoint.ports or had_access:
             self._apply_rules()
         for binding in endpoint.ports:
             self.port_publisher.release(binding)
@@ -268,6 +266,11 @@ class NetworkReconciler:
             self._apply_rules()
         self.port_publisher.release_ingress(gone)
 
+    def set_proxy_access(self, container: str, backends: Backends) -> None:
+        self.port_publisher.proxy_access[container] = backends
+        if self._adopted:
+            self._apply_rules()
+
     # -- the kernel ---------------------------------------------------------------------------
 
     def handle_events(self) -> None:
@@ -305,10 +308,6 @@ class NetworkReconciler:
         ]
         changed = self._events.firewalls_changed() or changed
         self._firewalls.apply(links, changed=changed, custom_bridges=custom_bridges)
-
-    def list_rules(self) -> str:
-        """Return our nftables table as text."""
-        return self.port_publisher.list_rules()
 
     def destroy(self) -> None:
         """Remove every kernel object of this instance."""

@@ -9,6 +9,7 @@ from manager.api.backend import Backend
 from manager.api.certificates import CertificateHandlers
 from manager.api.containers import ContainerHandlers
 from manager.api.events import EventHandlers
+from manager.api.ingress import IngressHandlers
 from manager.api.logs import LogHandlers
 from manager.api.networks import NetworkHandlers
 from manager.api.nodes import NodeHandlers
@@ -35,6 +36,7 @@ def cluster_api(backend: Backend) -> Router:
         NetworkHandlers(backend),
         AppHandlers(backend),
         CertificateHandlers(backend),
+        IngressHandlers(backend),
         EventHandlers(backend),
         ContainerHandlers(backend),
     ):

@@ -5,6 +5,7 @@ import random
 from manager.ca.tokens import RandomBytes
 from manager.control.certificates import Certificates
 from manager.control.cluster import ClusterSettings
+from manager.control.ingress import IngressSwitch
 from manager.control.networks import Networks
 from manager.control.nodes import Nodes
 from manager.control.secrets_and_configs import Payloads
@@ -58,6 +59,7 @@ class Operations:
             writer, memory, sealer, clock, random_sources.ids, random_sources.rng
         )
         self.certificates = Certificates(writer, memory, sealer, clock)
+        self.ingress = IngressSwitch(writer, memory, self.services)
         self.nodes = Nodes(writer, memory, clock)
         self.settings = ClusterSettings(
             writer, memory, sealer, clock, random_sources.random_bytes

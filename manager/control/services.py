@@ -12,6 +12,7 @@ from manager.control.service_names import random_name
 from manager.control.service_networks import resolve_networks
 from manager.control.spec_defaults import canonical_service, updated_endpoint
 from manager.control.store_writer import StoreWriter
+from manager.ingress.claims import check_routes
 from manager.orchestrator.cron_jobs import check_schedule
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
@@ -180,6 +181,7 @@ def _check_against_cluster(view: View, spec: ServiceSpec, owner: ServiceID) -> N
     """Refuse a spec that needs what does not exist, or what another service has."""
     check_references(view, spec)
     check_ports_free(view, spec, owner)
+    check_routes(view, spec)
 
 
 def _requested_spec(service: Service, request: ServiceUpdate, now: datetime) -> ServiceSpec:

@@ -2,9 +2,9 @@
 
 A stopping task is removed from DNS and from virtual IPs and published ports at one revision. It
 is drained once every node that could send it requests has applied that revision: nodes with
-another task on one of its networks, and all nodes if it has published ports. Nodes without a
-session are not waited for. A manager knows how far its own sessions are; the others write
-theirs to the store (`Applied`). Nothing is done while no task stops.
+another task on one of its networks, nodes that run Traefik, and all nodes if it has published
+ports. Nodes without a session are not waited for. A manager knows how far its own sessions are;
+the others write theirs to the store (`Applied`). Nothing is done while no task stops.
 """
 
 from collections import deque
@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from manager.dispatcher.networks import NetworkAssignment, NetworkAssignments
+from manager.ingress.proxy_service import proxy_tasks
 from manager.view import View
 from shoal.model.changes import Event
 from shoal.model.defaults import endpoint_of, ingress_ports
@@ -196,7 +197,8 @@ class ConnectionDraining:
         """Return the nodes that could send the task requests; None if all could."""
         if task.service_id in self._unpublished_ports or _has_published_ports(view, task):
             return None
-        found: set[NodeID] = set()
+        # Any task may have had a route a moment ago.
+        found = {proxy.node_id for proxy in proxy_tasks(view) if proxy.node_id is not None}
         for attachment in task.networks:
             for node, count in self._count_tasks(view, attachment.network_id).items():
                 if node != task.node_id or count > 1:

@@ -27,6 +27,7 @@ from manager.dispatcher.assignments import (
     split_difference,
 )
 from manager.dispatcher.draining_updates import DrainingUpdates
+from manager.dispatcher.ingress_delivery import IngressDelivery
 from manager.dispatcher.networks import NetworkAssignments
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.dispatcher.status import Report, StatusWriter
@@ -86,6 +87,7 @@ class Dispatcher(DispatcherServicer):
         self._draining = draining
         self._networks = network_assignments
         self._attachments = attachments
+        self.ingress: IngressDelivery | None = None
         memory.listen(self._on_events)
 
     # -- changes in the store
@@ -95,6 +97,8 @@ class Dispatcher(DispatcherServicer):
         for event in events:
             affected.update(self._networks.note(event))
             self._draining.note(event)
+            if self.ingress is not None and self.ingress.note(event):
+                self._wake_all()
             match event.object:
                 case Task():
                     self._on_task(event)
@@ -342,6 +346,8 @@ class Dispatcher(DispatcherServicer):
             self._draining.drained,
             session.tasks,
         )
+        if self.ingress is not None:
+            current = self.ingress.added_to(current, session.node)
         _log_failures((*session.tasks.failures, *self._networks.failures))
         session.tasks.failures.clear()
         self._networks.failures.clear()

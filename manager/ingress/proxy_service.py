@@ -9,8 +9,8 @@ from shoal.model.ingress.traefik_source import (
     CAPABLE_LABEL,
     PROXY_SERVICE,
     SOURCE_LABEL,
-    image_of,
     is_proxy,
+    traefik_image,
 )
 from shoal.model.objects import Node, Service, Task
 from shoal.model.spec.service import (
@@ -37,7 +37,7 @@ def proxy_spec(spec: IngressSpec) -> ServiceSpec:
         mode=ServiceMode(global_=Global()),
         task_template=TaskSpec(
             container_spec=ContainerSpec(
-                image=image_of(spec.traefik),
+                image=traefik_image(spec.traefik),
                 labels={SOURCE_LABEL: spec.traefik},
                 args=spec.traefik_arguments,
                 read_only=True,

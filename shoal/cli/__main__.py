@@ -27,6 +27,7 @@ VERBS = (
     Verb(
         "doctor", "shoal.cli.doctor.command", "say what is wrong with this host, and what helps"
     ),
+    Verb("ingress", "shoal.cli.ingress.command", "HTTPS on every host: on, off, status"),
     Verb("sandbox", "shoal.cli.sandbox.command", "several hosts on this machine, to try it on"),
     Verb("dial-stdio", "shoal.cli.client.dial_stdio", "this host's end of an ssh:// address"),
 )

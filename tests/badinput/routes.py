@@ -16,6 +16,7 @@ from agent.engine.container_update import ContainerUpdate
 from agent.engine.execs import ExecCreate
 from shoal.model.app_api import DeployRequest, RollbackRequest
 from shoal.model.container import ContainerConfig, ContainerCreate
+from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import CA_ROUTE, CERTIFICATES_ROUTE, OwnCertificate
 from shoal.model.spec.cluster import ClusterSpec, InitRequest, UnlockRequest
 from shoal.model.spec.network import NetworkSpec
@@ -145,6 +146,12 @@ CLUSTER = (
     _post("/swarm/leave"),
     _post("/swarm/update", query=("version",), model=ClusterSpec, body={"Name": "default"}),
     _get("/swarm/unlockkey"),
+    _get("/shoal/v1/ingress"),
+    # No node has the label, so that nothing is started or pulled.
+    _post(
+        "/shoal/v1/ingress", model=IngressSpec, body={"NodeLabel": "a=b", "Traefik": "/nosuch"}
+    ),
+    _delete("/shoal/v1/ingress", "/shoal/v1/ingress"),
     _post("/swarm/unlock", model=UnlockRequest, body={"UnlockKey": "x"}),
     _get("/nodes", filters=True),
     _get("/nodes/{id}", "/nodes/nosuch"),

@@ -47,7 +47,10 @@ _SETS = {
     "refused": "set refused { type inet_proto . inet_service; }",
     "peers": "set peers { type ipv4_addr; }",
     "bridged": "set bridged { type ifname . ifname; }",
+    "routed": "set routed { type ipv4_addr . ipv4_addr . inet_service; }",
 }
+_ROUTED = "ip saddr . ip daddr . tcp dport @routed"
+"""From the ingress proxy to a task's port that has a route."""
 _REFUSED = f"fib daddr type local ct state != established {_PORT} @refused goto refuse"
 
 
@@ -163,6 +166,7 @@ def _base(
             "ct state established,related accept",
             "ct status dnat accept",
             f"iifname {local} oifname {local} accept",
+            f"iifname {tasks} {_ROUTED} accept",
             # traffic to a port that is published on another host
             f"iifname {vxlan} oifname {tasks} accept",
             f"oifname {ours} drop",
@@ -261,6 +265,8 @@ def _gateway_source_rewriting(
             f"oifname {vxlan} ct status dnat ip saddr != {gateway_network.subnet}"
             f" snat ip to {gateway}"
         ),
+        # the bridge would not pass a direct answer to the proxy
+        f"oifname {tasks} ip saddr {gateway_network.subnet} {_ROUTED} snat ip to {gateway}",
         *_source_rewriting(tasks, ours, IPv4Network(gateway_network.subnet)),
         *_source_rewriting6(tasks, vxlan, ours, gateway_network),
     )

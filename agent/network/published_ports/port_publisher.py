@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from ipaddress import IPv4Network
 
 import structlog
+from msgspec.structs import replace
 
 from agent.network.desired_state import (
     ANY_ADDRESS6,
@@ -41,6 +42,7 @@ from agent.network.nftables.port_rules import (
     Target,
     container_ports,
 )
+from agent.network.proxy_access import Backends, routed_elements
 from agent.network.published_ports.backend_connection import (
     BackendSocket,
     RequestedPort,
@@ -68,6 +70,8 @@ class PortPublisher:
         self._nft = Nft()
         self._netfilter = Channel(NETLINK_NETFILTER)
         self.listeners = Listeners()
+        self.proxy_access: dict[str, Backends] = {}
+        """What each container of the ingress proxy may connect to."""
         self._reserved = ReservedPorts(self.listeners)
         self._ingress: dict[_IngressKey, IngressPort] = {}
         self._unreserved: dict[PortBinding, str] = {}
@@ -154,7 +158,7 @@ class PortPublisher:
         gateway_network: GatewayNetwork | None,
         overlay_vnis: Sequence[int],
         encrypted: Collection[int],
-        endpoints: Iterable[Endpoint],
+        endpoints: Collection[Endpoint],
         local: Sequence[LocalNetwork] = (),
     ) -> None:
         """Bring the table to the desired state.
@@ -172,6 +176,8 @@ class PortPublisher:
             local,
             encrypted,
         )
+        routed = routed_elements(self.proxy_access, endpoints)
+        new = replace(new, elements={**new.elements, "routed": routed})
         old = self._ruleset
         before = self._events.generation()
         if self._events.rules_changed():

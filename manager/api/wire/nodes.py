@@ -3,6 +3,7 @@
 from manager.api.wire.envelope import Json, envelope
 from manager.control.cluster import TLSInfo
 from shoal.model.ids import NodeID
+from shoal.model.ingress.traefik_source import CAPABLE_LABEL
 from shoal.model.objects import Node
 from shoal.model.routes import RouteConflicts
 from shoal.model.states import NodeState, Reachability
@@ -59,8 +60,8 @@ def _description(node: Node, tls_info: TLSInfo) -> Json:
     if described is None:
         return out
     engine: Json = {"EngineVersion": described.engine.engine_version}
-    if described.engine.labels:
-        engine["Labels"] = described.engine.labels
+    if labels := {k: v for k, v in described.engine.labels.items() if k != CAPABLE_LABEL}:
+        engine["Labels"] = labels
     engine["Plugins"] = [
         {"Type": kind, "Name": name} for kind, name in described.engine.plugins
     ]

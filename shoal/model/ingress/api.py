@@ -1,17 +1,20 @@
 """The bodies of `/shoal/v1/ingress`.
 
-`GET` returns an `IngressStatus`, `PUT` takes an `IngressSpec` and turns it on, and `DELETE`
+`GET` returns an `IngressStatus`, `POST` takes an `IngressSpec` and turns it on, `DELETE`
 turns it off.
 """
 
 import msgspec
 
 from shoal.model.ingress.traefik_source import AUTO
+from shoal.model.json_names import docker_name
 
 INGRESS_PATH = "/shoal/v1/ingress"
 
 
-class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class IngressSpec(
+    msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename=docker_name
+):
     """What `shoal ingress on` sets.
 
     Attributes:
@@ -32,7 +35,7 @@ class IngressSpec(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     traefik_arguments: tuple[str, ...] = ()
 
 
-class IngressHost(msgspec.Struct, frozen=True, kw_only=True):
+class IngressHost(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
     """A host; `state` is `running`, `starting`, `failed`, `down`, or `forwarding` to others."""
 
     name: str
@@ -41,7 +44,7 @@ class IngressHost(msgspec.Struct, frozen=True, kw_only=True):
     message: str = ""
 
 
-class RouteStatus(msgspec.Struct, frozen=True, kw_only=True):
+class RouteStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
     """An address (or a rule without a host name), and how many tasks get its requests."""
 
     url: str
@@ -49,17 +52,18 @@ class RouteStatus(msgspec.Struct, frozen=True, kw_only=True):
     tasks: int
 
 
-class RouteProblem(msgspec.Struct, frozen=True, kw_only=True):
+class RouteProblem(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
     """Why some of a service's routes do not work."""
 
     service: str
     message: str
 
 
-class IngressStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """What `shoal ingress status` shows. The spec is kept while the ingress is off."""
+class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
+    """What `shoal ingress status` shows. `configured`: it has been on, and its spec is kept."""
 
     on: bool
+    configured: bool = False
     spec: IngressSpec = IngressSpec()
     hosts: tuple[IngressHost, ...] = ()
     routes: tuple[RouteStatus, ...] = ()

@@ -22,6 +22,7 @@ class Routing(msgspec.Struct, frozen=True, kw_only=True):
         http: the section `http` of Traefik's dynamic configuration.
         backends: the addresses and ports on the gateway network that Traefik may connect to.
         certificates: ids of the secrets that each have a `KeyPair`.
+        default_certificate: which of them is for clients that send no host name.
         challenges: responses to HTTP-01 challenges, by token.
     """
 
@@ -29,4 +30,5 @@ class Routing(msgspec.Struct, frozen=True, kw_only=True):
     http: Options = {}
     backends: frozenset[tuple[str, int]] = frozenset()
     certificates: tuple[str, ...] = ()
+    default_certificate: int | None = None
     challenges: dict[str, str] = {}

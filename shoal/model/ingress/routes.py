@@ -12,9 +12,9 @@ from functools import lru_cache
 import msgspec
 from msgspec.structs import replace
 
-from shoal.model.ingress.host_label import HOST_LABEL, HostRoute, parse_hosts, wildcard_of
+from shoal.model.ingress.host_label import HOST_LABEL, HostRoute, parse_hosts
 from shoal.model.ingress.rules import Rule, parse_rule
-from shoal.model.ingress.traefik_options import LABELS, Options, set_option
+from shoal.model.ingress.traefik_options import LABELS, REQUIRED, Options, set_option
 from shoal.model.spec.service import ServiceSpec
 
 HTTP, HTTPS = "http", "https"
@@ -93,7 +93,7 @@ def certificate_names(spec: ServiceSpec) -> tuple[str, ...]:
     routers = [each for each in routes_of(spec).routers if HTTPS in each.schemes]
     domains = {name for each in routers for name in each.domains}
     hosts = {host for each in routers for host in each.rule.hosts}
-    return tuple(sorted(domains | {host for host in hosts if wildcard_of(host) not in domains}))
+    return tuple(sorted(domains | hosts))
 
 
 def reference(text: str) -> str:
@@ -162,10 +162,8 @@ class _LabelReader:
     def routes(self) -> Routes:
         middlewares = self._section("middlewares")
         for name, options in middlewares.items():
-            if options is not None and len(options) > 1:
-                self._problems.append(
-                    f"middleware {name} is both {' and '.join(options)}: give each its own name"
-                )
+            if options is not None and (problem := _middleware_problem(options)):
+                self._problems.append(f"middleware {name} {problem}")
                 middlewares[name] = None
         routers = tuple(self._routers())
         return Routes(
@@ -253,6 +251,15 @@ class _LabelReader:
         name = f"{self._service}:{route.host}{route.path}"
         self._backends[name] = options
         return name
+
+
+def _middleware_problem(options: Options) -> str:
+    kind, *others = options
+    if others:
+        return f"is both {' and '.join(options)}: give each its own name"
+    if kind in REQUIRED and not options[kind].get(REQUIRED[kind]):
+        return f"needs the option {kind}.{REQUIRED[kind]}".lower()
+    return ""
 
 
 def _schemes(options: Options) -> tuple[str, ...]:

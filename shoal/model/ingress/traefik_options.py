@@ -6,6 +6,7 @@ So nothing gets into the file that is not in these tables; a test gives all of t
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from ipaddress import ip_network
 from typing import Any
 
 from shoal.model.ingress.host_label import host_name, port_number
@@ -23,7 +24,7 @@ ANY_NAME = "NAME"
 MAX_VALUE = 65536
 _KEY = re.compile(r"[A-Za-z0-9_-]{1,200}")
 _DOMAIN = re.compile(r"domains\[([0-9]{1,3})\]", re.IGNORECASE)
-_SWITCHES = frozenset({"tls", "sticky", "cookie", "compress", "contentType", "ipStrategy"})
+_SWITCHES = frozenset({"tls", "sticky", "cookie", "compress", "contentType"})
 """Groups of options that `=true` turns on with their defaults."""
 
 
@@ -44,6 +45,16 @@ def duration(text: str) -> str:
     """Parse a duration; a plain number counts seconds."""
     text = text.strip()
     return f"{parse_duration(text + 's' if text.isdigit() else text)}ns"
+
+
+def _flush_interval(text: str) -> str:
+    """Parse a duration that may be negative, for "at once"."""
+    amount = text.strip().removeprefix("-")
+    return text.strip().removesuffix(amount) + duration(amount)
+
+
+def _networks(text: str) -> list[str]:
+    return [str(ip_network(each, strict=False)) for each in strings(text)]
 
 
 def strings(text: str) -> list[str]:
@@ -86,8 +97,8 @@ _AUTH: Schema = {
     "removeHeader": boolean,
     "usersFile": f"{_NO_FILES}: list the users in the option `users`",
 }
-_IP_STRATEGY: Schema = {**_all(integer, "depth ipv6Subnet"), "excludedIPs": strings}
-_IP_LIST: Schema = {"sourceRange": strings, "ipStrategy": _IP_STRATEGY}
+_IP_STRATEGY: Schema = {**_all(integer, "depth ipv6Subnet"), "excludedIPs": _networks}
+_IP_LIST: Schema = {"sourceRange": _networks, "ipStrategy": _IP_STRATEGY}
 _SOURCE: Schema = {"ipStrategy": _IP_STRATEGY, "requestHeaderName": str, "requestHost": boolean}
 
 _ROUTER: Schema = {
@@ -112,7 +123,7 @@ _LOAD_BALANCER: Schema = {
     },
     "passHostHeader": boolean,
     "strategy": _one_of("wrr", "p2c", "hrw", "leasttime"),
-    "responseForwarding": {"flushInterval": duration},
+    "responseForwarding": {"flushInterval": _flush_interval},
     "sticky": {
         "cookie": {
             **_all(str, "name path domain"),
@@ -208,6 +219,20 @@ _MIDDLEWARE: Schema = {
     "stripPrefix": {"prefixes": strings, "forceSlash": boolean},
     "stripPrefixRegex": {"regex": strings},
 }
+REQUIRED = {
+    "addPrefix": "prefix",
+    "basicAuth": "users",  # without, Traefik 3.7.1 panics and loads no configuration ever again
+    "circuitBreaker": "expression",
+    "digestAuth": "users",
+    "errors": "service",
+    "forwardAuth": "address",
+    "ipAllowList": "sourceRange",
+    "ipWhiteList": "sourceRange",
+    "redirectRegex": "regex",
+    "redirectScheme": "scheme",
+    "retry": "attempts",
+}
+"""The option that a middleware cannot do without."""
 _HTTP_ONLY = "the ingress routes HTTP only: publish the port instead"
 _PROVIDER: Schema = {"network": str, "lbswarm": boolean}
 """How Traefik's own providers reach tasks. The ingress needs neither network nor virtual IP."""

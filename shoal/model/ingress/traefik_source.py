@@ -23,7 +23,7 @@ def is_proxy(service: str, container: ContainerSpec | None) -> bool:
     )
 
 
-def image_of(source: str) -> str:
+def traefik_image(source: str) -> str:
     """Return the image that a source names; the official one for all other sources.
 
     Raises:

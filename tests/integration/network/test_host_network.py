@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from agent.network.desired_state import Backend, Endpoint, IngressPort, PortBinding
+from agent.network.proxy_access import route_through_gateway
 from shoal.model.errors import AlreadyExists, FailedPrecondition
 from tests.integration.network.lab import (
     ADDRESSES,
@@ -61,6 +62,31 @@ async def test_hosts_reach_tasks_and_tasks_each_other_by_published_ports_only(
                     await ask(client.netns_path, address, 80, within=0.5)
         for client, host in ((one, "a"), (near, "b"), (two, "b")):
             assert (await ask(client.netns_path, ADDRESSES[host], 8080))[0] == "two"
+
+
+@pytest.mark.parametrize("filtered", ["0", "1"])
+async def test_the_ingress_proxy_reaches_routed_ports_only(
+    networks: Networks, filtered: str
+) -> None:
+    for host, each in networks.items():
+        set_bridge_filter(host, filtered)
+        await each.repair()
+    proxy = await networks["a"].attach("proxy", ON_GWBRIDGE)
+    other = await networks["a"].attach("other", ON_GWBRIDGE)
+    for client in (proxy, other):
+        await asyncio.to_thread(route_through_gateway, client.netns_path, client.first)
+    for host in ("a", "b"):
+        task = await networks[host].attach("task", ON_GWBRIDGE)
+        address = task.first.ipv4
+        await networks["a"].set_proxy_access("proxy", frozenset({(address, 80)}))
+        async with serving(task.netns_path, "web"), serving(task.netns_path, "admin", 81):
+            for client, port in ((proxy, 81), (other, 80)):
+                with pytest.raises((TimeoutError, OSError)):
+                    await ask(client.netns_path, address, port, within=0.2)
+            for _ in range(3):
+                assert (await ask(proxy.netns_path, address, 80))[0] == "web"
+    await networks["a"].detach("proxy")
+    assert f"{address} . 80" not in await networks["a"].rules()
 
 
 async def test_ingress_is_open_on_every_host_from_everywhere(networks: Networks) -> None:

@@ -1,0 +1,184 @@
+"""Runs the task of Traefik: as any other task, with these differences.
+
+The agent chooses the program and its flags. The task runs, and so gets connections, only once
+Traefik has loaded its routes. When it is to stop, its clients get minutes to finish, because
+their websockets lead to tasks that go on.
+"""
+
+import asyncio
+import ssl
+from collections.abc import AsyncIterator, Callable, Coroutine
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from agent.engine.connection_draining import wait_for_connections
+from agent.engine.controller import EngineController, EngineControllers
+from agent.images.new_image import Draft, ImageMaker
+from agent.ingress.configuration import DIRECTORY, flags_with
+from agent.ingress.program import find_program
+from agent.ingress.proxy import MOUNTED, USER, Proxy
+from agent.runtime.task_controller import ContainerState, RuntimeFailure
+from agent.secrets_and_configs import SecretsAndConfigs
+from shoal.model.assignment import AssignedTask
+from shoal.model.container import ContainerConfig, Mount
+from shoal.model.ingress.traefik_source import OLDEST_VERSION, PROXY_SERVICE, SOURCE_LABEL
+
+START_SECONDS = 120.0
+LINGER_SECONDS = 600.0
+_PROGRAM = "/traefik"
+_OLD_MANAGER = "this host's manager sends no routes: upgrade all managers"
+
+
+class ProxyController:
+    """Implements `agent.runtime.task_controller.Controller`."""
+
+    def __init__(
+        self,
+        task: AssignedTask,
+        proxy: Proxy,
+        controllers: EngineControllers,
+        images: ImageMaker,
+        files: SecretsAndConfigs,
+    ) -> None:
+        self._task = task
+        self._proxy = proxy
+        self._controllers = controllers
+        self._images = images
+        self._files = files
+        self._engine: EngineController = controllers.make(task)
+
+    async def prepare(self) -> None:
+        if self._engine.find_container() is not None:
+            return
+        self._require_routes()
+        spec = self._task.container
+        spec = replace(
+            spec,
+            user=f"{USER}:{USER}",
+            args=flags_with(spec.args),
+            mounts=(*spec.mounts, _bind(await self._make_directory(), DIRECTORY)),
+        )
+        program = await asyncio.to_thread(find_program, spec.labels[SOURCE_LABEL])
+        if program is None:
+            self._engine = self._controllers.make(replace(self._task, container=spec))
+            await self._engine.prepare()
+            return
+        mounts = (*spec.mounts, _bind(program, _PROGRAM), *await asyncio.to_thread(_host_files))
+        spec = replace(
+            spec, image=await self._empty_image(), command=(_PROGRAM,), mounts=mounts
+        )
+        # No trust policy applies: the image has no content.
+        await self._controllers.make(replace(self._task, container=spec)).create()
+
+    def _require_routes(self) -> None:
+        if self._proxy.wanted is None:
+            reason = _OLD_MANAGER if self._proxy.abandoned else "no manager has sent routes yet"
+            raise RuntimeFailure(reason, retryable=True)
+
+    async def _make_directory(self) -> Path:
+        def make() -> Path:
+            directory = self._files.make_directory(self._task.id) / MOUNTED
+            directory.mkdir(exist_ok=True)
+            directory.chmod(0o755)
+            return directory
+
+        return await asyncio.to_thread(make)
+
+    async def _empty_image(self) -> str:
+        async def no_files() -> AsyncIterator[bytes]:
+            yield b""
+
+        draft = Draft(
+            config=ContainerConfig(),
+            tag=f"localhost/{PROXY_SERVICE}:empty",
+            platform=self._images.platform(""),
+            created="1970-01-01T00:00:00Z",  # so that it is the same image each time
+        )
+        await self._images.make(draft, no_files())
+        return draft.tag
+
+    async def start(self) -> None:
+        self._require_routes()
+        await self._make_directory()  # again, because a reboot removes it
+        await self._engine.start()
+        try:
+            async with asyncio.timeout(START_SECONDS):
+                await self._until(lambda: self._proxy.is_ready, self._engine.wait)
+        except TimeoutError:
+            await self._fail(
+                f"Traefik has not loaded its routes: see `docker service logs {PROXY_SERVICE}`"
+            )
+        version = self._proxy.version or OLDEST_VERSION
+        if version < OLDEST_VERSION:
+            await self._fail(
+                "Traefik {}.{} is too old: install {}.{} or later, or use `shoal ingress on"
+                " --traefik image`".format(*version, *OLDEST_VERSION)
+            )
+
+    async def wait(self) -> bool:
+        ended = await self._until(lambda: self._proxy.abandoned, self._engine.wait)
+        if ended is None:  # without this task, the mesh leads to hosts that have the routes
+            await self._fail(_OLD_MANAGER)
+        return bool(ended)
+
+    async def shutdown(self) -> None:
+        container = self._engine.find_container()
+        if container is not None:
+            deadline = asyncio.get_running_loop().time() + LINGER_SECONDS
+            await self._until(self._is_off, lambda: wait_for_connections(container, deadline))
+        await self._stop()
+
+    def _is_off(self) -> bool:
+        wanted = self._proxy.wanted
+        return self._proxy.abandoned or (wanted is not None and not wanted.routing.on)
+
+    async def remove(self) -> None:
+        await self._engine.remove()
+
+    def progress(self) -> str:
+        return self._engine.progress()
+
+    def state(self) -> ContainerState:
+        return self._engine.state()
+
+    async def _stop(self) -> None:
+        await self._engine.shutdown()
+        self._proxy.follow(None)
+
+    async def _fail(self, reason: str) -> None:
+        await self._stop()
+        raise RuntimeFailure(reason)
+
+    async def _until(
+        self,
+        condition: Callable[[], bool],
+        step: Callable[[], Coroutine[None, None, bool | None]],
+    ) -> bool | None:
+        """Return the step's result, or None as soon as the proxy meets the condition."""
+        self._proxy.follow(self._engine.find_container())
+        try:
+            async with asyncio.TaskGroup() as group:
+                work = group.create_task(step(), name="step")
+                work.add_done_callback(
+                    lambda _: self._proxy.follow(self._engine.find_container())
+                )
+                while not work.done() and not condition():
+                    await self._proxy.next_change()
+                work.cancel()
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from errors
+        return None if work.cancelled() else work.result()
+
+
+def _bind(source: Path, target: str) -> Mount:
+    return Mount(type="bind", source=str(source), target=target, read_only=True)
+
+
+def _host_files() -> list[Mount]:
+    """Return what the host's program needs: the CAs, and for some builds loader and libc."""
+    files = {each: each for each in ("/lib", "/lib64", "/usr/lib", "/usr/lib64")}
+    if authorities := ssl.get_default_verify_paths().cafile:
+        files["/etc/ssl/certs/ca-certificates.crt"] = authorities
+    found = {target: Path(source).resolve() for target, source in files.items()}
+    return [_bind(source, target) for target, source in found.items() if source.exists()]

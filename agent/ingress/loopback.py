@@ -1,0 +1,75 @@
+"""The agent's end of the loopback interface in Traefik's network namespace.
+
+There it asks Traefik what it has loaded, and serves the responses to HTTP-01 challenges, which
+Traefik cannot do from a file. Neither needs a port that a host or a container could reach.
+"""
+
+import contextlib
+import os
+import re
+import socket
+from collections.abc import AsyncIterator, Callable, Mapping
+from http import HTTPStatus
+
+import aiohttp
+from aiohttp import web
+
+from agent.ingress.configuration import CHALLENGE_PORT, VERSION_PATH
+from agent.network.netns import in_namespace
+from shoal.model.ingress.certificates import CHALLENGE_PATH
+from shoal.model.ingress.delivery import LOCAL_PORT
+
+_TIMEOUT = aiohttp.ClientTimeout(total=5.0)
+
+
+class TraefikClient:
+    """Asks a running Traefik."""
+
+    def __init__(self, session: aiohttp.ClientSession) -> None:
+        self._session = session
+
+    async def has_loaded(self, probe: str) -> bool:
+        """Whether it has the route of a configuration's probe; False if it does not answer."""
+        try:
+            async with self._session.get(probe) as response:
+                return response.status == HTTPStatus.IM_A_TEAPOT  # as `noop@internal` answers
+        except (aiohttp.ClientError, TimeoutError):
+            return False
+
+    async def version(self) -> tuple[int, int] | None:
+        """Return the major and minor version; None for a build that does not know them."""
+        async with self._session.get(VERSION_PATH) as response:
+            found = re.search(r'"Version":\s*"v?(\d+)\.(\d+)', await response.text())
+        return (int(found[1]), int(found[2])) if found else None
+
+
+@contextlib.asynccontextmanager
+async def open_loopback(
+    netns: str, challenges: Callable[[], Mapping[str, str]]
+) -> AsyncIterator[TraefikClient]:
+    """Serve challenges in the namespace at the path `netns` until the block ends."""
+
+    def new_socket(_: object = None) -> socket.socket:
+        with in_namespace(descriptor):
+            return socket.socket()
+
+    async def respond(request: web.BaseRequest) -> web.Response:
+        text = challenges().get(request.path.removeprefix(CHALLENGE_PATH))
+        return web.Response(text=text, status=HTTPStatus.OK if text else HTTPStatus.NOT_FOUND)
+
+    async with contextlib.AsyncExitStack() as stack:
+        descriptor = os.open(netns, os.O_RDONLY | os.O_CLOEXEC)
+        stack.callback(os.close, descriptor)
+        listener = stack.enter_context(new_socket())
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.bind(("127.0.0.1", CHALLENGE_PORT))
+        runner = web.ServerRunner(web.Server(respond, access_log=None), shutdown_timeout=1.0)
+        await runner.setup()
+        stack.push_async_callback(runner.cleanup)
+        await web.SockSite(runner, listener).start()
+        async with aiohttp.ClientSession(
+            f"http://127.0.0.1:{LOCAL_PORT}",
+            connector=aiohttp.TCPConnector(socket_factory=new_socket),
+            timeout=_TIMEOUT,
+        ) as session:
+            yield TraefikClient(session)

@@ -1,0 +1,101 @@
+"""All Traefik tasks of this host: none or one, and two while one replaces the other.
+
+Implements `Controllers` and `Ingress` of `agent.cluster.worker`.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from agent.engine.controller import EngineControllers
+from agent.images.new_image import ImageMaker
+from agent.ingress.controller import ProxyController
+from agent.ingress.proxy import Proxy, Wanted
+from agent.network.host_network import HostNetwork
+from agent.runtime.task_controller import Controller
+from agent.secrets_and_configs import SecretsAndConfigs
+from shoal.model.assignment import AssignedTask, Assignments
+from shoal.model.ids import TaskID
+from shoal.model.ingress.certificates import KeyPair
+from shoal.model.ingress.delivery import ROUTING_ID, Routing
+from shoal.model.ingress.traefik_source import is_proxy
+from shoal.model.states import TaskState
+
+
+class Proxies:
+    """Gives Traefik's tasks their routes and their controllers; other tasks get the usual."""
+
+    def __init__(
+        self,
+        controllers: EngineControllers,
+        images: ImageMaker,
+        files: SecretsAndConfigs,
+        network: HostNetwork,
+    ) -> None:
+        self._controllers = controllers
+        self._images = images
+        self._files = files
+        self._network = network
+        self._proxies: dict[TaskID, Proxy] = {}
+        self._changed = asyncio.Event()
+
+    def make(self, task: AssignedTask) -> Controller:
+        if not is_proxy(task.service_name, task.container):
+            return self._controllers.make(task)
+        return ProxyController(
+            task, self._proxy(task.id), self._controllers, self._images, self._files
+        )
+
+    def owned(self) -> Iterable[TaskID]:
+        return self._controllers.owned()
+
+    def _proxy(self, task: TaskID) -> Proxy:
+        if task not in self._proxies:
+            self._proxies[task] = Proxy(self._files.directory_of(task), self._network)
+            self._changed.set()
+        return self._proxies[task]
+
+    @property
+    def loaded(self) -> bool:
+        return not any(proxy.is_behind for proxy in self._proxies.values())
+
+    async def restore(self, assignments: Assignments) -> None:
+        for task in _proxy_tasks(assignments):
+            await self._proxy(task.id).restore()
+
+    def update(self, assignments: Assignments) -> None:
+        for gone in self._proxies.keys() - assignments.tasks.keys():
+            self._proxies.pop(gone).want(None)
+            self._changed.set()
+        secrets = assignments.secrets
+        if ROUTING_ID not in secrets:
+            for task in _proxy_tasks(assignments):
+                self._proxy(task.id).want(None)
+            return
+        routing = msgspec.json.decode(secrets[ROUTING_ID].data, type=Routing)
+        if not all(each in secrets for each in routing.certificates):
+            return  # they did not fit into the message, and come with the next
+        certificates = tuple(
+            msgspec.json.decode(secrets[each].data, type=KeyPair)
+            for each in routing.certificates
+        )
+        for task in _proxy_tasks(assignments):
+            stopping = task.desired_state >= TaskState.SHUTDOWN
+            self._proxy(task.id).want(Wanted(routing, certificates, stopping))
+
+    async def run(self, on_change: Callable[[], None]) -> None:
+        running: dict[Proxy, asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as group:
+            while True:
+                self._changed.clear()
+                for gone in running.keys() - self._proxies.values():
+                    running.pop(gone).cancel()
+                for new in self._proxies.values() - running.keys():
+                    running[new] = group.create_task(new.run(on_change), name="Traefik")
+                await self._changed.wait()
+
+
+def _proxy_tasks(assignments: Assignments) -> list[AssignedTask]:
+    tasks = assignments.tasks.values()
+    return [task for task in tasks if is_proxy(task.service_name, task.container)]

@@ -1,0 +1,184 @@
+"""Keeps one task's Traefik, and the firewall in front of it, as the managers want them.
+
+The task's directory in memory has the configuration, and a copy of the firewall's part. Both
+outlive the agent, and a restarted agent changes neither until a manager has spoken.
+"""
+
+import asyncio
+import os
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+import aiohttp
+import msgspec
+import structlog
+
+from agent.engine.container import Container
+from agent.ingress.configuration import configuration_of
+from agent.ingress.loopback import TraefikClient, open_loopback
+from agent.network.desired_state import GWBRIDGE
+from agent.network.host_network import HostNetwork
+from agent.network.proxy_access import Backends, route_through_gateway
+from agent.secrets_and_configs import write_file
+from shoal.model.errors import ClusterError
+from shoal.model.ingress.certificates import KeyPair
+from shoal.model.ingress.delivery import Routing
+from shoal.model.spec.task import ReferenceFile
+
+_log = structlog.get_logger(__name__)
+
+USER = "65534"
+MOUNTED = "traefik"
+"""The directory, within the task's, that Traefik sees."""
+_ACCESS = "access.json"
+_FOR_TRAEFIK = ReferenceFile(uid=USER, gid=USER, mode=0o400)
+_FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.01, 1.0
+_CLOSE_AFTER_SECONDS = 3.0
+"""A backend stays reachable so long after its route is gone, for requests under way."""
+
+
+class Wanted(msgspec.Struct, frozen=True):
+    """What a Traefik is to serve."""
+
+    routing: Routing
+    certificates: tuple[KeyPair, ...]
+    stopping: bool
+
+
+class Proxy:
+    """The Traefik of one task.
+
+    Attributes:
+        wanted: None until a manager has sent it.
+        abandoned: this host's manager sends nothing for it, so its routes would become stale.
+        version: Traefik's, known once it has loaded a configuration.
+    """
+
+    def __init__(self, directory: Path, network: HostNetwork) -> None:
+        self._directory = directory
+        self._network = network
+        self._container: Container | None = None
+        self._loaded: tuple[int, Wanted] | None = None
+        self._open: Backends = frozenset()
+        self._closing: dict[tuple[str, int], float] = {}
+        self._changed = asyncio.Event()  # replaced after each change
+        self._on_change: Callable[[], None] = lambda: None
+        self.wanted: Wanted | None = None
+        self.abandoned = False
+        self.version: tuple[int, int] | None = None
+
+    @property
+    def _pid(self) -> int:
+        container = self._container
+        return container.state.pid if container is not None and container.state.running else 0
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether Traefik runs and has not loaded what is wanted."""
+        return bool(self._pid and self.wanted) and self._loaded != (self._pid, self.wanted)
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the running Traefik has loaded routes, be they the newest or not."""
+        return self._loaded is not None and self._loaded[0] == self._pid
+
+    def want(self, wanted: Wanted | None) -> None:
+        """Take what the manager has sent; None if that is nothing."""
+        if wanted is None or wanted != self.wanted:
+            self.wanted, self.abandoned = wanted, wanted is None
+            self._notify()
+
+    def follow(self, container: Container | None) -> None:
+        """Note that the task's container may have started or ended."""
+        self._container = container
+        self._notify()
+
+    async def next_change(self) -> None:
+        await self._changed.wait()
+
+    def _notify(self) -> None:
+        self._on_change()
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    async def restore(self) -> None:
+        """Keep the firewall open as it was; before the network adopts the containers."""
+        try:
+            content = await asyncio.to_thread((self._directory / _ACCESS).read_bytes)
+        except FileNotFoundError:
+            return
+        container, self._open = msgspec.json.decode(content, type=tuple[str, Backends])
+        await self._network.set_proxy_access(container, self._open)
+
+    async def run(self, on_change: Callable[[], None]) -> None:
+        """Configure each process that the container has, until cancelled."""
+        self._on_change = on_change
+        while True:
+            if self._container is None or not (pid := self._pid):
+                await self.next_change()
+                continue
+            try:
+                await self._serve(self._container, pid)
+            except (OSError, ClusterError, aiohttp.ClientError) as error:
+                await asyncio.sleep(_LAST_POLL_SECONDS)
+                if pid == self._pid:  # else the reason is that it has ended
+                    _log.warning("Traefik not configured yet", reason=str(error))
+
+    async def _serve(self, container: Container, pid: int) -> None:
+        netns, endpoint = f"/proc/{pid}/ns/net", container.record.endpoint
+        if endpoint is not None and (interface := endpoint.on(GWBRIDGE)) is not None:
+            await asyncio.to_thread(route_through_gateway, netns, interface)
+        async with open_loopback(netns, self._challenges) as traefik:
+            while pid == self._pid:
+                if self.wanted is not None and self.is_behind:
+                    await self._load(container.id, pid, traefik, self.wanted)
+                    continue
+                try:
+                    async with asyncio.timeout_at(min(self._closing.values(), default=None)):
+                        await self.next_change()
+                except TimeoutError:
+                    await self._update_firewall(container.id, frozenset())
+
+    def _challenges(self) -> Mapping[str, str]:
+        return self.wanted.routing.challenges if self.wanted is not None else {}
+
+    async def _load(
+        self, container: str, pid: int, traefik: TraefikClient, wanted: Wanted
+    ) -> None:
+        """Write the file and wait until it is loaded; only a slow one yields to a newer one."""
+        await self._update_firewall(container, wanted.routing.backends)
+        probe = await asyncio.to_thread(self._write, wanted)
+        pause = _FIRST_POLL_SECONDS
+        while not await traefik.has_loaded(probe):
+            if pid != self._pid or (pause == _LAST_POLL_SECONDS and wanted != self.wanted):
+                return
+            await asyncio.sleep(pause)
+            if pause < _LAST_POLL_SECONDS <= pause * 1.25:
+                _log.warning("Traefik has not loaded its routes yet", container=container)
+            pause = min(pause * 1.25, _LAST_POLL_SECONDS)
+        if not self.is_ready:
+            self.version = await traefik.version()
+        deadline = asyncio.get_running_loop().time() + _CLOSE_AFTER_SECONDS
+        for backend in self._open - wanted.routing.backends:
+            self._closing.setdefault(backend, deadline)
+        self._loaded = (pid, wanted)
+        self._notify()
+
+    def _write(self, wanted: Wanted) -> str:
+        file = configuration_of(wanted.routing, wanted.certificates, stopping=wanted.stopping)
+        # Traefik reads everything again for each event in its directory; a move is only one.
+        write_file(self._directory / "next", file.content, _FOR_TRAEFIK)
+        os.replace(self._directory / "next", self._directory / MOUNTED / "ingress.yml")
+        return file.probe
+
+    async def _update_firewall(self, container: str, needed: Backends) -> None:
+        """Open it for these backends, and close it for those whose time is over."""
+        now = asyncio.get_running_loop().time()
+        over = {backend for backend, deadline in self._closing.items() if deadline <= now}
+        backends = (self._open - over) | needed
+        content = msgspec.json.encode((container, backends))
+        await asyncio.to_thread(write_file, self._directory / _ACCESS, content, _FOR_TRAEFIK)
+        await self._network.set_proxy_access(container, backends)
+        self._open = backends
+        for backend in over | needed:
+            self._closing.pop(backend, None)

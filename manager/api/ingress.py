@@ -1,0 +1,33 @@
+"""`/shoal/v1/ingress`: turns the ingress on and off, and tells how it stands."""
+
+from aiohttp import web
+
+from manager.api.backend import Backend
+from manager.ingress.status import ingress_status
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.model.ingress.api import INGRESS_PATH, IngressSpec
+
+
+class IngressHandlers:
+    """The handlers of the ingress; each answers with its status."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+
+    def add_to(self, router: Router) -> None:
+        """Add the routes."""
+        router.add("GET", INGRESS_PATH, self.status)
+        router.add("POST", INGRESS_PATH, self.turn_on)
+        router.add("DELETE", INGRESS_PATH, self.turn_off)
+
+    async def status(self, call: Call) -> web.StreamResponse:
+        return call.json(ingress_status((await self._backend.read(call)).memory))
+
+    async def turn_on(self, call: Call) -> web.StreamResponse:
+        await self._backend.operations.ingress.turn_on(await call.body(IngressSpec))
+        return await self.status(call)
+
+    async def turn_off(self, call: Call) -> web.StreamResponse:
+        await (await self._backend.read(call)).ingress.turn_off()
+        return await self.status(call)

@@ -1,0 +1,93 @@
+"""Turns the ingress on and off. The settings are written first: alone, they have no effect."""
+
+from cryptography import x509
+from msgspec.structs import replace
+
+from manager.control.services import Services, ServiceUpdate
+from manager.control.store_writer import StoreWriter
+from manager.ingress.proxy_service import PORTS, is_capable, proxy_service, proxy_spec
+from manager.ingress.status import ingress_status
+from manager.view import View
+from shoal.model.changes import Change, Create, Group, Update
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.settings import SETTINGS, IngressSettings
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
+from shoal.model.validate.ingress import check_ingress
+
+
+class IngressSwitch:
+    """Both operations may be repeated."""
+
+    def __init__(self, writer: StoreWriter, view: View, services: Services) -> None:
+        self._writer = writer
+        self._view = view
+        self._services = services
+
+    async def turn_on(self, spec: IngressSpec) -> None:
+        """Store the settings. Traefik is replaced only if its own change, or it has failed."""
+        check_ingress(spec)
+        _check_ca(spec.acme_ca)
+
+        def decide() -> tuple[Group, None]:
+            _check_cluster(self._view)
+            known = self._view.keyed(IngressSettings, SETTINGS)
+            changes: tuple[Change, ...] = ()
+            if known is None:
+                changes = (
+                    Create(IngressSettings(id=IngressSettings.id_for(SETTINGS), spec=spec)),
+                )
+            elif known.spec != spec:
+                changes = (Update(replace(known, spec=spec)),)
+            return Group(changes, "ingress settings changed"), None
+
+        await self._writer.write(decide)
+        wanted, service = proxy_spec(spec), proxy_service(self._view)
+        if service is None:
+            await self._services.create(wanted)
+            return
+        has_failed = any(host.state == "failed" for host in ingress_status(self._view).hosts)
+        forced = service.spec.task_template.force_update + has_failed
+        wanted = replace(
+            wanted, task_template=replace(wanted.task_template, force_update=forced)
+        )
+        await self._services.update(
+            service.id, ServiceUpdate(spec=wanted, version=service.version)
+        )
+
+    async def turn_off(self) -> None:
+        """Remove Traefik; settings and certificates are kept."""
+        if (service := proxy_service(self._view)) is not None:
+            await self._services.remove(service.id)
+
+
+def _check_ca(pem: str) -> None:
+    try:
+        if pem:
+            x509.load_pem_x509_certificates(pem.encode())
+    except ValueError as error:
+        raise InvalidArgument("--acme-ca: give a file with certificates in PEM") from error
+
+
+def _check_cluster(view: View) -> None:
+    own = proxy_service(view)
+    holders = [
+        f"service {service.spec.name} publishes port {port.published_port}/{port.protocol}"
+        for service in view.services()
+        for port in service.endpoint.ports
+        if service is not own and (port.protocol or "tcp", port.published_port) in PORTS
+    ]
+    if holders:
+        raise FailedPrecondition(
+            f"the ingress needs ports 80 and 443, but {' and '.join(holders)}: remove the"
+            " service, or its port with `docker service update --publish-rm`"
+        )
+    if own is None and view.service_named(PROXY_SERVICE) is not None:
+        raise FailedPrecondition(
+            f"the ingress needs the name of service {PROXY_SERVICE}: remove it"
+        )
+    managers = (node for node in view.nodes() if node.manager and node.description)
+    if old := [node.hostname for node in managers if not is_capable(node)]:
+        raise FailedPrecondition(
+            f"the ingress needs this version of Shoal on all managers: upgrade {', '.join(old)}"
+        )

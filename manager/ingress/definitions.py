@@ -1,0 +1,163 @@
+"""Resolves the middlewares and backends that routers name, and writes them for Traefik. Pure.
+
+Traefik has one namespace for all. Here each name gets its service's as a suffix, so two apps
+may both have a middleware `auth`. A name means the service's own, else its app's, else that of
+the oldest service that has one: a newcomer changes nothing for others.
+"""
+
+from collections.abc import Sequence
+from urllib.parse import urlsplit
+
+from manager.ingress.claims import Routed
+from manager.ingress.servers import servers_of
+from manager.view import View
+from shoal.model.apps import app_of
+from shoal.model.ids import ServiceID
+from shoal.model.ingress.api import RouteProblem
+from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT, LOCAL_PORT
+from shoal.model.ingress.routes import NO_SERVICE, reference
+from shoal.model.ingress.traefik_options import Options
+from shoal.model.objects import Service
+
+CLOSED, RETRY, TO_HTTPS = "closed", "retry", "to-https"
+MAX_CHAINED = 100
+
+
+def qualified(name: str, service: Service) -> str:
+    """Return a name for Traefik, to which `@` means a provider. Services have no dots."""
+    return f"{name.replace('@', '%40')}.{service.spec.name}"
+
+
+class Definitions:
+    """The section `http` of Traefik's configuration, while it is being written.
+
+    Methods raise ValueError, with a message for the user, for a name that cannot be used.
+
+    Attributes:
+        used: the services whose tasks are in it.
+    """
+
+    def __init__(self, view: View, routed: Sequence[Routed]) -> None:
+        self._view = view
+        self._defined: dict[tuple[str, str], list[tuple[Service, Options | None]]] = {}
+        for service, routes in routed:
+            for kind, named in (
+                ("service", routes.backends),
+                ("middleware", routes.middlewares),
+            ):
+                for name, options in named.items():
+                    self._defined.setdefault((kind, name), []).append((service, options))
+        self.routers: Options = {}
+        self.services: Options = {CLOSED: {"loadBalancer": {"passHostHeader": True}}}
+        self.middlewares: Options = {
+            # Traefik repeats only requests of which it has sent nothing.
+            RETRY: {"retry": {"attempts": 4, "initialInterval": "100ms"}},
+            TO_HTTPS: {"redirectScheme": {"scheme": "https", "permanent": True}},
+        }
+        self.reachable: set[tuple[str, int]] = set()
+        self.used: set[ServiceID] = set()
+        self.problems: list[RouteProblem] = []
+
+    def report(self, service: Service, message: str) -> None:
+        self.problems.append(RouteProblem(service=service.spec.name, message=message))
+
+    def servers(self, backend: str) -> list[Options]:
+        """Return the servers of a backend, by its name for Traefik."""
+        return list(self.services.get(backend, {}).get("loadBalancer", {}).get("servers", ()))
+
+    def _find(self, kind: str, name: str, user: Service) -> tuple[Service, Options]:
+        every = self._defined.get((kind, name), [])
+        found = (
+            [each for each in every if each[0] is user]
+            or [
+                each
+                for each in every
+                if app_of(each[0].spec.labels) == app_of(user.spec.labels)
+            ]
+            or every
+        )
+        if not found:
+            raise ValueError(
+                f"no label traefik.http.{kind}s.{name}.* defines the {kind} {name}"
+            )
+        service, options = found[0]
+        if options is None:
+            raise ValueError(f"the {kind} {name} of {service.spec.name} has a wrong label")
+        return service, options
+
+    def backend(self, name: str, user: Service) -> str:
+        """Add a backend; return its name for Traefik."""
+        if name == NO_SERVICE:
+            return name
+        service, options = self._find("service", name, user)
+        return self._add_backend(name, service, options)
+
+    def _add_backend(self, name: str, service: Service, options: Options) -> str:
+        key = qualified(name, service)
+        if key not in self.services:
+            found = servers_of(self._view, service, name, options)
+            balancer = {"passHostHeader": True, **options}
+            balancer.pop("server", None)
+            if "sticky" in balancer:
+                balancer["sticky"] = {"cookie": {}} | balancer["sticky"]
+            self.services[key] = {"loadBalancer": balancer}
+            self.add_servers(key, found.entries)
+            self.reachable |= found.reachable
+            self.used.add(service.id)
+            if found.problem:
+                self.report(service, found.problem)
+        return key
+
+    def add_servers(self, backend: str, servers: Sequence[Options]) -> None:
+        by_url = {each["url"]: each for each in (*self.servers(backend), *servers)}
+        if by_url:
+            self.services[backend]["loadBalancer"]["servers"] = list(by_url.values())
+
+    def chain(self, names: Sequence[str], user: Service) -> list[str]:
+        """Add middlewares; return their names for Traefik, with chains spelled out."""
+        found: list[str] = []
+        waiting = [(name, user) for name in reversed(names)]
+        for _ in range(MAX_CHAINED + 1):
+            if not waiting:
+                return found
+            name, user = waiting.pop()
+            service, options = self._find("middleware", name, user)
+            if "chain" in options:
+                members = reversed(options["chain"]["middlewares"])
+                waiting += [(reference(each), service) for each in members]
+            else:
+                found.append(qualified(name, service))
+                self.middlewares[found[-1]] = self._resolved(name, service, options)
+        raise ValueError(f"it has over {MAX_CHAINED} middlewares, or a chain contains itself")
+
+    def _resolved(self, name: str, service: Service, options: Options) -> Options:
+        if errors := options.get("errors"):
+            pages = self.backend(reference(errors["service"]), service)
+            return {"errors": errors | {"service": pages}}
+        if auth := options.get("forwardAuth"):
+            address = self._auth_address(name, service, auth["address"])
+            return {"forwardAuth": auth | {"address": address}}
+        return options
+
+    def _auth_address(self, name: str, user: Service, address: str) -> str:
+        """Lead `http://SERVICE:PORT/...` through Traefik, which is on no network with DNS."""
+        url = urlsplit(address)
+        if url.scheme not in ("http", "https") or not url.hostname:
+            raise ValueError(f"the middleware {name} needs a URL in forwardauth.address")
+        names = (f"{app_of(user.spec.labels)}_{url.hostname}", url.hostname)
+        target = next(filter(None, map(self._view.service_named, names)), None)
+        if target is None:
+            return address
+        key = qualified(f"{name}!auth", user)
+        server = {
+            "scheme": url.scheme,
+            "port": url.port or (80 if url.scheme == "http" else 443),
+        }
+        self.middlewares[key] = {"replacePath": {"path": url.path or "/"}}
+        self.routers[key] = {
+            "entryPoints": [LOCAL_ENTRY_POINT],
+            "rule": f"Path(`/{key}`)",
+            "middlewares": [key, RETRY],
+            "service": self._add_backend(key, target, {"server": server}),
+        }
+        return url._replace(scheme="http", netloc=f"127.0.0.1:{LOCAL_PORT}", path=key).geturl()

@@ -1,0 +1,103 @@
+"""The addresses and ports of the tasks behind a backend. Pure."""
+
+import msgspec
+from msgspec import field
+
+from manager.serving import gets_requests
+from manager.view import View
+from shoal.model.defaults import endpoint_of, image_of, is_on_host_network
+from shoal.model.ingress.routes import routes_of
+from shoal.model.ingress.settings import ExposedPorts
+from shoal.model.ingress.traefik_options import Options
+from shoal.model.objects import Service, Task
+from shoal.model.spec.service import ServiceSpec
+
+_NO_PORT = (
+    "its image exposes no port: name the container's, as in app.example.com:8080 or in the"
+    " label traefik.http.services.NAME.loadbalancer.server.port"
+)
+_NO_ADDRESS = (
+    "all its networks are internal, so the ingress cannot reach it: add one that is not"
+)
+_HTTP_PORT = 80
+
+
+class Servers(msgspec.Struct):
+    """Traefik's `servers` of a backend, and what the firewall has to let through for them."""
+
+    entries: list[Options] = field(default_factory=list)
+    reachable: set[tuple[str, int]] = field(default_factory=set)
+    problem: str = ""
+
+
+def servers_of(view: View, service: Service, backend: str, options: Options) -> Servers:
+    """Return the tasks that get requests; `options` are those of the load balancer."""
+    server = options.get("server", {})
+    common = {key: server[key] for key in ("weight", "preservePath") if key in server}
+    if server.get("url"):
+        return Servers([{"url": server["url"], **common}])
+    found = Servers()
+    for task in view.tasks_of_service(service.id):
+        if not gets_requests(view, task):
+            continue
+        spec, own = _as_started(service, task, backend, server)
+        port = own.get("port") or _default_port(view, spec, task)
+        address = _address(view, task)
+        if port == 0 or not address:
+            found.problem = _NO_PORT if address else _NO_ADDRESS
+        elif port is not None:
+            url = f"{own.get('scheme', 'http')}://{address}:{port}"
+            found.entries.append({"url": url, **common})
+            checked = options.get("healthCheck", {}).get("port", port)
+            found.reachable |= {
+                (a, p) for a in task.status.addresses[:1] for p in (port, checked)
+            }
+    return found
+
+
+def _as_started(
+    service: Service, task: Task, backend: str, server: Options
+) -> tuple[ServiceSpec, Options]:
+    """Return what tells a task's port: one that an update will replace keeps its old port."""
+    if task.spec.container_spec != service.spec.task_template.container_spec:
+        # The previous spec has labels that were corrected after the task had started.
+        for spec in filter(None, (service.previous_spec, task.service_spec)):
+            options = routes_of(spec).backends.get(backend)
+            if (
+                options is not None
+                and spec.task_template.container_spec == task.spec.container_spec
+            ):
+                return spec, options.get("server", {})
+    return service.spec, server
+
+
+def _address(view: View, task: Task) -> str:
+    node = view.node(task.node_id) if task.node_id is not None else None
+    if node is not None and is_on_host_network(task.spec):
+        return f"[{node.addr}]" if ":" in node.addr else node.addr
+    return next(iter(task.status.addresses), "")
+
+
+def _default_port(view: View, spec: ServiceSpec, task: Task) -> int | None:
+    """Return the port of a route without one; 0 if there is none, None if not known yet."""
+    ports = _published(spec)
+    if not ports:
+        known = view.keyed(ExposedPorts, task.service_id)
+        if known is None or not known.by_image:
+            return None
+        # Until the leader has looked at a new image, it is taken to be like the one before.
+        ports = known.by_image.get(image_of(task.service_spec), [*known.by_image.values()][-1])
+    return _HTTP_PORT if _HTTP_PORT in ports else min(ports, default=0)
+
+
+def _published(spec: ServiceSpec) -> tuple[int, ...]:
+    ports = endpoint_of(spec).ports
+    return tuple(port.target_port for port in ports if port.protocol in ("", "tcp"))
+
+
+def needs_exposed_ports(spec: ServiceSpec) -> bool:
+    """Whether only the service's image can tell the port of one of its backends."""
+    return not _published(spec) and any(
+        options is not None and not options.get("server", {}).keys() & {"port", "url"}
+        for options in routes_of(spec).backends.values()
+    )

@@ -1,0 +1,62 @@
+"""What `shoal ingress status` shows. Pure."""
+
+from collections.abc import Sequence
+
+from manager.ingress.proxy_service import PORTS, is_capable, proxy_service
+from manager.ingress.table import routing_table
+from manager.orchestrator.global_mode import constraints_of
+from manager.orchestrator.slots import creation_order
+from manager.serving import is_down, is_wanted_and_running
+from manager.view import View
+from shoal.model.constraints import first_unmet
+from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus
+from shoal.model.ingress.settings import SETTINGS, IngressSettings
+from shoal.model.objects import Node, Service, Task
+from shoal.model.states import Availability
+
+
+def ingress_status(view: View) -> IngressStatus:
+    settings, service = view.keyed(IngressSettings, SETTINGS), proxy_service(view)
+    spec = settings.spec if settings is not None else IngressSpec()
+    if service is None:
+        return IngressStatus(on=False, configured=settings is not None, spec=spec)
+    current = [
+        task
+        for task in sorted(view.tasks_of_service(service.id), key=creation_order)
+        if task.spec.container_spec == service.spec.task_template.container_spec
+        and task.spec.force_update == service.spec.task_template.force_update
+    ]
+    hosts = []
+    for node in sorted(view.nodes(), key=lambda node: node.hostname):
+        state, message = _state(service, node, [t for t in current if t.node_id == node.id])
+        hosts.append(
+            IngressHost(name=node.hostname, address=node.addr, state=state, message=message)
+        )
+    table = routing_table(view)
+    return IngressStatus(
+        on=True,
+        configured=True,
+        spec=spec,
+        hosts=tuple(hosts),
+        routes=table.routes,
+        problems=table.problems,
+    )
+
+
+def _state(service: Service, node: Node, tasks: Sequence[Task]) -> tuple[str, str]:
+    if is_down(node):
+        return "down", ""
+    if taken := [each for each in node.taken_ports if (each.protocol, each.port) in PORTS]:
+        return "failed", "; ".join(map(str, taken))
+    if not is_capable(node):
+        return "forwarding", "its version of Shoal has no ingress"
+    if first_unmet(constraints_of(service.spec) or (), node) is not None:
+        return "forwarding", "it does not have the label"
+    if any(map(is_wanted_and_running, tasks)):
+        return "running", ""
+    if node.spec.availability != Availability.ACTIVE:
+        return "forwarding", f"its availability is {node.spec.availability}"
+    ended = [task for task in tasks if task.ended and task.spec_version == service.spec_version]
+    if ended and ended[-1].status.err:
+        return "failed", ended[-1].status.err
+    return "starting", tasks[-1].status.message if tasks else ""

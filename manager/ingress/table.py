@@ -1,0 +1,153 @@
+"""The routing table: all services' routes with their tasks, as Traefik is to serve them. Pure.
+
+Whatever is wrong with one service is listed in `problems` and changes nothing for other apps.
+A router that cannot work answers 503, so that its requests do not fall to a router without its
+middlewares.
+"""
+
+from collections.abc import Sequence
+
+import msgspec
+
+from manager.ingress.claims import Routed, host_owners, routed_services, taken_hosts
+from manager.ingress.definitions import CLOSED, RETRY, TO_HTTPS, Definitions, qualified
+from manager.view import View
+from shoal.model.apps import app_of
+from shoal.model.ids import ServiceID
+from shoal.model.ingress.api import RouteProblem, RouteStatus
+from shoal.model.ingress.delivery import Routing
+from shoal.model.ingress.host_label import wildcard_of
+from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE, Router
+from shoal.model.ingress.rules import host_rule
+from shoal.model.ingress.traefik_options import Options
+from shoal.model.objects import Service
+
+_BELOW_ALL_LABELS = -(10**15)
+
+
+class RoutingTable(msgspec.Struct, frozen=True, kw_only=True):
+    """The table; it changes with the tasks of the services in `used`."""
+
+    routing: Routing
+    routes: tuple[RouteStatus, ...] = ()
+    problems: tuple[RouteProblem, ...] = ()
+    used: frozenset[ServiceID] = frozenset()
+
+
+def routing_table(view: View) -> RoutingTable:
+    routed = routed_services(view)
+    return _TableWriter(Definitions(view, routed), routed).table()
+
+
+class _TableWriter:
+    def __init__(self, definitions: Definitions, routed: Sequence[Routed]) -> None:
+        self._http = definitions
+        self._routed = routed
+        self._owners = host_owners(routed)
+        self._first: dict[tuple[str, str, int], tuple[Service, Router, str]] = {}
+        self._routes: dict[tuple[str, str], int] = {}
+
+    def table(self) -> RoutingTable:
+        http = self._http
+        for service, routes in self._routed:
+            for problem in routes.problems:
+                http.report(service, problem)
+            for router in routes.routers:
+                self._add(service, router)
+        sections = {
+            "routers": http.routers,
+            "services": http.services,
+            "middlewares": http.middlewares,
+        }
+        return RoutingTable(
+            routing=Routing(http=sections, backends=frozenset(http.reachable)),
+            routes=tuple(
+                RouteStatus(url=url, service=service, tasks=tasks)
+                for (url, service), tasks in sorted(self._routes.items())
+                if (HTTPS + url.removeprefix(HTTP), service) not in self._routes
+            ),
+            problems=tuple(dict.fromkeys(http.problems)),
+            used=frozenset(http.used),
+        )
+
+    def _add(self, service: Service, router: Router) -> None:
+        for problem in taken_hosts(self._owners, service.spec, router.rule.hosts):
+            self._http.report(service, problem)
+        rule, target = self._rule(service, router), self._target(service, router)
+        for scheme in router.schemes:
+            if not self._claim(
+                (scheme, rule, router.priority), service, router, target["service"]
+            ):
+                continue
+            options = {
+                "entryPoints": [scheme],
+                "rule": rule,
+                "priority": router.priority,
+                **target,
+            }
+            if scheme == HTTPS:
+                options["tls"] = {}
+            self._http.routers[qualified(f"{scheme}-{router.name}", service)] = options
+        if HTTP not in router.schemes:
+            self._http.routers[qualified(f"redirect-{router.name}", service)] = {
+                "entryPoints": [HTTP],
+                "rule": rule,
+                "priority": _BELOW_ALL_LABELS,
+                "middlewares": [TO_HTTPS],
+                "service": NO_SERVICE,
+            }
+        for url in router.urls or (router.rule.text,):
+            key, tasks = (url, service.spec.name), len(self._http.servers(target["service"]))
+            self._routes[key] = max(tasks, self._routes.get(key, 0))
+
+    def _rule(self, service: Service, router: Router) -> str:
+        """Return the router's rule, limited so that it matches no host name of another app."""
+        rule, app = router.rule, app_of(service.spec.labels)
+        own = [host for host in rule.hosts if app_of(self._owners[host].labels) == app]
+        any_host = any(not host for host, _ in rule.targets)
+        foreign = [
+            host_rule(host).text
+            for host in (self._owners if rule.matches_other_hosts else rule.hosts)
+            if app_of(self._owners[host].labels) != app
+            and (any_host or host in rule.hosts or wildcard_of(host) in own)
+        ]
+        return f"({rule.text}) && !({' || '.join(foreign)})" if foreign else rule.text
+
+    def _target(self, service: Service, router: Router) -> Options:
+        if not router.backend:
+            return {"service": CLOSED}
+        try:
+            target: Options = {
+                "middlewares": [*self._http.chain(router.middlewares, service), RETRY],
+                "service": self._http.backend(router.backend, service),
+            }
+        except ValueError as error:
+            self._http.report(service, f"router {router.name.strip(':')}: {error}")
+            return {"service": CLOSED}
+        return target | (
+            {"observability": router.observability} if router.observability else {}
+        )
+
+    def _claim(
+        self, requests: tuple[str, str, int], service: Service, router: Router, backend: str
+    ) -> bool:
+        """Return whether the router is the first for these requests.
+
+        Services of one app with the same router share its requests, as blue and green do.
+        """
+        owner, first, shared = self._first.setdefault(requests, (service, router, backend))
+        if owner is service and first is router:
+            return True
+        if (
+            first != router
+            or app_of(owner.spec.labels) != app_of(service.spec.labels)
+            or shared == CLOSED
+        ):
+            self._http.report(
+                service,
+                f"{', '.join(router.urls) or router.rule.text} leads to service"
+                f" {owner.spec.name} already: give one another path or a higher priority",
+            )
+        else:
+            self._http.add_servers(shared, self._http.servers(backend))
+        return False

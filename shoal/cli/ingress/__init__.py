@@ -1,0 +1,1 @@
+"""`shoal ingress`: HTTPS on every host."""

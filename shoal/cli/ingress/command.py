@@ -1,0 +1,109 @@
+"""`shoal ingress on|off|status`."""
+
+import argparse
+
+import msgspec
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.ingress.certificates import add_commands, read_pem_files
+from shoal.cli.ingress.switch import switch_on
+from shoal.cli.tables import print_table
+from shoal.model.ingress.api import INGRESS_PATH, IngressSpec, IngressStatus
+from shoal.model.ingress.traefik_source import AUTO
+
+_TEXT_FLAGS = (
+    ("--email", "ADDRESS", "get certificates from Let's Encrypt, and accept its terms"),
+    ("--acme-directory", "URL", "get them from this ACME authority instead"),
+    ("--dns-hook", "PROGRAM", "a program on the managers that sets TXT records for DNS-01"),
+    ("--node-label", "KEY=VALUE", "run Traefik only on nodes with this label"),
+    (
+        "--traefik",
+        "SOURCE",
+        "auto (default), image, image:NAME, host, pypi or a path on the hosts",
+    ),
+)
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add_connection_arguments(parser)
+    commands = parser.add_subparsers(metavar="COMMAND", required=True)
+    on = commands.add_parser(
+        "on",
+        help="lead ports 80 and 443 to services by host name",
+        description="Settings that are not given stay as they are; an empty value removes one.",
+        argument_default=argparse.SUPPRESS,
+    )
+    for flag, metavar, text in _TEXT_FLAGS:
+        on.add_argument(flag, metavar=metavar, type=str.strip, help=text)
+    on.add_argument("--acme-ca", metavar="FILE", help="trust this CA for --acme-directory")
+    on.add_argument(
+        "--traefik-arg",
+        dest="traefik_arguments",
+        metavar="NAME=VALUE",
+        action="append",
+        help="a flag of Traefik without its dashes, such as accesslog=true; may be repeated",
+    )
+    off = commands.add_parser("off", help="free the ports; settings and certificates are kept")
+    status = commands.add_parser(
+        "status", help="show hosts, routes and what is wrong with them"
+    )
+    status.add_argument("--json", action="store_true", help="print JSON")
+    for command, action in ((on, _on), (off, _off), (status, _status)):
+        add_connection_arguments(command)
+        command.set_defaults(action=action)
+    add_commands(commands)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, arguments.action)
+
+
+async def _on(client: Client, arguments: argparse.Namespace) -> int:
+    given = {k: v for k, v in vars(arguments).items() if k in IngressSpec.__struct_fields__}
+    if flags := given.get("traefik_arguments"):
+        given["traefik_arguments"] = tuple(f"--{each.lstrip('-')}" for each in flags if each)
+    if given.get("traefik") == "":
+        given["traefik"] = AUTO
+    if file := given.get("acme_ca"):
+        given["acme_ca"] = read_pem_files([file])
+    before = await client.get(INGRESS_PATH, IngressStatus)
+    _print(await switch_on(client, msgspec.structs.replace(before.spec, **given)))
+    return 0
+
+
+async def _off(client: Client, _: argparse.Namespace) -> int:
+    _print(await client.call("DELETE", INGRESS_PATH, IngressStatus))
+    return 0
+
+
+async def _status(client: Client, arguments: argparse.Namespace) -> int:
+    status = await client.get(INGRESS_PATH, IngressStatus)
+    if arguments.json:
+        print(msgspec.json.encode(status).decode())
+    else:
+        _print(status)
+    return 0
+
+
+def _print(status: IngressStatus) -> None:
+    if not status.on:
+        print("The ingress is off.")
+        return
+    print("The ingress is on.")
+    for flag, _, _ in _TEXT_FLAGS:
+        if value := getattr(status.spec, flag[2:].replace("-", "_")):
+            print(f"  {flag} {value}")
+    for argument in status.spec.traefik_arguments:
+        print(f"  --traefik-arg {argument[2:]}")
+    print()
+    hosts = [(each.name, each.address, each.state, each.message) for each in status.hosts]
+    print_table(("HOST", "ADDRESS", "STATE", "NOTE"), hosts)
+    print()
+    if status.routes:
+        routes = [(each.url, each.service, str(each.tasks)) for each in status.routes]
+        print_table(("ROUTE", "SERVICE", "TASKS"), routes)
+    else:
+        print("No routes yet: use `shoal deploy --host app.example.com`, or x-shoal-host.")
+    for problem in status.problems:
+        print(f"service {problem.service}: {problem.message}")

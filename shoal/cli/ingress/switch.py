@@ -1,0 +1,37 @@
+"""Turns the ingress on, and waits until its hosts serve."""
+
+import asyncio
+
+from shoal.cli.client.api import Client
+from shoal.model.errors import FailedPrecondition
+from shoal.model.ingress.api import INGRESS_PATH, IngressSpec, IngressStatus
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
+
+_POLL_SECONDS, _WAIT_SECONDS = 0.2, 600.0
+
+
+async def switch_on(client: Client, spec: IngressSpec) -> IngressStatus:
+    """Return the status once Traefik runs wherever it should.
+
+    Raises:
+        FailedPrecondition: it does not; the ingress stays on.
+    """
+    status = await client.call("POST", INGRESS_PATH, IngressStatus, body=spec)
+    now = asyncio.get_running_loop().time
+    deadline = now() + _WAIT_SECONDS
+    while any(host.state == "starting" for host in status.hosts) and now() < deadline:
+        await asyncio.sleep(_POLL_SECONDS)
+        status = await client.get(INGRESS_PATH, IngressStatus)
+    failed = [host for host in status.hosts if host.state in ("failed", "starting")]
+    if not failed and any(host.state == "running" for host in status.hosts):
+        return status
+    lines = [f"  {host.name}: {host.message or host.state}" for host in failed or status.hosts]
+    advice = f"See `docker service logs {PROXY_SERVICE}`, and --traefik for another source"
+    if not failed:
+        change = (
+            f"--label-add {spec.node_label}" if spec.node_label else "--availability active"
+        )
+        advice = f"Run `docker node update {change} NODE`"
+    raise FailedPrecondition(
+        "\n".join(("the ingress is on, but Traefik does not run as asked:", *lines, advice))
+    )

@@ -1,0 +1,144 @@
+"""HTTPS on every host: `shoal ingress` with a real Traefik, which runs on one of five hosts."""
+
+import json
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.cluster import ROOT, Cluster, eventually, pid_of
+from tests.tools import tool
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+
+EDGE = "w1"
+
+
+class Site:
+    """The service `site` at https://site.test, with a task on the ingress host and on m1."""
+
+    def __init__(self, cluster: Cluster, ca: Path) -> None:
+        self.cluster = cluster
+        self.ca = ca
+
+    def ingress(self, *words: str, status: int = 0) -> str:
+        command = [
+            *self.cluster.shoal,
+            "ingress",
+            "-H",
+            self.cluster.hosts["m1"]["docker_host"],
+        ]
+        done = subprocess.run(
+            [*command, *words], cwd=ROOT, capture_output=True, text=True, check=False
+        )
+        assert done.returncode == status, done.stderr
+        return done.stdout + done.stderr
+
+    def curl(self, *words: str, host: str = EDGE, url: str = "https://site.test") -> str:
+        target = f"::{self.cluster.hosts[host]['address']}:"
+        command = ["curl", "-sS", "-m", "30", "--noproxy", "*", "--connect-to", target]
+        done = subprocess.run(
+            [*command, "--cacert", self.ca, *words, url],
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        return done.stdout + done.stderr
+
+    def both_tasks_answer(self) -> bool:
+        answers = {self.curl() for _ in range(4)}
+        return len(answers) == 2 and all(each.startswith("demo/web") for each in answers)
+
+    def file(self, host: str) -> list[Path]:
+        """Traefik's files, as the host's agent sees them."""
+        run = f"/proc/{self.cluster.pids(host)['agent']}/root{self.cluster.run_directory(host)}"
+        return list(Path(run).glob("payloads/*/traefik/*"))
+
+
+@pytest.fixture(scope="module")
+def site(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    found, program = (
+        Site(cluster, tmp_path_factory.mktemp("ingress") / "ca.pem"),
+        tool("traefik"),
+    )
+    cluster.docker("m1", "node", "update", "--label-add", "edge=true", EDGE)
+    elsewhere = [
+        f"--constraint=node.hostname!={h}" for h in cluster.hosts if h not in (EDGE, "m1")
+    ]
+    cluster.docker(
+        *("m1", "service", "create", "-d", "--no-resolve-image", "--name", "site", *elsewhere),
+        *("--mode", "global", "--label", "shoal.ingress.host=site.test", "demo/web:1"),
+    )
+    try:
+        refusal = found.ingress(
+            "on", "--node-label", "edge=true", "--traefik", "/nosuch", status=1
+        )
+        assert f"{EDGE}: this host has no Traefik: install it as /nosuch" in refusal
+        found.ingress("on", "--traefik", str(program))
+        root = eventually(lambda: cluster.call("m1", "/shoal/v1/ingress/ca"), bool)
+        found.ca.write_text(root["Certificate"])
+        eventually(found.both_tasks_answer, bool)
+        yield found
+    finally:
+        found.ingress("off")
+        cluster.docker("m1", "service", "rm", "site")
+        cluster.docker("m1", "node", "update", "--label-rm", "edge", EDGE)
+        for name in ("site", "shoal-ingress"):
+            eventually(lambda name=name: cluster.containers_of(name), lambda left: not left)  # type: ignore[misc]
+
+
+def test_every_host_answers_and_only_the_ingress_host_has_the_key(site: Site) -> None:
+    for host in site.cluster.hosts:
+        answer = eventually(
+            lambda host=host: site.curl("-i", host=host), lambda a: "demo/web" in a
+        )  # type: ignore[misc]
+        assert answer.startswith("HTTP/2 200")
+        assert 'alt-svc: h3=":443"' in answer
+        assert ["PRIVATE KEY" in each.read_text() for each in site.file(host)] == [True] * (
+            host == EDGE
+        )
+    assert "Location: https://site.test/" in site.curl("-i", url="http://site.test")
+    status = json.loads(site.ingress("status", "--json"))
+    assert [each["Name"] for each in status["Hosts"] if each["State"] == "running"] == [EDGE]
+    assert ["https://site.test", "site", "2"] in map(
+        str.split, site.ingress("status").splitlines()
+    )
+
+
+def test_an_update_loses_no_request(site: Site) -> None:
+    update = ("service", "update", "-q", "--no-resolve-image", "--image", "demo/web:2")
+    flags = ("--update-order", "start-first", "--update-monitor", "1s", "site")
+    with ThreadPoolExecutor(1) as pool:
+        updating = pool.submit(site.cluster.docker, "m1", *update, *flags)
+        while not updating.done():
+            answers = site.curl("--rate", "50/s", url="https://site.test/?[1-25]").splitlines()
+            assert [each[:8] for each in answers] == ["demo/web"] * 25, answers
+        updating.result()
+    eventually(site.curl, lambda answer: answer.startswith("demo/web:2"))
+
+
+def test_a_restarted_agent_keeps_the_routes_and_goes_on(site: Site) -> None:
+    cluster = site.cluster
+    traefik, agent = pid_of(cluster, EDGE, "shoal-ingress"), cluster.pids(EDGE)["agent"]
+    assert agent is not None
+    os.kill(agent, signal.SIGKILL)
+    cluster.docker(
+        "m1",
+        "service",
+        "update",
+        "-d",
+        "--label-add",
+        "shoal.ingress.host=site.test,new.test",
+        "site",
+    )
+
+    def new_route() -> str:
+        assert site.curl().startswith("demo/web")
+        return site.curl(url="https://new.test")
+
+    eventually(new_route, lambda answer: answer.startswith("demo/web"))
+    assert pid_of(cluster, EDGE, "shoal-ingress") == traefik
