@@ -13,6 +13,7 @@ from manager.api.ingress import IngressHandlers
 from manager.api.logs import LogHandlers
 from manager.api.networks import NetworkHandlers
 from manager.api.nodes import NodeHandlers
+from manager.api.probes import ProbeHandlers
 from manager.api.secrets_and_configs import PayloadHandlers
 from manager.api.services import ServiceHandlers
 from manager.api.swarm import SwarmHandlers
@@ -29,6 +30,7 @@ def cluster_api(backend: Backend) -> Router:
     for handlers in (
         LogHandlers(backend),
         ServiceHandlers(backend),
+        ProbeHandlers(backend),
         TaskHandlers(backend),
         NodeHandlers(backend),
         SwarmHandlers(backend),

@@ -23,6 +23,12 @@ class Verb(NamedTuple):
 
 
 VERBS = (
+    Verb("deploy", "shoal.cli.apps.deploy", "build and run the project of this folder"),
+    Verb("ps", "shoal.cli.apps.ps", "list apps, or the services and tasks of one"),
+    Verb("logs", "shoal.cli.apps.logs", "show the output of an app or a service"),
+    Verb("exec", "shoal.cli.apps.execute", "run a command in a task of a service"),
+    Verb("history", "shoal.cli.apps.history", "list the last versions of an app"),
+    Verb("rollback", "shoal.cli.apps.rollback", "return an app to an earlier version"),
     Verb("host", "shoal.supervisor.command", "run this machine as a host; what systemd starts"),
     Verb(
         "doctor", "shoal.cli.doctor.command", "say what is wrong with this host, and what helps"
@@ -36,6 +42,8 @@ VERBS = (
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one verb and return the exit status."""
     words = list(sys.argv[1:] if argv is None else argv)
+    if words[2:] and words[0] in ("-H", "--context"):  # where the docker CLI has them
+        words[:3] = words[2], *words[:2]
     parser = argparse.ArgumentParser(
         prog="shoal", description="A container platform out of a few Linux hosts."
     )
@@ -55,7 +63,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     del arguments.verb
     if run is None:
         parser.error("a verb is wanted")
-    if theirs:
+    if "program" in arguments:  # a `--` after the program's name is the program's
+        arguments.program += words[len(ours) :] if arguments.program else theirs
+    elif theirs:
         if "command" not in arguments:
             parser.error(f"nothing is expected after --, but there is {theirs[0]}")
         arguments.command = [*arguments.command, *theirs]

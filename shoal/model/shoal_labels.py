@@ -18,6 +18,7 @@ from shoal.model.units import parse_duration
 PREFIX = "shoal."
 UPDATE_DEADLINE = "shoal.update.deadline"
 LOCAL_ONLY = "shoal.ingress.local-only"
+HOST_FROM_FLAG = "shoal.deploy.keep-host"
 JOB_SCHEDULE = "shoal.job.schedule"
 ALIASES = "shoal.network.aliases"
 REBALANCE = "shoal.rebalance"
@@ -92,6 +93,7 @@ OF_SERVICES: Mapping[str, Check] = {
     JOB_SCHEDULE: _schedule_correction,
     LOCAL_ONLY: _bool_correction,
     ALIASES: _aliases_correction,
+    HOST_FROM_FLAG: _bool_correction,
     REBALANCE: _bool_correction,
     run_options.PREFIX: _run_option_correction,
     UPDATE_DEADLINE: _deadline_correction,

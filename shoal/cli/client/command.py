@@ -4,8 +4,8 @@ import argparse
 import asyncio
 import os
 import signal
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -64,13 +64,19 @@ def run_with_client(
 
 @asynccontextmanager
 async def connect(endpoint: Endpoint) -> AsyncIterator[Client]:
-    """Yield a client. Of errors that task groups collect in the block, the first is raised."""
-    try:
+    with first_error():
         async with (
             _local_socket(endpoint) as socket,
             aclosing(Client(endpoint.url, socket)) as client,
         ):
             yield client
+
+
+@contextmanager
+def first_error() -> Iterator[None]:
+    """Raise the first of the errors that task groups collect in the block."""
+    try:
+        yield
     except ExceptionGroup as group:
         first: Exception = group
         while isinstance(first, ExceptionGroup):

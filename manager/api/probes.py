@@ -1,0 +1,134 @@
+"""Asks the hosts for a service's URLs and published ports, as a client of the service would.
+
+Connections go to nodes' addresses only: no name is resolved, and no redirect is followed.
+"""
+
+import asyncio
+import os
+import re
+import ssl
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from aiohttp import web
+from yarl import URL
+
+from manager.api.backend import Backend
+from manager.control.lookup import find_service
+from manager.ingress.proxy_service import active_settings
+from manager.view import View
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.common.http_client import failure_reason
+from shoal.model.defaults import ingress_ports
+from shoal.model.ingress.routes import urls_of
+from shoal.model.objects import Service
+from shoal.model.probe_api import PROBE_PATH, Probe, ProbeOutcome
+from shoal.model.shoal_labels import LOCAL_ONLY, is_on
+from shoal.model.states import NodeState, TaskState
+
+_MAX_HOSTS = 10
+_MAX_ADDRESSES = 10
+_ANSWER_SECONDS = 15
+_STATUS_LINE = re.compile(rb"HTTP/1\.\d ((\d{3})[ -~]{0,60})")
+_TRAEFIK_CERTIFICATE = b"TRAEFIK DEFAULT CERT"
+_TRAEFIK_NO_SERVER = b"no available server\n"
+_TRAEFIK_NO_ROUTE = b"404 page not found\n"  # every server in Go says the same
+
+
+class ProbeTarget(NamedTuple):
+    """A port of a host. With a URL it gets a request, otherwise only a connection."""
+
+    host: str
+    ip: str
+    port: int
+    url: str = ""
+
+
+class ProbeHandlers:
+    """The handler of probes."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+
+    def add_to(self, router: Router) -> None:
+        router.add("POST", PROBE_PATH, self.service, stream=True)
+
+    async def service(self, call: Call) -> web.StreamResponse:
+        view = (await self._backend.read(call)).memory
+        targets = list(_targets(view, find_service(view, call.parts["id"])))
+        async with asyncio.TaskGroup() as group:
+            probes = [group.create_task(probe(each), name="probe") for each in targets]
+        return call.json([each.result() for each in probes])
+
+
+def _targets(view: View, service: Service) -> Iterator[ProbeTarget]:
+    host_ports = {
+        task.node_id: task.status.ports
+        for task in view.tasks_of_service(service.id)
+        if task.wanted and task.status.state is TaskState.RUNNING
+    }
+    urls = urls_of(service.spec) if active_settings(view) else ()
+    nodes = [node for node in view.nodes() if node.state is NodeState.READY and node.addr]
+    nodes.sort(key=lambda node: (node.id not in host_ports, node.hostname))
+    for node in nodes[:_MAX_HOSTS]:
+        for url in urls[:_MAX_ADDRESSES]:
+            yield ProbeTarget(
+                node.hostname, node.addr, 443 if url.startswith("https") else 80, url
+            )
+        if node.id in host_ports or not is_on(service.spec.labels, LOCAL_ONLY):
+            ports = (*ingress_ports(service.endpoint.ports), *host_ports.get(node.id, ()))
+            numbers = sorted({port.published_port for port in ports if port.protocol == "tcp"})
+            for number in numbers[:_MAX_ADDRESSES]:
+                yield ProbeTarget(node.hostname, node.addr, number)
+
+
+async def probe(target: ProbeTarget) -> Probe:
+    try:
+        async with asyncio.timeout(_ANSWER_SECONDS):
+            outcome, detail = await _ask(target)
+    except ConnectionError as error:
+        outcome = ProbeOutcome.UNREACHABLE
+        detail = os.strerror(error.errno).lower() if error.errno else "connection closed"
+    except (OSError, EOFError, asyncio.LimitOverrunError) as error:
+        outcome, detail = ProbeOutcome.UNREACHABLE, failure_reason(error)
+    address = target.url or f"{target.port}/tcp"
+    return Probe(address=address, host=target.host, outcome=outcome, detail=detail)
+
+
+async def _ask(target: ProbeTarget) -> tuple[ProbeOutcome, str]:
+    url = URL(target.url.replace("://*.", "://shoal-probe."))
+    tls = None
+    if url.scheme == "https":  # whether browsers trust the certificate is reported with it
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    reader, writer = await asyncio.open_connection(
+        target.ip, target.port, ssl=tls, server_hostname=url.raw_host if tls else None
+    )
+    try:
+        if not target.url:
+            return ProbeOutcome.ANSWERED, ""
+        certificate = writer.get_extra_info("ssl_object").getpeercert(True) if tls else b""
+        writer.write(
+            f"GET {url.raw_path} HTTP/1.1\r\nHost: {url.raw_authority}\r\n"
+            "User-Agent: shoal-probe\r\nAccept: */*\r\nConnection: close\r\n\r\n".encode()
+        )
+        outcome, detail = await _read_response(reader)
+        if outcome is ProbeOutcome.ANSWERED and _TRAEFIK_CERTIFICATE in certificate:
+            return ProbeOutcome.DOUBTFUL, "no certificate for this name"
+        return outcome, detail
+    finally:
+        writer.transport.abort()
+
+
+async def _read_response(reader: asyncio.StreamReader) -> tuple[ProbeOutcome, str]:
+    line = _STATUS_LINE.match(await reader.readuntil(b"\r\n\r\n"))
+    if line is None:
+        return ProbeOutcome.UNREACHABLE, "the answer is not HTTP"
+    detail, status = line[1].decode(), int(line[2])
+    body = await reader.read(64) if status in (404, 503) else b""
+    if status in (502, 504) or body == _TRAEFIK_NO_SERVER:
+        return ProbeOutcome.BAD_GATEWAY, detail
+    if status >= 500 or body == _TRAEFIK_NO_ROUTE:
+        return ProbeOutcome.DOUBTFUL, detail
+    return ProbeOutcome.ANSWERED, detail

@@ -1,0 +1,73 @@
+"""Waits until a service that runs also answers at its URLs and published ports."""
+
+import asyncio
+from collections.abc import Sequence
+
+from shoal.cli.apps.display import Display
+from shoal.cli.apps.listings import counted
+from shoal.cli.client.api import Client
+from shoal.model.app_api import Progress, ServiceStatus
+from shoal.model.probe_api import PROBE_PATH, Probe, ProbeOutcome
+
+DEFAULT_SECONDS = 120
+_DOUBT_SECONDS = 10
+"""How long a route or a certificate may take to reach the last host."""
+
+
+async def await_answer(
+    client: Client, service: ServiceStatus, seconds: float, display: Display
+) -> str:
+    """Return why the service does not answer after `seconds`, or "" as soon as it does."""
+    clock = asyncio.get_running_loop().time
+    began = last_failure = clock()
+    while True:
+        probes = await client.call("POST", PROBE_PATH.format(id=service.id), list[Probe])
+        failed = failed_probes(probes)
+        doubts = [each for each in probes if each.outcome is not ProbeOutcome.ANSWERED]
+        if failed:
+            last_failure = clock()
+        is_late = clock() - began >= seconds
+        if not doubts or is_late or clock() - last_failure >= _DOUBT_SECONDS:
+            break
+        display.update(
+            Progress(
+                kind="address", name=service.name, state="Waiting", detail=_describe(doubts)
+            )
+        )
+        await asyncio.sleep(min(0.2 + (clock() - began) / 10, 2))
+    if failed:
+        display.update(Progress(kind="address", name=service.name, state="Error", failed=True))
+        return f"runs, but has not answered within {seconds:g} s: {_describe(failed)}"
+    if doubts:
+        display.note(f"{service.name}: {_describe(doubts)}")
+    if hosts := {each.host for each in probes if each.outcome is not ProbeOutcome.UNREACHABLE}:
+        detail = f"on {counted(len(hosts), 'host')}"
+        display.update(
+            Progress(
+                kind="address", name=service.name, state="Answers", detail=detail, done=True
+            )
+        )
+    return ""
+
+
+def failed_probes(probes: Sequence[Probe]) -> list[Probe]:
+    """Return the probes that show that a service does not answer.
+
+    Each URL must answer. A host that the manager cannot reach may be behind a firewall, and a
+    silent port beside an address that answers may be a debugger's: both are only warned of.
+    """
+    reached = {each.address for each in probes if each.outcome is not ProbeOutcome.UNREACHABLE}
+    return [
+        each
+        for each in probes
+        if not reached
+        or each.outcome is ProbeOutcome.BAD_GATEWAY
+        or ("://" in each.address and each.address not in reached)
+    ]
+
+
+def _describe(probes: Sequence[Probe]) -> str:
+    hosts: dict[str, list[str]] = {}
+    for each in probes:
+        hosts.setdefault(f"{each.address}: {each.detail}", []).append(each.host)
+    return "; ".join(f"{what} (on {', '.join(sorted(names))})" for what, names in hosts.items())

@@ -1,0 +1,172 @@
+"""`shoal deploy`: from a folder to an app that answers."""
+
+import argparse
+import os
+import sys
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from shoal.cli.apps.builds import build_images
+from shoal.cli.apps.deploy_request import deploy_request, last_exposed_ports, services_to_deploy
+from shoal.cli.apps.display import open_display, say
+from shoal.cli.apps.host_flag import HOST_KEY, parse_host_flags, remembered_hosts, with_hosts
+from shoal.cli.apps.listings import print_changes
+from shoal.cli.apps.report import report
+from shoal.cli.apps.rollout import Rollout, add_rollout_arguments
+from shoal.cli.apps.targets import find_target, list_replicas
+from shoal.cli.build.services import plan_builds
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.compose import implied_project
+from shoal.cli.compose.loading import load_project
+from shoal.cli.compose.project import STDIN, Project, ProjectOptions
+from shoal.cli.watch.rules import watch_rules
+from shoal.cli.watch.watcher import Deployment, Running, watch
+from shoal.model.app_api import APPS_PATH, Plan, Verdict
+
+_SWITCHES = {
+    "--no-deps": "leave out what the named services depend on",
+    "--remove-orphans": "remove the app's services that the project no longer has",
+    "--force-recreate": "replace tasks even if nothing has changed",
+    "--no-cache": "build without the cache",
+    "--pull": "build from the newest base images",
+}
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add_list = partial(add, action="append", default=[])
+    add("services", nargs="*", metavar="SERVICE", help="only these, and what they depend on")
+    add_list("-f", "--file", help="a compose file, or - for standard input; several are merged")
+    add("-p", "--name", default="", metavar="APP", help="default: the project's or folder's")
+    add_list(
+        "--host",
+        metavar="[SERVICE=]NAME",
+        help="serve it at https://NAME; kept for later deploys, until --host none",
+    )
+    add("--email", default="", help="for Let's Encrypt, if this deploy switches the ingress on")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--dry-run", action="store_true", help="only say what would change")
+    mode.add_argument("--watch", action="store_true", help="then follow develop.watch")
+    add_list("--profile", help="also the services of this profile")
+    add_list(
+        "--env-file", metavar="FILE", help="variables for the compose file, instead of .env"
+    )
+    add("--project-directory", type=Path, metavar="PATH", help="default: the first file's")
+    for flag, meaning in _SWITCHES.items():
+        add(flag, action="store_true", help=meaning)
+    add_rollout_arguments(parser)
+    add_connection_arguments(parser)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    project = load_project(
+        ProjectOptions(
+            directory=Path.cwd(),
+            environment=os.environ,
+            files=arguments.file,
+            stdin=sys.stdin.buffer.read() if STDIN in arguments.file else b"",
+            name=arguments.name,
+            project_directory=arguments.project_directory,
+            env_files=arguments.env_file,
+            profiles=arguments.profile,
+            services=arguments.services,
+        )
+    )
+    for warning in project.warnings:
+        say(f"warning: {warning}")
+    return run_with_client(arguments, partial(_main, project))
+
+
+async def _main(project: Project, client: Client, arguments: argparse.Namespace) -> int:
+    hosts = parse_host_flags(project, arguments.host, arguments.services)
+    for service, host in (await remembered_hosts(client, project)).items():
+        if service not in hosts:
+            say(f"{service} keeps --host {host} of an earlier deploy; --host none ends that.")
+            hosts[service] = host
+    project = with_hosts(project, hosts)
+    if arguments.dry_run:
+        return await _dry_run(client, project, arguments)
+    if arguments.watch:
+        return await _deploy_and_watch(client, project, arguments)
+    return await _deploy(client, project, arguments)
+
+
+async def _deploy(client: Client, project: Project, arguments: argparse.Namespace) -> int:
+    rollout = Rollout(client, project.name)
+    return await report(rollout, _build_and_apply(rollout, project, arguments))
+
+
+async def _build_and_apply(
+    rollout: Rollout, project: Project, arguments: argparse.Namespace
+) -> Verdict:
+    names = services_to_deploy(project, arguments)
+    with open_display(f"Deploying {project.name}", arguments.progress) as display:
+        built = await build_images(
+            rollout.client,
+            project,
+            names,
+            display,
+            no_cache=arguments.no_cache,
+            pull=arguments.pull,
+        )
+        if _publishes_exposed_ports(project):
+            exposed = built[implied_project.SERVICE].exposed_ports
+            project = implied_project.with_published_ports(project, exposed)
+            if not exposed:
+                display.note("The image has no EXPOSE, so the app gets no address.")
+        request = await deploy_request(project, arguments, display.note)
+        images = {service: image.name for service, image in built.items()}
+        verdict = await rollout.apply(replace(request, images=images), display)
+        return await rollout.verify(
+            verdict, display, timeout=arguments.timeout, names=names, email=arguments.email
+        )
+
+
+def _publishes_exposed_ports(project: Project) -> bool:
+    return project.is_implied and HOST_KEY not in project.services[implied_project.SERVICE]
+
+
+async def _dry_run(client: Client, project: Project, arguments: argparse.Namespace) -> int:
+    if _publishes_exposed_ports(project):
+        exposed = await last_exposed_ports(client, project)
+        project = implied_project.with_published_ports(project, exposed)
+    names = services_to_deploy(project, arguments)
+    unbuilt = tuple(name for name in names if "build" in project.services[name])
+    plan_builds(project, unbuilt)  # refuses what a deploy would
+    request = replace(await deploy_request(project, arguments, say), unbuilt=unbuilt)
+    plan = await client.call("POST", f"{APPS_PATH}/{project.name}/plan", Plan, body=request)
+    for notice in plan.notices:
+        say(notice)
+    print_changes(plan.changes)
+    print("This was a dry run: nothing was built or changed.")
+    return 1 if any(change.unplaced for change in plan.changes) else 0
+
+
+async def _deploy_and_watch(
+    client: Client, project: Project, arguments: argparse.Namespace
+) -> int:
+    rules = watch_rules(project, services_to_deploy(project, arguments))
+    if status := await _deploy(client, project, arguments):
+        return status
+
+    async def redeploy(changed: Project, services: Sequence[str]) -> None:
+        only = {"services": services, "no_deps": True, "no_cache": False, "email": ""}
+        await _deploy(client, changed, argparse.Namespace(**vars(arguments) | only))
+
+    async def running(service: str) -> Running:
+        target = await find_target(client, f"{project.name}/{service}")
+        replicas = await list_replicas(client, target)
+        live = {
+            each.container_id: each.name for each in replicas if each.is_wanted and each.is_live
+        }
+        return Running(target.services[0].image, live)
+
+    try:
+        await watch(client, project, rules, Deployment(redeploy, running), say)
+    finally:
+        say(f"\nNo longer watching; {project.name} keeps running.")
+    return 0

@@ -1,0 +1,74 @@
+"""Makes the request of a deploy from a project and the command line."""
+
+import argparse
+import contextlib
+import os
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.docker_config import DockerConfig
+from shoal.cli.compose import implied_project
+from shoal.cli.compose.project import Project
+from shoal.model.app_api import DeployRequest
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+from shoal.model.reference import parse_reference
+from shoal.model.registry_auth import RegistryAuth
+
+
+def services_to_deploy(project: Project, arguments: argparse.Namespace) -> list[str]:
+    """Return the named services with what they depend on, or all."""
+    names = list(dict.fromkeys(arguments.services or project.services))
+    pending = [] if arguments.no_deps else names.copy()
+    while pending:
+        for needed in project.services[pending.pop()].get("depends_on") or ():
+            if needed in project.services and needed not in names:
+                names.append(needed)
+                pending.append(needed)
+    return names
+
+
+async def deploy_request(
+    project: Project, arguments: argparse.Namespace, warn: Callable[[str], None]
+) -> DeployRequest:
+    services = [project.services[name] for name in services_to_deploy(project, arguments)]
+    images = [str(each["image"]) for each in services if "image" in each]
+    return DeployRequest(
+        document=project.document,
+        files=project.files,
+        credentials=await _credentials(images, warn),
+        services=tuple(arguments.services),
+        no_deps=arguments.no_deps,
+        inactive_services=tuple(project.inactive_services),
+        remove_orphans=arguments.remove_orphans,
+        force_recreate=arguments.force_recreate,
+        timeout=arguments.timeout,
+    )
+
+
+async def _credentials(
+    images: Iterable[str], warn: Callable[[str], None]
+) -> dict[str, RegistryAuth]:
+    """Return the user's logins for the registries of these images, and for no others."""
+    registries = set()
+    for image in images:
+        with contextlib.suppress(InvalidArgument):  # the manager refuses it, with its place
+            registries.add(parse_reference(image).domain)
+    config, found = DockerConfig.load(os.environ), {}
+    for registry in sorted(registries):
+        try:
+            if auth := await config.credentials(registry):
+                found[registry] = auth
+        except ClusterError as error:  # public images need none
+            warn(f"Going on without a login for {registry}: {error}")
+    return found
+
+
+async def last_exposed_ports(client: Client, project: Project) -> list[str]:
+    """Return the ports of the last build of a project without a compose file."""
+    path = f"/images/{project.name}-{implied_project.SERVICE}/json"
+    try:
+        image = await client.get(path, dict[str, Any])
+    except NotFound:
+        return []
+    return list(image["Config"].get("ExposedPorts") or ())

@@ -1,0 +1,151 @@
+"""Shows progress on standard error: redrawn in place on a terminal, else a line per change."""
+
+import sys
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import NamedTuple, Protocol
+
+from rich.console import Console, Group
+from rich.live import Live
+from rich.text import Text
+
+from shoal.common.clock import Clock, SystemClock
+from shoal.common.error_text import printable
+from shoal.model.app_api import Progress
+
+_SPINNER = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
+_OUTPUT_LINES = 5
+_MAX_WIDTH = 120
+
+
+class Display(Protocol):
+    """A row for each object, which kind and name identify."""
+
+    def update(self, progress: Progress) -> None: ...
+
+    def output(self, name: str, line: str) -> None:
+        """Show a line that a build prints."""
+
+    def note(self, text: str) -> None:
+        """Show a sentence that stays."""
+
+
+def say(text: str) -> None:
+    """Print text from anywhere on standard error, without its control characters."""
+    for line in text.split("\n"):
+        print(_plain(line), file=sys.stderr)
+
+
+def _plain(line: str) -> str:
+    text = Text.from_ansi(line.rstrip()).plain.expandtabs()
+    return " " * (len(text) - len(text.lstrip())) + printable(text)
+
+
+@contextmanager
+def open_display(title: str, mode: str) -> Iterator[Display]:
+    """Yield the display for a value of `--progress`."""
+    console = Console(stderr=True)
+    can_draw = sys.stderr.isatty() and console.is_interactive and not console.options.ascii_only
+    if mode == "plain" or not can_draw:
+        yield PlainDisplay()
+        return
+    display = TerminalDisplay(title, console, SystemClock())
+    with Live(display, console=console, refresh_per_second=10, redirect_stdout=False):
+        try:
+            yield display
+        finally:
+            display.has_ended = True
+
+
+class PlainDisplay:
+    """For logs of CI and for pipes."""
+
+    def __init__(self) -> None:
+        self._last: dict[tuple[str, str], Progress] = {}
+
+    def update(self, progress: Progress) -> None:
+        if self._last.get((progress.kind, progress.name)) != progress:
+            self._last[progress.kind, progress.name] = progress
+            say(f" {_subject(progress)}  {progress.state}  {progress.detail}")
+
+    def output(self, name: str, line: str) -> None:
+        say(f"   {name} | {line}")
+
+    def note(self, text: str) -> None:
+        say(text)
+
+
+class _Row(NamedTuple):
+    progress: Progress
+    began: float
+    changed: float
+
+    @property
+    def is_finished(self) -> bool:
+        return self.progress.done or self.progress.failed
+
+
+class TerminalDisplay:
+    """Looks like `docker compose up`. A thread of rich draws it, from copies of the state."""
+
+    def __init__(self, title: str, console: Console, clock: Clock) -> None:
+        self.has_ended = False
+        self._title = title
+        self._console = console
+        self._clock = clock
+        self._rows: dict[tuple[str, str], _Row] = {}
+        self._output: deque[str] = deque(maxlen=_OUTPUT_LINES)
+
+    def update(self, progress: Progress) -> None:
+        key, now = (progress.kind, progress.name), self._clock.monotonic()
+        before = self._rows.get(key)
+        if before is None or before.progress != progress:
+            self._rows[key] = _Row(progress, before.began if before else now, now)
+            self._output.clear()
+
+    def output(self, name: str, line: str) -> None:
+        self._output.append(f"     {name} | {line}")
+
+    def note(self, text: str) -> None:
+        self._console.print(Text(_plain(text), style="yellow"), soft_wrap=True)
+
+    def __rich__(self) -> Group:
+        rows = list(self._rows.values())
+        if not rows:
+            return Group()
+        done = sum(row.progress.done and not row.progress.failed for row in rows)
+        title = Text(
+            f"[+] {self._title} {done}/{len(rows)}", "blue" if done == len(rows) else ""
+        )
+        width = max(len(_subject(row.progress)) for row in rows)
+        if len(rows) >= self._console.height and not self.has_ended:
+            rows.sort(key=lambda row: row.is_finished)  # the screen cuts off the last ones
+        output = (
+            Text(_plain(line), "dim", no_wrap=True, overflow="ellipsis")
+            for line in self._output.copy()
+        )
+        return Group(title, *(self._line(row, width) for row in rows), *output)
+
+    def _line(self, row: _Row, width: int) -> Text:
+        progress, now = row.progress, self._clock.monotonic()
+        if progress.failed:
+            mark, color = "✘", "red"
+        elif progress.done:
+            mark, color = "✔", "green"
+        else:
+            mark, color = "-" if self.has_ended else _SPINNER[int(now * 10) % 10], "yellow"
+        line = Text.assemble(
+            (f" {mark} ", color),
+            f"{_subject(progress):{width}}  ",
+            (f"{printable(progress.state):9}  ", color),
+            printable(progress.detail),
+        )
+        seconds = f" {(row.changed if row.is_finished else now) - row.began:.1f}s"
+        room = min(self._console.width, _MAX_WIDTH) - len(seconds) - 1
+        line.truncate(max(room, 1), overflow="ellipsis", pad=True)
+        return line.append(seconds, "blue")
+
+
+def _subject(progress: Progress) -> str:
+    return printable(f"{progress.kind.capitalize()} {progress.name}")

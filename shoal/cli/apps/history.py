@@ -1,0 +1,45 @@
+"""`shoal history`: the versions of an app that `shoal rollback` can return to."""
+
+import argparse
+
+import msgspec
+
+from shoal.cli.apps.listings import ago
+from shoal.cli.apps.targets import app_name
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.tables import print_table
+from shoal.common.clock import SystemClock
+from shoal.model.app_api import APPS_PATH, HistoryEntry
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("app", type=app_name, metavar="APP")
+    parser.add_argument("--json", action="store_true", help="as JSON, with times and images")
+    add_connection_arguments(parser)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, _list_versions)
+
+
+async def _list_versions(client: Client, arguments: argparse.Namespace) -> int:
+    entries = await client.get(f"{APPS_PATH}/{arguments.app}/history", list[HistoryEntry])
+    if arguments.json:
+        print(msgspec.json.encode(entries).decode())
+        return 0
+    now = SystemClock().now()
+    print_table(
+        ("VERSION", "CREATED", "BY", "STATE", "CHANGES"),
+        (
+            (
+                str(each.version),
+                ago(each.created_at, now),
+                each.source,
+                f"{each.state} (current)" if each.current else each.state,
+                "; ".join(each.changes),
+            )
+            for each in entries
+        ),
+    )
+    return 0

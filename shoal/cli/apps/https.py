@@ -1,0 +1,89 @@
+"""The ingress as a deploy needs it: on for an app's first host name, and with certificates."""
+
+import asyncio
+from collections.abc import Collection
+
+from shoal.cli.apps.display import Display
+from shoal.cli.client.api import Client
+from shoal.cli.ingress.switch import switch_on
+from shoal.model.app_api import Progress
+from shoal.model.errors import FailedPrecondition
+from shoal.model.ingress.api import INGRESS_PATH, IngressSpec, IngressStatus
+from shoal.model.ingress.certificates import (
+    CERTIFICATES_ROUTE,
+    CertificateState,
+    CertificateStatus,
+    Source,
+)
+from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.routes import certificate_names, urls_of
+from shoal.model.spec.service import ServiceSpec
+
+_CERTIFICATE_SECONDS = 60
+
+
+async def ensure_ingress(
+    client: Client, specs: Collection[ServiceSpec], email: str, display: Display
+) -> bool:
+    """Switch the ingress on if it was never configured; return whether it serves `specs`.
+
+    `traefik.*` labels alone switch nothing on: they may be for a Traefik of the user's own.
+    """
+    if not any(map(urls_of, specs)):
+        if email:
+            display.note("--email is not used: no service has a host name (see --host)")
+        return False
+    status = await client.get(INGRESS_PATH, IngressStatus)
+    if status.on:
+        if email not in ("", status.spec.email):
+            display.note(
+                f"The ingress keeps its email. Change it: shoal ingress on --email {email}"
+            )
+        return True
+    if not email and not any(HOST_LABEL in spec.labels for spec in specs):
+        display.note("To have Shoal serve the traefik.* labels: shoal ingress on")
+        return False
+    if status.configured:
+        raise FailedPrecondition(
+            "the ingress was switched off, so no host name answers: run shoal ingress on"
+        )
+    display.note("Switching the ingress on: it takes ports 80 and 443 of every host.")
+    display.update(Progress(kind="ingress", name="", state="Starting"))
+    status = await switch_on(client, IngressSpec(email=email))
+    display.update(Progress(kind="ingress", name="", state="Running", done=True))
+    addresses = ", ".join(host.address for host in status.hosts[:10])
+    display.note(f"Let host names lead to any of the hosts ({addresses}) in the DNS.")
+    return True
+
+
+async def await_certificates(
+    client: Client, specs: Collection[ServiceSpec], display: Display
+) -> None:
+    """Give the authority a minute, and warn of each certificate that browsers will not trust.
+
+    That fails no deploy: the cluster's own serves until the authority has signed.
+    """
+    names = {name for spec in specs for name in certificate_names(spec)}
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + _CERTIFICATE_SECONDS
+    while True:
+        known = await client.get(CERTIFICATES_ROUTE, list[CertificateStatus])
+        certificates = [each for each in known if each.name in names]
+        for each in certificates:
+            display.update(_certificate_row(each))
+        if clock() > deadline or all(c.state != CertificateState.PENDING for c in certificates):
+            break
+        await asyncio.sleep(0.5)
+    for each in certificates:
+        if each.state != CertificateState.READY or each.source == Source.CLUSTER:
+            display.note(f"Certificate of {each.name}: {each.message or each.state}")
+
+
+def _certificate_row(certificate: CertificateStatus) -> Progress:
+    return Progress(
+        kind="certificate",
+        name=certificate.name,
+        state=certificate.state.capitalize(),
+        detail=certificate.issuer,
+        done=certificate.state == CertificateState.READY,
+    )

@@ -1,0 +1,48 @@
+"""Reads the log of a service, or of one of its tasks, line by line."""
+
+import re
+from collections.abc import AsyncIterator
+from typing import NamedTuple
+
+from shoal.cli.apps.targets import service_spec
+from shoal.cli.client.api import Client, Query
+from shoal.common.engine_http.frames import SYSTEM_ERROR
+from shoal.common.engine_http.log_lines import LineSplitter
+from shoal.model.app_api import ServiceStatus
+from shoal.model.errors import Unavailable
+
+_PREFIX = re.compile(rb"(\S+) \S*com\.docker\.swarm\.task\.id=(\w+)\S* ")
+_QUERY = {"stdout": "1", "stderr": "1", "timestamps": "1", "details": "1"}
+
+
+class LogLine(NamedTuple):
+    """A line without its end. The rest of a very long line has no task and no time."""
+
+    task_id: str
+    timestamp: bytes
+    text: bytes
+
+
+async def read_log(
+    client: Client, service: ServiceStatus, query: Query, task_id: str = ""
+) -> AsyncIterator[list[LogLine]]:
+    """Yield lines as they arrive; raise Unavailable at the end if a host's are missing."""
+    container = (await service_spec(client, service)).task_template.container_spec
+    splitter = LineSplitter(terminal=container is not None and container.tty)
+    path = f"/tasks/{task_id}/logs" if task_id else f"/services/{service.id}/logs"
+    async with client.stream("GET", path, query={**_QUERY, **query}) as chunks:
+        async for chunk in chunks:
+            lines = list(splitter.feed(chunk))
+            yield [_parse(line) for stream, line in lines if stream != SYSTEM_ERROR]
+            if lines and lines[-1][0] == SYSTEM_ERROR:
+                reasons = lines[-1][1].decode(errors="replace").split("reasons: ", 1)[-1]
+                raise Unavailable(f"logs of {service.name} are missing: {reasons.strip()}")
+    yield [_parse(line) for _, line in splitter.last_line()]
+
+
+def _parse(line: bytes) -> LogLine:
+    line = line.removesuffix(b"\n").removesuffix(b"\r")
+    prefix = _PREFIX.match(line)
+    if prefix is None:
+        return LogLine("", b"", line)
+    return LogLine(prefix[2].decode(), prefix[1], line[prefix.end() :])

@@ -1,0 +1,105 @@
+"""`shoal logs`: the output of an app's tasks on all hosts, each line with its task's name."""
+
+import argparse
+import asyncio
+import os
+import sys
+import zlib
+from collections.abc import Sequence
+
+from shoal.cli.apps.log_reader import LogLine, read_log
+from shoal.cli.apps.targets import Target, find_target, list_replicas, target_name
+from shoal.cli.client.api import Client, Query
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.common.clock import SystemClock
+from shoal.common.engine_http.timestamps import parse_datetime
+from shoal.model.app_api import ServiceStatus
+from shoal.model.errors import ClusterError
+
+_COLORS = (36, 33, 32, 35, 34, 96, 93, 92, 95, 94)
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("target", type=target_name, metavar="APP[/SERVICE[.REPLICA]]")
+    add("-f", "--follow", action="store_true", help="go on with new lines and new tasks")
+    add("-n", "--tail", type=_line_count, default="all", metavar="N", help="lines per task")
+    add("--since", default="", metavar="TIME", help="such as 10m or 2026-01-02T13:00:00Z")
+    add("-t", "--timestamps", action="store_true", help="show the time of each line")
+    add("--no-log-prefix", action="store_true", help="leave out the names of tasks")
+    add_connection_arguments(parser)
+
+
+def _line_count(text: str) -> str:
+    if text != "all" and not (text.isascii() and text.isdigit()):
+        raise argparse.ArgumentTypeError(f"{text!r} is neither a number of lines nor 'all'")
+    return text
+
+
+def run(arguments: argparse.Namespace) -> int:
+    parse_datetime(arguments.since, "--since", SystemClock().now())
+    return run_with_client(arguments, _show_logs)
+
+
+async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
+    target = await find_target(client, arguments.target)
+    query = {
+        "follow": str(int(arguments.follow)),
+        "tail": arguments.tail,
+        "since": arguments.since,
+    }
+    printer = _LogPrinter(client, target, arguments)
+    await printer.learn_names(target)
+    async with asyncio.TaskGroup() as group:
+        readers = [
+            group.create_task(printer.print_service(service, query), name=service.name)
+            for service in target.services
+        ]
+    return max(reader.result() for reader in readers)
+
+
+class _LogPrinter:
+    def __init__(self, client: Client, target: Target, arguments: argparse.Namespace) -> None:
+        self._client = client
+        self._replica = target.replica
+        self._arguments = arguments
+        self._names: dict[str, str] = {}
+        self._width = 0
+        self._has_color = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+
+    async def learn_names(self, target: Target) -> None:
+        replicas = await list_replicas(self._client, target)
+        self._names |= {replica.task_id: replica.name for replica in replicas}
+        self._width = max(map(len, self._names.values()), default=0)
+
+    async def print_service(self, service: ServiceStatus, query: Query) -> int:
+        """Return the exit status. A log that fails does not end those of other services."""
+        try:
+            async for lines in read_log(self._client, service, query):
+                if unknown := {line.task_id for line in lines} - self._names.keys():
+                    self._names |= dict.fromkeys(unknown, service.name)  # if it is gone again
+                    await self.learn_names(Target([service]))
+                self._print(lines)
+        except ClusterError as error:
+            print(f"shoal: {error}", file=sys.stderr)
+            return 1
+        return 0
+
+    def _print(self, lines: Sequence[LogLine]) -> None:
+        for line in lines:
+            name = self._names[line.task_id]
+            if self._replica in ("", name):
+                time = line.timestamp + b" " if self._arguments.timestamps else b""
+                sys.stdout.buffer.write(self._prefix(name) + time + line.text + b"\n")
+        sys.stdout.buffer.flush()
+
+    def _prefix(self, name: str) -> bytes:
+        if self._arguments.no_log_prefix:
+            return b""
+        prefix = f"{name:{self._width}} | ".encode()
+        if not self._has_color:
+            return prefix
+        return b"\x1b[%dm%s\x1b[0m" % (
+            _COLORS[zlib.crc32(name.encode()) % len(_COLORS)],
+            prefix,
+        )

@@ -1,0 +1,63 @@
+"""`shoal ps`: all apps, or the services and tasks of one."""
+
+import argparse
+
+import msgspec
+
+from shoal.cli.apps.listings import addresses, ago, print_services
+from shoal.cli.apps.targets import find_target, list_replicas, target_name
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.tables import print_table
+from shoal.common.clock import SystemClock
+from shoal.common.error_text import printable
+from shoal.model.app_api import APPS_PATH, AppStatus
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("target", nargs="?", type=target_name, metavar="APP[/SERVICE]")
+    parser.add_argument("-a", "--all", action="store_true", help="also tasks that have ended")
+    parser.add_argument("--json", action="store_true", help="the apps or services as JSON")
+    add_connection_arguments(parser)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, _show_app if arguments.target else _list_apps)
+
+
+async def _list_apps(client: Client, arguments: argparse.Namespace) -> int:
+    apps = await client.get(APPS_PATH, list[AppStatus])
+    if arguments.json:
+        print(msgspec.json.encode(apps).decode())
+    else:
+        print_table(("APP", "VERSION", "REPLICAS", "STATE", "ADDRESSES"), map(_app_row, apps))
+    return 0
+
+
+def _app_row(app: AppStatus) -> tuple[str, ...]:
+    running = sum(service.running for service in app.services)
+    desired = sum(service.desired for service in app.services)
+    states = ", ".join(sorted({service.state for service in app.services}))
+    return app.name, str(app.version), f"{running}/{desired}", states, addresses(app.services)
+
+
+async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
+    target = await find_target(client, arguments.target)
+    if arguments.json:
+        print(msgspec.json.encode(target.services).decode())
+        return 0
+    replicas, now = await list_replicas(client, target), SystemClock().now()
+    print_services(target.services)
+    for service in target.services:
+        if service.message:
+            print(printable(f"{service.name}: {service.message}"))
+    print()
+    print_table(
+        ("TASK", "HOST", "STATE", "SINCE", "ERROR"),
+        (
+            (each.name, each.host, each.state, ago(each.since, now), each.error)
+            for each in replicas
+            if each.is_wanted or each.state == "running" or arguments.all
+        ),
+    )
+    return 0

@@ -1,0 +1,102 @@
+"""Says how a deploy or rollback has ended: the addresses, or what failed and what stands."""
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Iterable
+
+from shoal.cli.apps.display import say
+from shoal.cli.apps.listings import print_services
+from shoal.cli.apps.log_reader import read_log
+from shoal.cli.apps.rollout import Rollout
+from shoal.cli.apps.targets import app_status
+from shoal.cli.build.events import BuildFailed
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import first_error
+from shoal.common.error_text import printable
+from shoal.model.app_api import AppStatus, ServiceFailure, ServiceStatus, Verdict
+from shoal.model.errors import ClusterError, NotFound
+
+_LOG_LINES = 20
+_LOOK_SECONDS = 30
+
+
+async def report(rollout: Rollout, work: Awaitable[Verdict]) -> int:
+    """Await the work, say how it has ended, also if it is cancelled, and return the status."""
+    try:
+        with first_error():
+            verdict = await work
+    except asyncio.CancelledError:
+        say("\nInterrupted.")
+        if rollout.has_begun:
+            say("Services that were changed go on updating; the same command does the rest.")
+        await _print_what_stands(rollout)
+        raise
+    except ClusterError as error:
+        say(f"shoal: {error}")
+        if isinstance(error, BuildFailed):
+            _quote(error.last_lines)
+        await _print_what_stands(rollout)
+        return 1
+    if verdict.succeeded:
+        print(printable(verdict.summary))
+        _print_addresses(verdict.status)
+        return 0
+    for failure in verdict.failures:
+        await _print_failure(rollout.client, failure, verdict.status)
+    say(f"\n{verdict.summary}")
+    _print_status(verdict.status)
+    return 1
+
+
+def _print_addresses(status: AppStatus) -> None:
+    rows = [(each.name, at) for each in status.services for at in (*each.urls, *each.ports)]
+    width = max((len(name) for name, _ in rows), default=0)
+    for name, address in rows:
+        print(f"  {name:{width}}  {printable(address)}")
+    sys.stdout.flush()
+
+
+def _print_status(status: AppStatus) -> None:
+    if status.services:
+        print_services(status.services)
+        sys.stdout.flush()
+
+
+async def _print_what_stands(rollout: Rollout) -> None:
+    if not rollout.has_begun:
+        say(f"Nothing of {rollout.app} was changed.")
+        return
+    try:
+        async with asyncio.timeout(_LOOK_SECONDS):
+            _print_status(await app_status(rollout.client, rollout.app))
+    except NotFound:
+        say(f"{rollout.app} has no services.")
+    except (ClusterError, TimeoutError):
+        say(f"What stands now is not known: see shoal ps {rollout.app}")
+
+
+async def _print_failure(client: Client, failure: ServiceFailure, status: AppStatus) -> None:
+    place = f" on {failure.node}" if failure.node else ""
+    say(f"\n{failure.service}{place}: {failure.message}")
+    for service in status.services:
+        if service.name == failure.service and (failure.node or not failure.task_id):
+            await _print_last_lines(client, service, failure.task_id)
+    if failure.outcome:
+        say(failure.outcome)
+
+
+async def _print_last_lines(client: Client, service: ServiceStatus, task_id: str) -> None:
+    lines = []
+    try:
+        async with asyncio.timeout(_LOOK_SECONDS):
+            async for batch in read_log(client, service, {"tail": str(_LOG_LINES)}, task_id):
+                lines += batch
+    except (ClusterError, TimeoutError) as error:
+        say(f"  (cannot read its log: {str(error) or 'no answer'})")
+    lines.sort(key=lambda line: line.timestamp)
+    _quote(line.text.decode(errors="replace") for line in lines[-_LOG_LINES:])
+
+
+def _quote(lines: Iterable[str]) -> None:
+    for line in lines:
+        say(f"  | {line}")

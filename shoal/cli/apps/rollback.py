@@ -1,0 +1,49 @@
+"""`shoal rollback`: returns an app to one of its last versions."""
+
+import argparse
+
+from shoal.cli.apps.display import open_display
+from shoal.cli.apps.report import report
+from shoal.cli.apps.rollout import Rollout, add_rollout_arguments
+from shoal.cli.apps.targets import app_name
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.model.app_api import RollbackRequest, Verdict
+from shoal.model.numbers import parse_integer
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("app", type=app_name, metavar="APP")
+    parser.add_argument(
+        "version",
+        nargs="?",
+        type=_version,
+        default=0,
+        metavar="VERSION",
+        help="a number of `shoal history` (default: the last one that did not fail)",
+    )
+    add_rollout_arguments(parser)
+    add_connection_arguments(parser)
+
+
+def _version(text: str) -> int:
+    number = parse_integer(text.lower().removeprefix("v"))
+    if number is None or number < 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is no number that shoal history lists")
+    return number
+
+
+def run(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, _main)
+
+
+async def _main(client: Client, arguments: argparse.Namespace) -> int:
+    rollout = Rollout(client, arguments.app)
+    return await report(rollout, _roll_back(rollout, arguments))
+
+
+async def _roll_back(rollout: Rollout, arguments: argparse.Namespace) -> Verdict:
+    request = RollbackRequest(version=arguments.version, timeout=arguments.timeout)
+    with open_display(f"Rolling back {rollout.app}", arguments.progress) as display:
+        verdict = await rollout.apply(request, display)
+        return await rollout.verify(verdict, display, timeout=arguments.timeout)

@@ -1,0 +1,38 @@
+"""Progress fits the terminal, and what containers and builds print stays text."""
+
+import io
+
+import pytest
+from rich.cells import cell_len
+from rich.console import Console
+
+from shoal.cli.apps.display import TerminalDisplay, open_display
+from shoal.common.clock import SystemClock
+from shoal.model.app_api import Progress
+
+
+def test_without_a_terminal_each_change_is_a_line(capsys: pytest.CaptureFixture[str]) -> None:
+    with open_display("Deploying", "auto") as display:
+        for state in ("Starting", "Starting", "Healthy"):
+            display.update(Progress(kind="service", name="web", state=state))
+        display.output("web", "\x1b[31mred\x1b[0m \x00")
+    lines = " Service web  Starting\n Service web  Healthy\n   web | red \\x00\n"
+    assert capsys.readouterr() == ("", lines)
+
+
+def test_on_a_terminal_each_object_has_one_row() -> None:
+    screen = io.StringIO()
+    console = Console(file=screen, width=50, height=20, color_system=None)
+    display = TerminalDisplay("Deploying shop", console, SystemClock())
+    display.update(Progress(kind="service", name="db", state="Starting"))
+    detail = "[/red]\n" + "語" * 60
+    display.update(
+        Progress(kind="service", name="web", state="Error", detail=detail, failed=True)
+    )
+    display.update(Progress(kind="service", name="db", state="Healthy", done=True))
+    console.print(display)
+    title, database, web = screen.getvalue().splitlines()
+    assert title == "[+] Deploying shop 1/2"
+    assert database.startswith(" ✔ Service db   Healthy")
+    assert web.startswith(" ✘ Service web  Error      [/red]\\n語")
+    assert cell_len(web) == cell_len(database) < 50

@@ -1,0 +1,49 @@
+"""Which service `--host` means."""
+
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.apps.host_flag import parse_host_flags
+from shoal.cli.compose.project import Project
+from shoal.model.errors import InvalidArgument
+
+
+def project(**keys: str) -> Project:
+    services = {name: dict.fromkeys(words.split()) for name, words in keys.items()}
+    return Project(name="shop", directory=Path(), document={"services": services})
+
+
+@pytest.mark.parametrize(
+    ("given", "service"),
+    [
+        (project(only=""), "only"),
+        (project(web="", proxy="x-shoal-host"), "proxy"),
+        (project(web="", db="ports"), "web"),
+        (project(api="build expose", worker="build", db="ports"), "api"),
+    ],
+)
+def test_the_evident_service_gets_the_names(given: Project, service: str) -> None:
+    assert parse_host_flags(given, ["a.test", "b.test/x=y"], ()) == {
+        service: "a.test,b.test/x=y"
+    }
+
+
+def test_the_user_can_choose() -> None:
+    both = project(web="", api="")
+    assert parse_host_flags(both, ["a.test"], ["api"]) == {"api": "a.test"}
+    assert parse_host_flags(both, ["None", "api=a.test"], ()) == {"web": "", "api": "a.test"}
+
+
+@pytest.mark.parametrize(
+    ("flag", "sentence"),
+    [
+        ("a.test", "say which of app, db gets the name: --host SERVICE=a.test"),
+        ("wbe=a.test", "no service wbe, only app, db"),
+        ("app=https://a.test", "looks like a URL"),
+        ("", "give HOST"),
+    ],
+)
+def test_nothing_is_guessed(flag: str, sentence: str) -> None:
+    with pytest.raises(InvalidArgument, match=sentence):
+        parse_host_flags(project(app="build", db="ports"), [flag], ())
