@@ -12,10 +12,12 @@ from email.utils import parsedate_to_datetime
 from typing import TypeVar
 
 import aiohttp
-import josepy
 import msgspec
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
+from josepy.json_util import encode_b64jose
+from josepy.jwa import ES256
+from josepy.jwk import JWKEC
 from msgspec import Struct
 from yarl import URL
 
@@ -140,7 +142,7 @@ class AcmeClient:
         self._session = session
         self._directory_url = directory
         self._directory: _Directory | None = None
-        self._key = josepy.JWKEC(key=load_key(key_pem))
+        self._key = JWKEC(key=load_key(key_pem))
         self._clock = clock
         self._nonce = ""
         self.account_url = ""
@@ -181,18 +183,18 @@ class AcmeClient:
             .add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=True)
             .sign(load_key(key_pem), hashes.SHA256())
         )
-        encoded = josepy.encode_b64jose(request.public_bytes(serialization.Encoding.DER))
+        encoded = encode_b64jose(request.public_bytes(serialization.Encoding.DER))
         await self._post(order.finalize, {"csr": encoded})
 
     async def download(self, order: Order) -> bytes:
         return (await self._post(order.certificate, None)).body
 
     def http_response(self, challenge: Challenge) -> str:
-        return f"{challenge.token}.{josepy.encode_b64jose(self._key.thumbprint())}"
+        return f"{challenge.token}.{encode_b64jose(self._key.thumbprint())}"
 
     def dns_response(self, challenge: Challenge) -> str:
         digest = hashlib.sha256(self.http_response(challenge).encode()).digest()
-        return josepy.encode_b64jose(digest)
+        return encode_b64jose(digest)
 
     async def _post(self, url: str, payload: Mapping[str, object] | None) -> _Response:
         """Send a signed request. Without a payload it only reads."""
@@ -212,14 +214,14 @@ class AcmeClient:
             header["kid"] = self.account_url
         else:
             header["jwk"] = self._key.public_key().to_partial_json()
-        protected = josepy.encode_b64jose(msgspec.json.encode(header))
-        body = "" if payload is None else josepy.encode_b64jose(msgspec.json.encode(payload))
-        signed = josepy.ES256.sign(self._key.key, f"{protected}.{body}".encode())
+        protected = encode_b64jose(msgspec.json.encode(header))
+        body = "" if payload is None else encode_b64jose(msgspec.json.encode(payload))
+        signed = ES256.sign(self._key.key, f"{protected}.{body}".encode())
         return msgspec.json.encode(
             {
                 "protected": protected,
                 "payload": body,
-                "signature": josepy.encode_b64jose(signed),
+                "signature": encode_b64jose(signed),
             }
         )
 

@@ -45,6 +45,7 @@ Polled = TypeVar("Polled", Order, Authorization)
 
 _POLLING = Backoff(first=0.1, cap=5.0)
 _POLL_SECONDS = 120.0
+_ORDER_LIFETIME = timedelta(days=1)  # an authority may never get over one order
 # Tokens become part of the proxy's rules.
 _TOKEN = re.compile(r"[A-Za-z0-9_-]{1,256}")
 
@@ -216,7 +217,8 @@ class OrderAttempt:
             is_transient = isinstance(error, ClusterError)
             delays = schedule.UNAVAILABLE_DELAYS if is_transient else schedule.REFUSED_DELAYS
             delay = schedule.delay_after(order.failures, delays)
-            url = order.url if is_transient else ""
+            is_recent = any(self._clock.now() - at < _ORDER_LIFETIME for at in order.placed)
+            url = order.url if is_transient and is_recent else ""
             fields.update(failures=order.failures + 1, failed_checks=0, url=url)
         is_forgotten = isinstance(error, Refused) and error.kind == ACCOUNT_UNKNOWN
         if is_forgotten and reason != order.error:

@@ -40,12 +40,12 @@ class Plan(Struct, frozen=True, kw_only=True):
 def plan(inventory: Inventory, now: datetime) -> Plan:
     """Return what is due. The names that have waited longest are ordered first."""
     to_order = {name for name in map(inventory.ordered_as, inventory.names) if name}
-    due = {name: renewal_time(inventory, name) for name in to_order}
+    due = {name: renewal_time(inventory, name, now) for name in to_order}
     orders = {
         name: max(at, next_try(inventory.orders.get(name), inventory.spec))
         for name, at in due.items()
     }
-    signatures = dict(_signatures(inventory))
+    signatures = dict(_signatures(inventory, now))
     changes = list(_clean_up(inventory, set(_due(due, now)), now))
     times = [*orders.values(), *signatures.values(), *(at for _, at in changes)]
     return Plan(
@@ -56,12 +56,12 @@ def plan(inventory: Inventory, now: datetime) -> Plan:
     )
 
 
-def renewal_time(inventory: Inventory, name: str) -> datetime:
+def renewal_time(inventory: Inventory, name: str, now: datetime) -> datetime:
     """Return when a name needs a new certificate from the current authority."""
     directory = directory_of(inventory.spec)
     return max(
         (
-            _replace_at(one)
+            _replace_at(one, now)
             for one in inventory.covering(name)
             if one.source is Source.OWN or one.directory == directory
         ),
@@ -89,13 +89,15 @@ def settings_digest(spec: IngressSpec) -> str:
     return digest(spec.email, spec.acme_ca, spec.dns_hook)
 
 
-def _replace_at(certificate: Certificate) -> datetime:
+def _replace_at(certificate: Certificate, now: datetime) -> datetime:
     lifetime = certificate.not_after - certificate.not_before
     if certificate.source is Source.OWN:  # late, because its owner probably brings the next
         return certificate.not_after - min(lifetime / 10, 7 * _DAY)
+    due = certificate.not_after - lifetime / 3
+    if certificate.updated_at > now:  # the clock has been set back
+        return due
     # A new certificate may look old, if a clock is wrong; that must not cause a run of orders.
-    earliest = certificate.updated_at + min(lifetime / 3, 2 * _DAY)
-    return max(certificate.not_after - lifetime / 3, earliest)
+    return max(due, certificate.updated_at + min(lifetime / 3, 2 * _DAY))
 
 
 def _due(times: dict[str, datetime], now: datetime) -> tuple[str, ...]:
@@ -103,13 +105,13 @@ def _due(times: dict[str, datetime], now: datetime) -> tuple[str, ...]:
     return tuple(sorted(due, key=lambda name: (times[name], name)))
 
 
-def _signatures(inventory: Inventory) -> Iterator[tuple[str, datetime]]:
+def _signatures(inventory: Inventory, now: datetime) -> Iterator[tuple[str, datetime]]:
     for name in inventory.names:
         served = inventory.served(name)
         if served is None:
             yield name, EPOCH
         elif served.source is Source.CLUSTER:
-            yield name, _replace_at(served)
+            yield name, _replace_at(served, now) if served.not_before <= now else EPOCH
 
 
 def _clean_up(

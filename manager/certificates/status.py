@@ -43,7 +43,7 @@ def status_of(inventory: Inventory, name: str, now: datetime) -> CertificateStat
     if ordered is None and served.source is not Source.OWN:
         prefix = "" if is_stand_in else "not renewed: "
         row = replace(row, message=prefix + why_not_acme(name, inventory.spec))
-    elif ordered is not None and renewal_time(inventory, ordered) <= now:
+    elif ordered is not None and renewal_time(inventory, ordered, now) <= now:
         order = inventory.orders.get(ordered)
         if order is not None and order.error:
             at = max(now, next_try(order, inventory.spec))
