@@ -1,0 +1,103 @@
+"""Certificates from all three sources, served by the real Traefik on two hosts.
+
+The cluster is this file's own, because it keeps an ACME account and is locked.
+"""
+
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from manager.ca.authority import IngressAuthority
+from shoal.common.certificates import new_key_pem
+from shoal.common.clock import SystemClock
+from shoal.model.ingress.certificates import CERTIFICATES_ROUTE
+from tests.acme_server import ORDERS, Pebble
+from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.tools import tool
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
+
+NAME, LOCAL = "shop.example.com", "shop.localhost"
+
+
+@pytest.fixture
+def pair(images: None) -> Iterator[Cluster]:
+    found = Cluster(f"tls{os.getpid() % 100000}")
+    try:
+        found.up(1, 1)
+        found.load("demo-web-1")
+        yield found
+    finally:
+        found.sandbox("down")
+
+
+@pytest.fixture
+def pebble(pair: Cluster, tmp_path: Path) -> Iterator[Pebble]:
+    """An authority on the machine's side of the sandbox, for which names lead to the worker."""
+    worker = pair.hosts["w1"]["address"]
+    with closing(Pebble(tmp_path, f"{worker.rpartition('.')[0]}.1", worker, 80)) as found:
+        found.start()
+        yield found
+
+
+def ingress(cluster: Cluster, *words: str, stdin: str = "") -> str:
+    command = [*cluster.shoal, "ingress", "-H", cluster.hosts["m1"]["docker_host"], *words]
+    return subprocess.check_output(command, cwd=ROOT, input=stdin, text=True)
+
+
+def await_served(cluster: Cluster, name: str, root: str) -> None:
+    """Wait until both hosts serve the name to a client that trusts only this root."""
+    for host in cluster.hosts.values():
+        command = ["curl", "-sS", "-m", "30", "--noproxy", "*", "--cacert", "/dev/stdin"]
+        command += ["--connect-to", f"::{host['address']}:", f"https://{name}"]
+        ask = partial(subprocess.run, command, input=root, capture_output=True, text=True)
+        eventually(ask, lambda done: "demo/web" in done.stdout, seconds=120, pause=0.3)
+
+
+def test_each_source_is_served_and_survives_a_locked_manager(
+    pair: Cluster, pebble: Pebble
+) -> None:
+    pair.docker(
+        *("m1", "service", "create", "-d", "--no-resolve-image", "--name", "shop"),
+        *("--label", f"shoal.ingress.host={NAME},{LOCAL}", "demo/web:1"),
+    )
+    authority = ("--acme-directory", pebble.directory, "--acme-ca", str(pebble.ca_file))
+    ingress(pair, "on", "--traefik", str(tool("traefik")), *authority)
+    await_served(pair, LOCAL, ingress(pair, "ca"))
+    await_served(pair, NAME, pebble.root())
+    rows = [line.split()[:3] for line in ingress(pair, "certificates").splitlines()[1:]]
+    assert rows == [[NAME, "ready", "acme"], [LOCAL, "ready", "cluster"]]
+
+    now, key = SystemClock().now(), new_key_pem()
+    own = IngressAuthority.create(now)
+    pem = key + own.sign(key, ["*.example.com"], [], now)
+    ingress(pair, "certificates", "add", "-", stdin=pem.decode())
+    await_served(pair, NAME, own.roots_pem.decode())
+    states = [pair.run_directory(host).with_name("state") for host in pair.hosts]
+    search = [
+        "grep",
+        "-rlsF",
+        "-D",
+        "skip",
+        "-e",
+        key.decode().splitlines()[2],
+        *map(str, states),
+    ]
+    assert not subprocess.run(search, capture_output=True, check=False).stdout
+
+    pair.docker("m1", "swarm", "update", "--autolock=true")
+    unlock_key = pair.docker("m1", "swarm", "unlock-key", "-q")
+    eventually((states[0] / "manager/data.key").exists, lambda there: not there)
+    pair.sandbox("kill", "m1")
+    pair.sandbox("start", "m1")
+    unlock = partial(pair.run, "m1", "swarm", "unlock", stdin=f"{unlock_key}\n")
+    eventually(unlock, lambda done: done.returncode == 0)
+    eventually(lambda: pair.call("m1", CERTIFICATES_ROUTE), bool)
+    ingress(pair, "certificates", "rm", "*.example.com")
+    await_served(pair, NAME, pebble.root())
+    assert pebble.count(ORDERS) == 1
