@@ -3,6 +3,7 @@
 import argparse
 import json
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from scripts.benchmarks import (
@@ -12,6 +13,7 @@ from scripts.benchmarks import (
     failover,
     idle,
     image,
+    ingress,
     logs,
     memory,
     names,
@@ -63,10 +65,22 @@ def main() -> int:
     image_parser = benchmarks.add_parser("image")
     for flag, default in (("replicas", 20), ("megabytes", 200)):
         image_parser.add_argument(f"--{flag}", type=int, default=default)
+    _add_ingress_flags(benchmarks.add_parser("ingress"))
     arguments = parser.parse_args()
     found = _MEASURES[arguments.what](arguments)
     print(json.dumps(found))
     return 0
+
+
+def _add_ingress_flags(parser: argparse.ArgumentParser) -> None:
+    for flag, (default, allowed) in ingress.COUNTS.items():
+        parser.add_argument(f"--{flag}", type=partial(_number_in, allowed), default=default)
+
+
+def _number_in(allowed: range, text: str) -> int:
+    if not text.isdecimal() or int(text) not in allowed:
+        raise argparse.ArgumentTypeError(f"give a number from {allowed[0]} to {allowed[-1]}")
+    return int(text)
 
 
 _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
@@ -81,6 +95,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "failover": lambda arguments: failover.failover(arguments.rounds),
     "endpoints": lambda arguments: endpoints.endpoints(
         arguments.few, arguments.many, arguments.rounds
+    ),
+    "ingress": lambda arguments: ingress.ingress(
+        arguments.deploys, arguments.routes, arguments.websockets, arguments.rate
     ),
     "logs": lambda arguments: logs.logs(arguments.megabytes, arguments.rounds),
     "names": lambda arguments: names.names(

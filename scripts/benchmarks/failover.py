@@ -63,7 +63,7 @@ class _Cluster:
 
     def lose_leaders_tasks(self, fail: Sequence[str], restore: Sequence[str]) -> float:
         """Do the same with the host of the leading manager."""
-        victim = _leader(self._hosts["m1"])
+        victim = leader_name(self._hosts["m1"])
         other = next(host for host in ("m1", "m2", "m3") if host != victim)
         return self._time_loss_of(self._hosts[other].reconnected(), victim, fail, restore)
 
@@ -84,7 +84,7 @@ class _Cluster:
     def lose_leader(self, replicas: int, fail: Sequence[str], restore: Sequence[str]) -> float:
         """Return seconds until a service runs that was created right after the failure."""
         at = self._hosts["m1"]
-        victim = _leader(at)
+        victim = leader_name(at)
         other = next(host for host in ("m1", "m2", "m3") if host != victim)
         at = self._hosts[other].reconnected()
         began = time.monotonic()
@@ -125,7 +125,7 @@ def _node(at: Host, hostname: str) -> str:
     return next(n["ID"] for n in _nodes(at) if n["Description"]["Hostname"] == hostname)
 
 
-def _leader(at: Host) -> str:
+def leader_name(at: Host) -> str:
     return next(
         str(node["Description"]["Hostname"])
         for node in _nodes(at)

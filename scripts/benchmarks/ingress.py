@@ -1,0 +1,194 @@
+"""Count what clients notice of deploys, route changes, a drained host and a killed manager.
+
+Requests and websockets go through HTTPS on all hosts of a 3+2 sandbox. Each deploy builds and
+replaces `web`, which gets the requests, and `worker`; `chat` holds the websockets and stays.
+"""
+
+import asyncio
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import sysconfig
+from collections import Counter
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+from scripts.benchmarks.failover import leader_name
+from scripts.benchmarks.host import ROOT, TIMEOUT, Host, sandbox, wait_until
+from scripts.benchmarks.ingress_load import Chat, Load, ask, open_chat
+from shoal.common.background_loops import stoppable_group
+from shoal.common.http_client import public_tls_context
+from shoal.model.ingress.host_label import HOST_LABEL
+
+WEB, CHAT, DRAINED = "web.trial.test", "chat.trial.test", "w2"
+COUNTS = {
+    "deploys": (20, range(201)),
+    "routes": (100, range(1001)),
+    "websockets": (50, range(501)),
+    "rate": (100, range(10, 2001)),
+}
+"""The flags, with their defaults and limits. `rate` is in requests a second."""
+_CLIENTS_PER_HOST = 2
+_COMMAND_SECONDS = 600
+
+
+def ingress(deploys: int, routes: int, websockets: int, rate: int) -> dict[str, Any]:
+    """Return the numbers of failed requests and broken websockets, and where they were."""
+    with sandbox(3, 2) as hosts, TemporaryDirectory() as directory:
+        trial = _Trial(hosts, Path(directory))
+        return asyncio.run(trial.run(deploys, routes, websockets, rate))
+
+
+class _Trial:
+    def __init__(self, hosts: list[Host], folder: Path) -> None:
+        self._hosts = {host.run.parent.name: host for host in hosts}
+        self._addresses = [host.address for host in hosts]
+        self._at, self._folder = hosts[0], folder
+        self._shoal("ingress", "on")
+        (folder / "ca.pem").write_text(self._shoal("ingress", "ca"))
+        self._load = Load(public_tls_context(str(folder / "ca.pem")))
+        self._deploy(0)
+
+    async def run(
+        self, deploys: int, routes: int, websockets: int, rate: int
+    ) -> dict[str, Any]:
+        load, clients = self._load, self._addresses * _CLIENTS_PER_HOST
+        async with load.session() as session, stoppable_group() as group:
+            for name in (WEB, CHAT):
+                await self._until_answered(name, "0")
+            chats = [
+                await open_chat(session, clients[number % len(clients)], CHAT)
+                for number in range(websockets)
+            ]
+            for chat in chats:
+                group.start(load.keep_chatting(chat), name="websocket")
+            for address in clients:
+                group.start(load.keep_asking(address, WEB, len(clients) / rate), name="client")
+            await self._disturb(deploys, routes, chats)
+            group.stop()
+        return {"deploys": deploys, "route_changes": routes, **self._result(chats)}
+
+    async def _disturb(self, deploys: int, routes: int, chats: list[Chat]) -> None:
+        await self._begin("deploys", chats)
+        for version in range(1, deploys + 1):
+            await asyncio.to_thread(self._deploy, version)
+            await self._until_answered(WEB, str(version))
+        await self._begin("route changes", chats)
+        for number in range(routes):
+            await self._change_route(f"r{number}.trial.test")
+        await self._begin("drained host", chats)
+        await asyncio.to_thread(self._drain)
+        await self._begin("killed manager", chats)
+        await asyncio.to_thread(self._kill_leader)
+        await self._change_route("last.trial.test")
+        await self._begin("end", chats)
+
+    async def _begin(self, phase: str, chats: list[Chat]) -> None:
+        """Start a phase once every websocket has shown whether it survived the one before."""
+        before = [(chat, chat.answers) for chat in chats]
+        await asyncio.to_thread(
+            wait_until,
+            lambda: all(chat.broken_in or chat.answers > n + 1 for chat, n in before),
+            "all websockets answer",
+        )
+        print(f"{phase}; {self._load.failures.total()} failed so far", file=sys.stderr)
+        self._load.phase = phase
+
+    def _result(self, chats: list[Chat]) -> dict[str, Any]:
+        drained = self._at.ask("GET", f"/nodes/{DRAINED}")["ID"]
+        moved = {t["ID"] for t in self._at.ask("GET", "/tasks") if t.get("NodeID") == drained}
+        broken = [chat for chat in chats if chat.broken_in]
+        untouched = [c for c in broken if c.task not in moved or c.broken_in != "drained host"]
+        return {
+            "requests": self._load.requests.total(),
+            "failed_requests": self._load.failures.total(),
+            "websockets": len(chats),
+            "broken_websockets_of_untouched_tasks": len(untouched),
+            "broken_websockets_of_drained_tasks": len(broken) - len(untouched),
+            "slowest_request_s": round(self._load.slowest, 2),
+            "requests_by_phase": self._load.requests,
+            "failures": self._load.failures,
+            "breaks": Counter(f"{chat.broken_in}, {chat.address}" for chat in untouched),
+        }
+
+    def _deploy(self, version: int) -> None:
+        _write_project(self._folder, version)
+        self._shoal("deploy", "--name", "trial", "-f", str(self._folder / "compose.yaml"))
+
+    async def _change_route(self, name: str) -> None:
+        """Give `chat` another second name, which also needs another certificate."""
+        label = f"{HOST_LABEL}={CHAT}:8000,{name}:8000"
+        words = ("service", "update", "--detach", "--label-add", label, "trial_chat")
+        await asyncio.to_thread(self._run, "docker", *words)
+        await self._until_answered(name, "0")
+
+    def _drain(self) -> None:
+        self._run("docker", "node", "update", "--availability", "drain", DRAINED)
+        host = self._hosts[DRAINED]
+        wait_until(lambda: not host.ask("GET", "/containers/json"), f"{DRAINED} is empty")
+        wait_until(lambda: self._at.running("trial_web") == 5, "all of web run again")
+
+    def _kill_leader(self) -> None:
+        victim = self._hosts[leader_name(self._at)]
+        pid = victim.pids()["manager"]
+        os.kill(pid, signal.SIGKILL)
+        wait_until(lambda: victim.pids()["manager"] != pid and victim.serves(), "it is back")
+
+    async def _until_answered(self, name: str, version: str) -> None:
+        deadline = asyncio.get_running_loop().time() + TIMEOUT
+        async with self._load.session() as session:
+            for address in self._addresses:
+                while (found := await ask(session, address, name)) != (200, version):
+                    if asyncio.get_running_loop().time() > deadline:
+                        raise SystemExit(f"{name} at {address} still answers {found}")
+                    await asyncio.sleep(0.1)
+
+    def _shoal(self, *words: str) -> str:
+        return self._run(sys.executable, "-m", "shoal.cli", *words)
+
+    def _run(self, *command: str) -> str:
+        done = subprocess.run(
+            command,
+            cwd=ROOT,
+            env={"PATH": os.environ["PATH"], "DOCKER_HOST": f"unix://{self._at.socket}"},
+            capture_output=True,
+            text=True,
+            timeout=_COMMAND_SECONDS,
+            check=False,
+        )
+        if done.returncode:
+            raise SystemExit(f"{' '.join(command)}: {done.stdout}{done.stderr}")
+        return done.stdout
+
+
+def _write_project(folder: Path, version: int) -> None:
+    """Write an app that runs on the machine's Python, since the demo images have none."""
+    libraries = sysconfig.get_path("purelib")
+    binds = [path for path in ("/usr", "/lib", "/lib64", libraries) if Path(path).exists()]
+    services: dict[str, Any] = {
+        "worker": {"image": "demo/sleep:1", "environment": {"VERSION": str(version)}}
+    }
+    for name, host, content in (("web", WEB, version), ("chat", CHAT, 0)):
+        context = folder / name
+        context.mkdir(exist_ok=True)
+        shutil.copy(Path(__file__).with_name("ingress_server.py"), context)
+        (context / "version").write_text(str(content))
+        (context / "Dockerfile").write_text("FROM demo/sleep:1\nCOPY . /\n")
+        services[name] = {
+            "build": name,
+            "command": [str(Path(sys.executable).resolve()), "/ingress_server.py"],
+            "environment": {"PYTHONPATH": libraries, "TASK": "{{.Task.ID}}"},
+            "volumes": [f"{path}:{path}:ro" for path in binds],
+            "healthcheck": {
+                "test": "wget -qO- http://127.0.0.1:8000/",
+                "start_period": "2m",
+                "start_interval": "1s",
+            },
+            "deploy": {"replicas": 5},
+            "x-shoal-host": f"{host}:8000",
+        }
+    (folder / "compose.yaml").write_text(json.dumps({"services": services}))
