@@ -9,12 +9,12 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from manager.certificates.names import why_not_acme
+from manager.ingress.claims import names_for_certificates
 from manager.ingress.proxy_service import active_settings
 from manager.view import View
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, Source
 from shoal.model.ingress.host_label import wildcard_of
-from shoal.model.ingress.routes import certificate_names
 
 CA_NAME = "root"
 _PREFERENCE = list(Source)
@@ -33,14 +33,8 @@ class Inventory:
 
     def __init__(self, view: View) -> None:
         settings = active_settings(view)
-        services = view.services() if settings is not None else ()
         self.spec = settings.spec if settings is not None else IngressSpec()
-        self.names = frozenset(
-            name
-            for service in services
-            if not service.pending_delete
-            for name in certificate_names(service.spec)
-        )
+        self.names = frozenset(names_for_certificates(view))
         self.certificates = view.all_keyed(Certificate)
         self.orders = {order.name: order for order in view.all_keyed(CertificateOrder)}
         self._by_name: defaultdict[str, list[Certificate]] = defaultdict(list)
