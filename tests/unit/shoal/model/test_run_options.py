@@ -2,9 +2,16 @@
 
 import pytest
 
-from shoal.model.container import DeviceMapping, DeviceRequest, HostConfig
+from shoal.model.container import (
+    DeviceMapping,
+    DeviceRequest,
+    HostConfig,
+    PortBinding,
+    ThrottleDevice,
+    WeightDevice,
+)
 from shoal.model.errors import InvalidArgument
-from shoal.model.run_options import run_options, with_run_options
+from shoal.model.run_options import join_values, run_options, with_run_options
 
 
 def test_flags_are_those_of_labels_with_the_prefix() -> None:
@@ -91,3 +98,21 @@ def test_devices_by_their_vendors_names() -> None:
 def test_a_wrong_value_is_refused(flag: str, value: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
         with_run_options(HostConfig(), {flag: value})
+
+
+def test_flags_whose_values_have_parts() -> None:
+    options = {
+        "annotation": join_values(["list=a,b", "one=c"]),
+        "blkio-weight-device": "/dev/sda:400",
+        "device-write-bps": "/dev/disk/by-path/pci-0:1:2k",
+        "gpus": "all",
+        "publish": "[::1]::53/udp,127.0.0.1:53:53/udp",
+    }
+    bindings = (PortBinding(host_ip="::1"), PortBinding(host_ip="127.0.0.1", host_port="53"))
+    assert with_run_options(HostConfig(), options) == HostConfig(
+        annotations={"list": "a,b", "one": "c"},
+        blkio_weight_device=(WeightDevice(path="/dev/sda", weight=400),),
+        blkio_device_write_bps=(ThrottleDevice(path="/dev/disk/by-path/pci-0:1", rate=2048),),
+        device_requests=(DeviceRequest(count=-1, capabilities=(("gpu",),)),),
+        port_bindings={"53/udp": bindings},
+    )
