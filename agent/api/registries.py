@@ -45,8 +45,8 @@ class RegistryHandlers:
     def add_routes(self, router: Router) -> None:
         router.add("POST", "/auth", self.login)
         router.add("GET", "/images/search", self.search)
-        router.add("POST", "/images/create", self.create)
-        router.add("POST", "/images/{name*}/push", self.push)
+        router.add("POST", "/images/create", self.create, stream=True)
+        router.add("POST", "/images/{name*}/push", self.push, stream=True)
         router.add("GET", "/distribution/{name*}/json", self.distribution)
 
     async def login(self, call: Call) -> web.StreamResponse:

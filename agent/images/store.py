@@ -49,6 +49,7 @@ from agent.images.trust.image_trust import ImageTrust
 from agent.state_files import StateFiles, empty
 from agent.tree_removal import temporary_directory
 from shoal.common.clock import Clock
+from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.reference import Reference, parse_reference
 from shoal.model.registry_auth import RegistryAuth
@@ -355,7 +356,7 @@ class ImageStore:
             with ExitStack() as kept:
                 async with self._lock:  # waits for a removal that has begun
                     kept.enter_context(self._leases.lease(touched))
-                await asyncio.to_thread(self._add_blobs, incoming)
+                await uninterrupted(asyncio.to_thread(self._add_blobs, incoming))
                 await self._unpack(incoming.manifest, diff_ids, on_unpacked)
                 async with self._lock:
                     former = self._catalog.records.get(incoming.manifest.config.digest)
@@ -398,8 +399,12 @@ class ImageStore:
     async def _write_catalog(self, catalog: Catalog, *, frees: bool = False) -> None:
         """Write the catalog, then use it. The caller holds the lock."""
         images = await asyncio.to_thread(self._make_images, catalog)
-        await asyncio.to_thread(self._file.write, catalog, frees=frees)
-        self._catalog, self._images = catalog, images
+
+        async def write() -> None:
+            await asyncio.to_thread(self._file.write, catalog, frees=frees)
+            self._catalog, self._images = catalog, images
+
+        await uninterrupted(write())  # or blobs that only the file names would be swept
 
     def _make_images(self, catalog: Catalog) -> dict[str, Image]:
         """Return the images of all records. For known ones, only the names change."""
