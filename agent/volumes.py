@@ -9,7 +9,7 @@ import contextlib
 import os
 import re
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 
@@ -22,6 +22,8 @@ from shoal.common.mountinfo import is_mounted
 from shoal.common.programs import run_program
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unimplemented
+from shoal.model.local_volumes import is_on_local_disk
+from shoal.model.volume_locations import MAX_REPORTED, VolumeReport
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _RECORD = "volume.json"
@@ -60,7 +62,7 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Volumes:
-    """All volumes of this host."""
+    """All volumes of this host. `report` is what managers are told about them."""
 
     def __init__(self, directory: Path, clock: Clock) -> None:
         self._directory = directory
@@ -68,6 +70,7 @@ class Volumes:
         self._lock = threading.Lock()  # held only while a volume is created or removed
         self._claims: dict[str, set[str]] = {}
         self._volumes = {volume.name: volume for volume in _load(directory)}
+        self.report = _report(self._volumes.values())
 
     def __iter__(self) -> Iterator[Volume]:
         return iter(sorted(self._volumes.values(), key=lambda volume: volume.name))
@@ -105,6 +108,7 @@ class Volumes:
             if name not in self._volumes:
                 _check(name, driver, options or {})
                 self._volumes[name] = self._make(name, labels, options or {})
+                self.report = _report(self._volumes.values())
             if claimed_by:
                 self._claims.setdefault(claimed_by, set()).add(name)
             return self._volumes[name]
@@ -164,6 +168,7 @@ class Volumes:
             self._check_unused(name, users_of)
             if self._volumes.pop(name, None) is None:
                 raise NotFound(f"get {name}: no such volume")
+            self.report = _report(self._volumes.values())
             (directory / _RECORD).unlink(missing_ok=True)
             with contextlib.suppress(OSError):  # it is gone, or something is mounted there
                 directory = directory.rename(self._directory / f"{_REMOVED}{new_hex_id()}")
@@ -176,6 +181,16 @@ class Volumes:
         users = [*users_of(name), *(container for container, names in claims if name in names)]
         if users:
             raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]")
+
+
+def _report(volumes: Iterable[Volume]) -> VolumeReport:
+    named = [each for each in volumes if not each.anonymous]
+    newest = sorted(named, key=lambda each: (each.created_at, each.name))[-MAX_REPORTED:]
+    is_local = {each.name: is_on_local_disk("local", each.options) for each in newest}
+    return VolumeReport(
+        local=tuple(name for name, local in is_local.items() if local),
+        other=tuple(name for name, local in is_local.items() if not local),
+    )
 
 
 def is_empty(directory: Path) -> bool:

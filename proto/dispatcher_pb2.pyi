@@ -229,6 +229,7 @@ class Register(_message.Message):
     APPLIED_FIELD_NUMBER: _builtins.int
     ROUTES_FIELD_NUMBER: _builtins.int
     SHARES_IMAGES_FIELD_NUMBER: _builtins.int
+    VOLUMES_FIELD_NUMBER: _builtins.int
     shares_images: _builtins.bool
     """The host gets images from other hosts. Earlier versions know registries only."""
     @_builtins.property
@@ -241,6 +242,8 @@ class Register(_message.Message):
     def routes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The subnets that the host reaches by itself; no automatic one is to meet them."""
 
+    @_builtins.property
+    def volumes(self) -> Global___VolumeReport: ...
     def __init__(
         self,
         *,
@@ -248,14 +251,45 @@ class Register(_message.Message):
         applied: _types_pb2.Stamp | None = ...,
         routes: _abc.Iterable[_builtins.str] | None = ...,
         shares_images: _builtins.bool = ...,
+        volumes: Global___VolumeReport | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "report", b"report"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "report", b"report", "volumes", b"volumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "report", b"report", "routes", b"routes", "shares_images", b"shares_images"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "report", b"report", "routes", b"routes", "shares_images", b"shares_images", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Register: _TypeAlias = Register  # noqa: Y015
+
+@_typing.final
+class VolumeReport(_message.Message):
+    """The host's named volumes. Earlier versions send none."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LOCAL_FIELD_NUMBER: _builtins.int
+    OTHER_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def local(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """On its own disk."""
+
+    @_builtins.property
+    def other(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """On a file server or in memory."""
+
+    def __init__(
+        self,
+        *,
+        local: _abc.Iterable[_builtins.str] | None = ...,
+        other: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["local", b"local", "other", b"other"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VolumeReport: _TypeAlias = VolumeReport  # noqa: Y015
 
 @_typing.final
 class Welcome(_message.Message):
@@ -311,25 +345,29 @@ Global___HeartbeatAck: _TypeAlias = HeartbeatAck  # noqa: Y015
 
 @_typing.final
 class Described(_message.Message):
-    """The node's description or address has changed, or where its host reaches others by itself."""
+    """The node's description, address, routes or volumes have changed."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     REPORT_FIELD_NUMBER: _builtins.int
     ROUTES_FIELD_NUMBER: _builtins.int
+    VOLUMES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def report(self) -> _types_pb2.NodeReport: ...
     @_builtins.property
     def routes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def volumes(self) -> Global___VolumeReport: ...
     def __init__(
         self,
         *,
         report: _types_pb2.NodeReport | None = ...,
         routes: _abc.Iterable[_builtins.str] | None = ...,
+        volumes: Global___VolumeReport | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["report", b"report"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["report", b"report", "volumes", b"volumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["report", b"report", "routes", b"routes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["report", b"report", "routes", b"routes", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

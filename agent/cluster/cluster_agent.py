@@ -25,6 +25,7 @@ from shoal.model.assignment import Assignments, ManagerAddress, Stamp
 from shoal.model.errors import ClusterError, Internal, PermissionDenied
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import NodeReport
+from shoal.model.volume_locations import VolumeReport
 
 _log = structlog.get_logger(__name__)
 
@@ -102,6 +103,7 @@ class ClusterAgent:
         self._describe = describe
         self._rng = rng
         self._on_assignments_applied = on_assignments
+        self.volumes: Callable[[], VolumeReport | None] = lambda: None
         self.routes: Callable[[], Sequence[str]] = tuple
         """Returns the host's own routes; called as often as `describe`."""
         self.images: NodeImages | None = None
@@ -249,6 +251,7 @@ class ClusterAgent:
             time_limit,
             self.routes,
         )
+        self._session.volumes = self.volumes
         await self._session.run()
 
     async def _until_renewed(self, identity: Identity, stop: Callable[[], None]) -> None:

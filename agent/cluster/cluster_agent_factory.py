@@ -101,6 +101,7 @@ class ClusterAgentFactory:
             on_assignments,
         )
         agent.images = images
+        agent.volumes = lambda: self._engine.volumes.report
         agent.routes = lambda: self._network.routes
         self._network.report_changed = agent.description_changed
         return agent

@@ -19,6 +19,7 @@ from proto.convert import from_message, to_message
 from shoal.model.assignment import Assignments, Difference, Stamp
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.objects import NodeReport
+from shoal.model.volume_locations import VolumeReport
 
 _log = structlog.get_logger(__name__)
 
@@ -78,7 +79,8 @@ class Session:
         self._opened = opened
         self._time_limit = time_limit
         self._routes = routes
-        self._described: tuple[NodeReport, Sequence[str]] = (NodeReport(), ())
+        self.volumes: Callable[[], VolumeReport | None] = lambda: None
+        self._described: tuple[NodeReport, Sequence[str], VolumeReport | None] | None = None
         self._assignments = NOTHING
         self._sequence = 0
         self._merged_sequence = 0
@@ -126,8 +128,11 @@ class Session:
 
     async def _register(self) -> None:
         """Register this node, and wait for the manager's welcome."""
-        report, routes = self._described = (self._describe(), self._routes())
-        register = dispatcher_pb2.Register(routes=routes, shares_images=True)
+        self._described = (self._describe(), self._routes(), self.volumes())
+        report, routes, volumes = self._described
+        register = dispatcher_pb2.Register(
+            routes=routes, shares_images=True, volumes=_volumes_message(volumes)
+        )
         to_message(report, register.report)
         to_message(self._listener.stamp, register.applied)
         await self._stream.write(dispatcher_pb2.AgentMessage(register=register))
@@ -230,10 +235,13 @@ class Session:
             self._reported_sequence = self._handled_sequence
             applied = dispatcher_pb2.Applied(sequence=self._reported_sequence)
             messages.append(dispatcher_pb2.AgentMessage(applied=applied))
-        present = (self._describe(), self._routes())
+        # Before the statuses: who sees a task run must know of the volume that it has created.
+        present = (self._describe(), self._routes(), self.volumes())
         if present != self._described:
             self._described = present
-            described = dispatcher_pb2.Described(routes=present[1])
+            described = dispatcher_pb2.Described(
+                routes=present[1], volumes=_volumes_message(present[2])
+            )
             to_message(present[0], described.report)
             messages.append(dispatcher_pb2.AgentMessage(described=described))
         update_due = self._reports.take()
@@ -245,6 +253,12 @@ class Session:
                 to_message(status, report.status)
             messages.append(dispatcher_pb2.AgentMessage(status=update))
         return messages
+
+
+def _volumes_message(report: VolumeReport | None) -> dispatcher_pb2.VolumeReport | None:
+    if report is None:
+        return None
+    return dispatcher_pb2.VolumeReport(local=report.local, other=report.other)
 
 
 def _first_error(group: ExceptionGroup[Exception]) -> Exception:

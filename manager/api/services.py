@@ -14,6 +14,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.versions import Version
 from shoal.model.errors import InvalidArgument
+from shoal.model.local_volumes import volume_warnings
 from shoal.model.numbers import parse_integer
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
@@ -105,4 +106,4 @@ def version_of(call: Call) -> int:
 
 def _warnings(spec: ServiceSpec) -> list[str] | None:
     """Return warnings about settings that are accepted but have no effect."""
-    return list(task_warnings(spec.task_template)) or None
+    return [*task_warnings(spec.task_template), *volume_warnings(spec)] or None

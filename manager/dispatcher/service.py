@@ -45,6 +45,7 @@ from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
 from shoal.model.ids import NetworkID, NodeID, TaskID
 from shoal.model.objects import Cluster, Network, Node, NodeReport, Service, Task, TaskStatus
 from shoal.model.states import NodeState
+from shoal.model.volume_locations import VolumeReport
 
 _log = structlog.get_logger(__name__)
 
@@ -246,6 +247,7 @@ class Dispatcher(DispatcherServicer):
                     from_message(first.register.applied, Stamp),
                     first.register.routes,
                     shares_images=first.register.shares_images,
+                    volumes=_volumes_in(first.register),
                 )
         except StopAsyncIteration as error:
             raise InvalidArgument(
@@ -280,7 +282,8 @@ class Dispatcher(DispatcherServicer):
                         case "described":
                             report = from_message(message.described.report, NodeReport)
                             routes = message.described.routes
-                            await self._sessions.describe(session, report, routes)
+                            volumes = _volumes_in(message.described)
+                            await self._sessions.describe(session, report, routes, volumes)
                         case "applied":
                             session.progress.applied(message.applied.sequence)
                             self._draining.wake()
@@ -446,3 +449,9 @@ def _acknowledgement(sequence: int) -> dispatcher_pb2.ManagerMessage:
             status_ack=dispatcher_pb2.StatusAck(sequence=sequence)
         )
     return dispatcher_pb2.ManagerMessage(heartbeat_ack=dispatcher_pb2.HeartbeatAck())
+
+
+def _volumes_in(
+    message: dispatcher_pb2.Register | dispatcher_pb2.Described,
+) -> VolumeReport | None:
+    return from_message(message.volumes, VolumeReport) if message.HasField("volumes") else None

@@ -20,7 +20,7 @@ from manager.dispatcher.assignments import TaskAssignments
 from manager.dispatcher.connection_draining import AppliedProgress
 from manager.dispatcher.manager_lease import ManagerLease
 from manager.store.codec import RoutesRecord, encode
-from manager.store.keys import ROOT, describe_key, routes_key, session_key
+from manager.store.keys import ROOT, describe_key, routes_key, session_key, volumes_key
 from manager.store.kv import KV, DeleteRange, ModRevisionIs, Op, Put, ValueIs
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
@@ -30,6 +30,7 @@ from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import PermissionDenied, Unavailable
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import NodeReport, NodeSession
+from shoal.model.volume_locations import NodeVolumes, VolumeReport
 
 _log = structlog.get_logger(__name__)
 
@@ -57,6 +58,7 @@ class AgentSession:
     Attributes:
         applied: what the agent had applied when it registered, possibly from other managers.
         shares_images: the agent gets images from other hosts.
+        reported: what is stored of the node's last description.
         last_sent: the last assignments that were sent.
         stale: whether the assignments may have changed since.
         moves_to_other_manager: whether the session ended so that another manager gets it.
@@ -72,6 +74,7 @@ class AgentSession:
         self.last_heard = heard
         self.applied: Stamp | None = None
         self.shares_images = False
+        self.reported: Sequence[Put] = ()
         self.last_sent: Assignments | None = None
         self.sequence = 0
         self.progress = AppliedProgress()
@@ -164,6 +167,7 @@ class Sessions:
         routes: Sequence[str] = (),
         *,
         shares_images: bool = False,
+        volumes: VolumeReport | None = None,
     ) -> AgentSession:
         """Open a session for a node and end its older one. `routes` are its host's own routes.
 
@@ -183,9 +187,9 @@ class Sessions:
             )
         self._opening[node] = self._opening.get(node, 0) + 1
         try:
-            session = await self._open_session(
-                node, _report_writes(node, report, routes, shares_images), lease
-            )
+            writes = _report_writes(node, report, routes, shares_images, volumes)
+            session = await self._open_session(node, writes, lease)
+            session.reported = writes
             session.applied = applied
             session.shares_images = shares_images
             return session
@@ -244,13 +248,19 @@ class Sessions:
             await self._memory.wait_for(result.revision)
 
     async def describe(
-        self, session: AgentSession, report: NodeReport, routes: Sequence[str]
+        self,
+        session: AgentSession,
+        report: NodeReport,
+        routes: Sequence[str],
+        volumes: VolumeReport | None = None,
     ) -> None:
         """Store a changed node description, unless the node has a newer session."""
+        writes = _report_writes(session.node, report, routes, session.shares_images, volumes)
         await self._kv.txn(
             (ModRevisionIs(session_key(session.node).encode(), session.revision),),
-            _report_writes(session.node, report, routes, session.shares_images),
+            tuple(each for each in writes if each not in session.reported),
         )
+        session.reported = writes
 
     async def leave(self, node: NodeID) -> None:
         """Store that the node has left the cluster, and end its session if it is here.
@@ -333,11 +343,19 @@ class Sessions:
 
 
 def _report_writes(
-    node: NodeID, report: NodeReport, routes: Sequence[str], shares_images: bool
-) -> tuple[Put, Put]:
+    node: NodeID,
+    report: NodeReport,
+    routes: Sequence[str],
+    shares_images: bool,
+    volumes: VolumeReport | None,
+) -> list[Put]:
     """Return the writes that store what a node reports about itself."""
     known = RoutesRecord(routes=tuple(filter(is_subnet, routes)), shares_images=shares_images)
-    return (
+    writes = [
         Put(describe_key(node).encode(), encode(report)),
         Put(routes_key(node).encode(), encode(known)),
-    )
+    ]
+    if volumes is not None:
+        record = NodeVolumes(id=NodeVolumes.id_for(node), report=volumes)
+        writes.append(Put(volumes_key(node).encode(), encode(record)))
+    return writes

@@ -32,7 +32,7 @@ from manager.orchestrator import (
     restart,
     update,
 )
-from manager.scheduler import rebalance, schedule
+from manager.scheduler import rebalance, schedule, volume_claims
 from manager.view import View
 from shoal.model.apps import AppVersion, app_of
 from shoal.model.changes import Event
@@ -48,7 +48,9 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
+from shoal.model.shoal_labels import ABANDON_VOLUMES
 from shoal.model.states import TaskState
+from shoal.model.volume_locations import NodeVolumes, VolumeClaim
 
 ALL = ""
 """The only key of rows that decide on everything at once."""
@@ -279,8 +281,37 @@ def _scheduler(event: Event, view: View) -> Iterable[str]:
         pending = isinstance(after, Task) and after.status.state is TaskState.PENDING
         relevant = pending or task_changed(event)
     else:
-        relevant = False
+        relevant = isinstance(event.object, Service | NodeVolumes | VolumeClaim)
     return (ALL,) if relevant and view.has_pending_tasks else ()
+
+
+def _volume_users(event: Event, view: View) -> Iterable[str]:
+    """A service that changed or whose task with mounts did; those that may abandon a node."""
+    match event.object:
+        case Task() as task:
+            container = task.spec.container_spec
+            return _service_of(task) if container is not None and container.mounts else ()
+        case Node() if node_changed(event):
+            return [each.id for each in view.services() if ABANDON_VOLUMES in each.spec.labels]
+        case _:
+            return _service(event, view)
+
+
+def _names_with_claims(view: View) -> Iterable[str]:
+    return dict.fromkeys(claim.service for claim in view.all_keyed(VolumeClaim))
+
+
+def _unused_claims(event: Event, view: View) -> Iterable[str]:
+    """The name of a removed service; all names if a node was removed or has other volumes."""
+    match event.object, event.after:
+        case Service() as service, None:
+            return (service.spec.name,)
+        case _, VolumeClaim() as claim:
+            return (claim.service,)
+        case (Node(), None) | (NodeVolumes(), _):
+            return _names_with_claims(view)
+        case _:
+            return ()
 
 
 def _reaper(event: Event, view: View) -> Iterable[str]:
@@ -345,6 +376,10 @@ TABLE: tuple[Row, ...] = (
     Row("allocate", _new_tasks, _services, task_addresses.decide, NEW_TASKS_ERROR),
     Row("attachments", _attachments, _attached_task_ids, attachments.decide, TASK_ERROR),
     Row("subnets", _subnets, _single_key, node_subnets.decide),
+    Row("volume claims", _volume_users, _services, volume_claims.decide, UPDATE_MESSAGE),
+    Row(
+        "unused volume claims", _unused_claims, _names_with_claims, volume_claims.delete_unused
+    ),
     Row("schedule", _scheduler, _single_key, schedule.decide),
     Row("rebalance", _tasks_or_any_node, _services, rebalance.decide, UPDATE_MESSAGE),
     Row("reaper", _reaper, _services_of_tasks, reaper.decide, UPDATE_MESSAGE),

@@ -2,12 +2,13 @@
 
 It has one key; each pass looks at all pending tasks. Tasks of the same service and spec version
 are filtered together and placed by the spread preferences. Tasks of global services already
-have their node, which is only checked. A task for which no node is suitable stays PENDING and
-says why.
+have their node, which is only checked; tasks with local volumes go where those are. A task for
+which no node is suitable stays PENDING and says why.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
+from functools import cached_property
 from itertools import chain, filterfalse, islice
 from zlib import crc32
 
@@ -17,6 +18,7 @@ from manager.scheduler.filters import Demand, Filter, demand_of
 from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import ENOUGH_NODES, explain, refusal, relevant_filters
 from manager.scheduler.spread import Rank, SpreadTree, label_readers
+from manager.scheduler.volume_hosts import VolumeHosts, pinned_volumes, why_volume_is_busy
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Failure, Group, Update
 from shoal.model.constraints import without_constraints
@@ -57,7 +59,12 @@ class SchedulingPass:
         self._now = now
         self._load = Load(view)
         self._nodes: Sequence[Node] = tuple(view.nodes())
+        self._failed: dict[GroupKey, dict[NodeID, int]] = {}
         self.failures: list[Failure] = []
+
+    @cached_property
+    def _volumes(self) -> VolumeHosts:
+        return VolumeHosts(self._view)
 
     def schedule_or_report_failure(self, tasks: Sequence[Task]) -> Iterable[Group]:
         """Call `schedule`; if it fails, these tasks show the error and other services go on."""
@@ -84,8 +91,58 @@ class SchedulingPass:
         for task in tasks:
             if task.node_id is not None:
                 yield from self._check_own_node(task, demand, filters, tasks_per_node)
-        if free:
-            yield from self._place(free, demand, filters, tasks_per_node)
+        if free and pinned_volumes(self._view, first):
+            yield from self._place_with_volumes(free, demand, filters, tasks_per_node)
+        elif free:
+            yield from self._place(free, self._nodes, demand, filters, tasks_per_node)
+
+    def _place_with_volumes(
+        self,
+        tasks: Sequence[Task],
+        demand: Demand,
+        filters: Sequence[Filter],
+        tasks_per_node: dict[NodeID, int],
+    ) -> Iterable[Group]:
+        """Place tasks where their volumes are; the first with a new one decides its host."""
+        preferences = label_readers(tasks[0].spec.placement)
+        spreads = bool(preferences or demand.max_replicas or demand.host_ports)
+
+        def place(some: Sequence[Task], nodes: Sequence[Node]) -> Iterable[Group]:
+            return self._place(some, nodes, demand, filters, tasks_per_node)
+
+        def refused(host: NodeID) -> str:
+            node = self._view.node(host)
+            if node is None:
+                return "node was removed"
+            return refusal(demand, node, self._load, filters) or ""
+
+        def at_volumes(some: Sequence[Task]) -> Generator[Group, None, list[Task]]:
+            """Place the tasks whose volumes exist, and return the others."""
+            others = []
+            for task in some:
+                required = self._volumes.required(task, spreads=spreads)
+                if not required:
+                    others.append(task)
+                    continue
+                hosts = sorted(frozenset.intersection(*required.values()))
+                refusals = {each: refused(each) for each in hosts}
+                if nodes := [n for h in hosts if not refusals[h] and (n := self._view.node(h))]:
+                    yield from place([task], nodes)
+                else:
+                    why = self._volumes.explain(task, required, refusals)
+                    yield from self._keep_pending(task, why)
+            return others
+
+        new = yield from at_volumes(tasks)
+        if not new:
+            return
+        preferred = [
+            n for n in self._volumes.preferred(new[0], self._nodes) if not refused(n.id)
+        ]
+        yield from place(new[:1], preferred or self._nodes)
+        rest = yield from at_volumes(new[1:])
+        if rest:
+            yield from place(rest, self._nodes)
 
     def _check_own_node(
         self,
@@ -100,7 +157,7 @@ class SchedulingPass:
         if node is not None:
             refused = refusal(demand, node, self._load, filters)
             if refused is None:
-                yield self._assign(task, node, demand, tasks_per_node)
+                yield from self._assign(task, node, demand, tasks_per_node)
                 return
             why = explain([refused])
         yield from self._keep_pending(task, why)
@@ -108,6 +165,7 @@ class SchedulingPass:
     def _place(
         self,
         tasks: Sequence[Task],
+        nodes: Sequence[Node],
         demand: Demand,
         filters: Sequence[Filter],
         tasks_per_node: dict[NodeID, int],
@@ -117,7 +175,7 @@ class SchedulingPass:
         if readers:
             service = tasks[0].service_id
             tree.count((node, self._load.tasks_of(node.id, service)) for node in self._nodes)
-        candidates = _rotated(self._nodes, tasks[0])
+        candidates = _rotated(nodes, tasks[0])
         enough = len(self._nodes) if readers else ENOUGH_NODES
         refusals: list[str] = []
 
@@ -135,14 +193,17 @@ class SchedulingPass:
             if node is None:
                 yield from self._keep_pending(task, explain(refusals))
                 continue
-            yield self._assign(task, node, demand, tasks_per_node)
+            yield from self._assign(task, node, demand, tasks_per_node)
             tree.count_task(node)
             if not refused(node):
                 tree.add(node)
 
     def _rank(self, task: Task) -> Callable[[Node], Rank]:
         """Return the sort key of nodes for these tasks; the best node comes first."""
-        recent_failures = self._recent_failures(task)
+        group = (task.service_id, task.spec_version)
+        if group not in self._failed:
+            self._failed[group] = self._recent_failures(task)
+        recent_failures = self._failed[group]
         load, service = self._load, task.service_id
 
         def rank(node: Node) -> Rank:
@@ -172,7 +233,10 @@ class SchedulingPass:
 
     def _assign(
         self, task: Task, node: Node, demand: Demand, tasks_per_node: dict[NodeID, int]
-    ) -> Group:
+    ) -> Iterable[Group]:
+        if (why := why_volume_is_busy(self._view, task, node.id)) is not None:
+            yield from self._keep_pending(task, why)
+            return
         wanted = demand.resources
         generic = task.generic_resources
         if wanted.generic_resources:
@@ -190,7 +254,9 @@ class SchedulingPass:
                 state=TaskState.ASSIGNED, timestamp=self._now, message=ASSIGNED_MESSAGE
             ),
         )
-        return Group((Update(changed),), reason=ASSIGNED_MESSAGE)
+        if pinned_volumes(self._view, task):
+            self._volumes.add(changed)
+        yield Group((Update(changed),), reason=ASSIGNED_MESSAGE)
 
     def _keep_pending(self, task: Task, why: str) -> Iterable[Group]:
         """Keep the task PENDING with the reason; write nothing if it shows that already."""

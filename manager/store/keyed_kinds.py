@@ -9,9 +9,12 @@ from shoal.model.ingress.certificates import (
 )
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.objects import KeyedObject
+from shoal.model.volume_locations import NodeVolumes, VolumeClaim
 
 KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AppVersion,  # app-version/<app>/<number>
+    NodeVolumes,  # node-volumes/<node>
+    VolumeClaim,  # volume-claim/<service name>/<slot>.<volume>
     ExposedPorts,  # exposed-ports/<service>
     IngressSettings,  # ingress/settings
     Certificate,  # certificate/<source>/<digest of its names>

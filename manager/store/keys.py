@@ -36,6 +36,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.spec.network import HOST_NETWORK
+from shoal.model.volume_locations import NodeVolumes
 
 ROOT = "shoal/"
 LEADER_KEY = b"leader"
@@ -76,6 +77,10 @@ def describe_key(node: str) -> str:
 
 def routes_key(node: str) -> str:
     return f"{ROOT}routes/{node}"
+
+
+def volumes_key(node: str) -> str:
+    return ROOT + NodeVolumes.id_for(node)
 
 
 SESSIONS = f"{ROOT}session/"

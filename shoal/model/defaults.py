@@ -14,6 +14,7 @@ import msgspec
 
 from shoal.model import run_options, shoal_labels
 from shoal.model.lifecycle_hooks import PRE_STOP
+from shoal.model.local_volumes import local_volumes
 from shoal.model.objects import Cluster, Endpoint
 from shoal.model.spec.cluster import ClusterSpec, EncryptionConfig, InitRequest
 from shoal.model.spec.network import HOST_NETWORK
@@ -72,9 +73,8 @@ def job_schedule(spec: ServiceSpec) -> str:
 
 def is_rebalanced(spec: ServiceSpec) -> bool:
     """Whether tasks move to nodes that join or get free resources (label `shoal.rebalance`)."""
-    return mode_of(spec) is Mode.REPLICATED and shoal_labels.is_on(
-        spec.labels, shoal_labels.REBALANCE
-    )
+    is_on = shoal_labels.is_on(spec.labels, shoal_labels.REBALANCE)
+    return is_on and mode_of(spec) is Mode.REPLICATED and not local_volumes(spec)
 
 
 def replicas_of(spec: ServiceSpec) -> int:
@@ -160,19 +160,20 @@ def update_rule(spec: ServiceSpec, *, rollback: bool = False) -> UpdateRule:
     """Return the effective settings of an update or rollback.
 
     The deadline is the label `shoal.update.deadline`, by default five minutes and the monitor
-    period.
+    period. A service with local volumes always stops first.
     """
     config = spec.rollback_config if rollback else spec.update_config
     given = config if config is not None else UpdateConfig(parallelism=1)
     monitor = from_nanoseconds(given.monitor) if given.monitor else DEFAULT_MONITOR
     deadline = shoal_labels.update_deadline(spec.labels)
+    order = UpdateOrder(given.order or UpdateOrder.STOP_FIRST)
     return UpdateRule(
         parallelism=given.parallelism,
         delay=from_nanoseconds(given.delay),
         failure_action=FailureAction(given.failure_action or FailureAction.PAUSE),
         monitor=monitor,
         max_failure_ratio=given.max_failure_ratio,
-        order=UpdateOrder(given.order or UpdateOrder.STOP_FIRST),
+        order=UpdateOrder.STOP_FIRST if local_volumes(spec) else order,
         deadline=deadline if deadline is not None else DEFAULT_UPDATE_DEADLINE + monitor,
         strict=deadline is not None,
     )

@@ -8,7 +8,11 @@ from collections.abc import Mapping
 
 from shoal.model import shoal_labels
 from shoal.model.container import Mount
+from shoal.model.objects import Task
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import TaskSpec
+from shoal.model.states import UpdateOrder
+from shoal.model.template import Context, expand
 
 _IN_MEMORY = ("ramfs", "tmpfs")
 _ON_SERVERS = (
@@ -23,18 +27,64 @@ def local_volumes(spec: ServiceSpec) -> tuple[str, ...]:
 
     There are none if the label `shoal.volumes.pin` is false.
     """
-    container = spec.task_template.container_spec
-    if container is None or not container.mounts:
+    return _names(spec.task_template, spec.labels)
+
+
+def volumes_of_task(task: Task, current: ServiceSpec) -> tuple[str, ...]:
+    """Return a task's local volumes; `current` is the spec of its service, whose labels count.
+
+    Placeholders are replaced, except those for the node, which is yet to be chosen.
+    """
+    names = _names(task.spec, current.labels)
+    if not names:
         return ()
-    if not shoal_labels.is_on(spec.labels, shoal_labels.PIN_VOLUMES, default=True):
-        return ()
-    return tuple(dict.fromkeys(each.source for each in container.mounts if _is_local(each)))
+    context = Context(
+        service_id=task.service_id,
+        service_name=task.service_spec.name,
+        service_labels=task.service_spec.labels,
+        node_id="{{.Node.ID}}",
+        node_hostname="{{.Node.Hostname}}",
+        node_architecture="{{.Node.Platform.Architecture}}",
+        task_slot=str(task.slot or task.node_id),
+    )
+    return tuple(filter(None, (expand(each, context) for each in names)))
+
+
+def is_named_by_node(volume: str) -> bool:
+    """Whether a name from `volumes_of_task` differs from node to node."""
+    return "{{" in volume
 
 
 def is_on_local_disk(driver: str, options: Mapping[str, str]) -> bool:
     """Whether a volume with this driver and these options keeps data that only its host has."""
     kind = options.get("type", "").lower().removeprefix("fuse.")
     return driver in ("", "local") and kind not in (*_IN_MEMORY, *_ON_SERVERS)
+
+
+def volume_warnings(spec: ServiceSpec) -> list[str]:
+    """Return a sentence for each setting that has no effect because of a local volume."""
+    volumes = local_volumes(spec)
+    orders = [each.order for each in (spec.update_config, spec.rollback_config) if each]
+    settings = {
+        "the order start-first": UpdateOrder.START_FIRST in orders,
+        shoal_labels.REBALANCE: shoal_labels.is_on(spec.labels, shoal_labels.REBALANCE),
+    }
+    return [
+        f"{setting} has no effect: tasks with the local volume {volumes[0]} stay on their host"
+        " and stop first; if its data may be lost, set the label"
+        f" {shoal_labels.PIN_VOLUMES}=false"
+        for setting, is_set in settings.items()
+        if volumes and is_set
+    ]
+
+
+def _names(template: TaskSpec, labels: Mapping[str, str]) -> tuple[str, ...]:
+    container = template.container_spec
+    if container is None or not container.mounts:
+        return ()
+    if not shoal_labels.is_on(labels, shoal_labels.PIN_VOLUMES, default=True):
+        return ()
+    return tuple(dict.fromkeys(each.source for each in container.mounts if _is_local(each)))
 
 
 def _is_local(mount: Mount) -> bool:

@@ -23,6 +23,7 @@ JOB_SCHEDULE = "shoal.job.schedule"
 ALIASES = "shoal.network.aliases"
 REBALANCE = "shoal.rebalance"
 REPLACE = "shoal.replace"
+ABANDON_VOLUMES = "shoal.volumes.abandon"
 PIN_VOLUMES = "shoal.volumes.pin"
 
 
@@ -46,6 +47,17 @@ def aliases(labels: Mapping[str, str]) -> list[str]:
 def is_on(labels: Mapping[str, str], name: str, *, default: bool = False) -> bool:
     """Whether a boolean label is set to true."""
     return labels.get(name, str(default)).strip().lower() == "true"
+
+
+def abandoned_hosts(labels: Mapping[str, str]) -> list[str]:
+    """Return the names or ids, in lower case, of hosts whose volumes may be left behind."""
+    return labels.get(ABANDON_VOLUMES, "").lower().replace(",", " ").split()
+
+
+def _hosts_correction(name: str, text: str) -> str:
+    if set(abandoned_hosts({name: text})) - {"true", "false"}:
+        return ""
+    return "give the names of the hosts whose volumes may be left behind, such as w1 or w1,w2"
 
 
 def _deadline_correction(name: str, text: str) -> str:
@@ -97,6 +109,8 @@ OF_SERVICES: Mapping[str, Check] = {
     REBALANCE: _bool_correction,
     run_options.PREFIX: _run_option_correction,
     UPDATE_DEADLINE: _deadline_correction,
+    ABANDON_VOLUMES: _hosts_correction,
+    PIN_VOLUMES: _bool_correction,
 }
 """Labels of services. A name that ends with a dot stands for all labels that start with it."""
 OF_PAYLOADS: Mapping[str, Check] = {REPLACE: _bool_correction}

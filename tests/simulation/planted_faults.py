@@ -288,6 +288,10 @@ class TakesAnyStamp(Worker):
         return NO_STAMP
 
 
+def claim_no_volumes(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    return Decision()
+
+
 class KeepsItsNetwork(Worker):
     """An agent that leaves the cluster but keeps its network."""
 

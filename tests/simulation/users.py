@@ -12,10 +12,11 @@ from manager.control.lookup import visible_payloads
 from manager.control.services import ServiceUpdate
 from manager.view import View
 from shoal.model.assignment import AssignedTask
+from shoal.model.container import Mount
 from shoal.model.defaults import is_job
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Network, Node, Service
-from shoal.model.shoal_labels import REPLACE, UPDATE_DEADLINE
+from shoal.model.shoal_labels import ABANDON_VOLUMES, REPLACE, UPDATE_DEADLINE
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
@@ -350,6 +351,13 @@ class User:
                 spec.task_template, force_update=spec.task_template.force_update + 1
             )
             spec = msgspec.structs.replace(spec, task_template=template)
+            drained = (
+                n.id for n in memory.nodes() if n.spec.availability == Availability.DRAIN
+            )
+            if host := next(drained, ""):
+                spec = msgspec.structs.replace(
+                    spec, labels={**spec.labels, ABANDON_VOLUMES: host}
+                )
         return spec
 
     def _some(self, items: Iterable[T], share: float) -> list[T]:
@@ -364,10 +372,12 @@ class User:
         if rng.random() < 0.4:
             cpus = rng.choice((250_000_000, 500_000_000, 1_000_000_000))
             resources = ResourceRequirements(reservations=Resources(nano_cpus=cpus))
+        version = rng.randint(1, 99)
         return TaskSpec(
             container_spec=ContainerSpec(
                 image=image,
-                env=(f"V={rng.randint(1, 99)}",),
+                env=(f"V={version}",),
+                mounts=_mounts(version),
                 secrets=tuple(
                     SecretReference(
                         secret_id=one.id, secret_name=one.name, file=_file(one.name)
@@ -478,3 +488,9 @@ def initial_node_spec(rng: random.Random, role: NodeRole) -> NodeSpec:
 def host_size(rng: random.Random) -> Resources:
     """Return a host's resources."""
     return Resources(nano_cpus=rng.choice((2, 4)) * 1_000_000_000, memory_bytes=8 << 30)
+
+
+def _mounts(version: int) -> tuple[Mount, ...]:
+    """Give a quarter of the specs a local volume: one for all, or one for each slot."""
+    source = {0: "shared", 1: "{{.Service.Name}}-{{.Task.Slot}}"}.get(version % 8)
+    return (Mount(type="volume", source=source, target="/data"),) if source else ()

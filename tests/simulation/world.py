@@ -49,6 +49,7 @@ from tests.simulation.truth import Truth
 from tests.simulation.updates import Readiness
 from tests.simulation.users import User, host_size, initial_node_spec, plan
 from tests.simulation.virtual_time import BEGIN, VirtualLoop, run_virtually
+from tests.simulation.volumes import LocalVolumes
 
 CALM_SECONDS = 3.0
 TURMOIL_SECONDS = 22.0
@@ -117,6 +118,7 @@ class World:
                 self._containers,
                 self._connection_draining,
                 Jobs(self.truth),
+                LocalVolumes(self.truth),
                 Readiness(self.truth),
                 FinishedUpdates(self.truth),
             )

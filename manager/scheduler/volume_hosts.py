@@ -1,0 +1,190 @@
+"""The hosts on which a task finds the data of its local volumes. Pure.
+
+A slot that has used a volume returns to that host, or waits. One that is new to a volume goes
+where the other slots of its service use it, else where other services do, else to a host that
+reports it. Only if its spec rules all of those out does it get a new volume elsewhere.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+
+from manager.scheduler.volume_claims import (
+    can_abandon,
+    is_abandoned,
+    meets_constraints,
+    report_of,
+)
+from manager.view import View
+from shoal.model.ids import NodeID
+from shoal.model.local_volumes import is_named_by_node, local_volumes, volumes_of_task
+from shoal.model.objects import Node, Task
+from shoal.model.shoal_labels import ABANDON_VOLUMES, abandoned_hosts
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
+from shoal.model.volume_locations import VolumeClaim, claim_name
+
+HostsByVolume = Mapping[str, frozenset[NodeID]]
+_NAMED_HOSTS = 3
+
+
+class VolumeHosts:
+    """Where volumes are, during one scheduling pass; tasks about to start count too."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._hostnames: dict[NodeID, str] = {}
+        self._reported = defaultdict[str, set[NodeID]](set)
+        self._used = defaultdict[str, defaultdict[str, set[NodeID]]](lambda: defaultdict(set))
+        self._occupied = defaultdict[tuple[str, str], set[NodeID]](set)
+        self._specs = defaultdict[str, list[ServiceSpec]](list)
+        for node in view.nodes():
+            self._hostnames[node.id] = node.hostname or node.id
+            for volume in report_of(view, node.id).local:
+                self._reported[volume].add(node.id)
+        for claim in view.all_keyed(VolumeClaim):
+            self._hostnames.setdefault(claim.node_id, claim.hostname)
+            self._used[claim.volume][claim.service].add(self._host_of(claim))
+        for service in view.services():
+            volumes = local_volumes(service.spec)
+            for volume in volumes:
+                self._specs[volume].append(service.spec)
+            for task in view.tasks_of_service(service.id) if volumes else ():
+                if task.wanted and not task.ended:
+                    self.add(task)
+
+    def add(self, task: Task) -> None:
+        """Count a task on its node, or on the host that it waits for."""
+        service = task.service_spec.name
+        for volume in pinned_volumes(self._view, task) if task.slot else ():
+            host = task.node_id or self._claimed_host(task, volume)
+            if host is not None and host in self._hostnames:
+                self._used[volume][service].add(host)
+                self._occupied[volume, service].add(host)
+
+    def required(self, task: Task, *, spreads: bool) -> HostsByVolume:
+        """Return for each volume that exists already the hosts on which the task may use it.
+
+        `spreads`: its spec wants replicas on different hosts, each with a volume of its own.
+        """
+        volumes = pinned_volumes(self._view, task)
+        found = {each: self._hosts_with(each, task, spreads=spreads) for each in volumes}
+        return {volume: hosts for volume, hosts in found.items() if hosts}
+
+    def preferred(self, task: Task, nodes: Sequence[Node]) -> Sequence[Node]:
+        """Return those nodes to which the other services with the task's volumes can follow."""
+        for volume in pinned_volumes(self._view, task):
+            for spec in self._specs[volume]:
+                if spec.name == task.service_spec.name:
+                    continue
+                nodes = [each for each in nodes if meets_constraints(spec, each)]
+                for other in local_volumes(spec):
+                    if hosts := self._in_use(other) or self._reported[other]:
+                        nodes = [each for each in nodes if each.id in hosts]
+        return nodes
+
+    def explain(
+        self, task: Task, required: HostsByVolume, refusals: Mapping[NodeID, str]
+    ) -> str:
+        """Say why a task waits, and how to let it go. `refusals`: of hosts with all volumes."""
+        spec = _current_spec(self._view, task)
+        hosts = sorted(refusals or frozenset[NodeID]().union(*required.values()))
+        if refusals:
+            places = [f"{self._hostnames[each]} ({refusals[each]})" for each in hosts]
+            why = f"waits for volume {', '.join(required)} on {_either(places)}"
+        else:
+            places = [f"{name} on {_either(self._names(at))}" for name, at in required.items()]
+            why = f"no host has all its volumes ({', '.join(places)})"
+        lost = [each for each in hosts if can_abandon(spec, self._view.node(each))]
+        leaving = self._names(lost or hosts[-1:])
+        label = ",".join(sorted({*abandoned_hosts(spec.labels), *leaving}))
+        rule_out = "" if lost else f" --constraint-add 'node.id!={hosts[-1]}'"
+        return (
+            f"{why}; to run elsewhere without the data on {', '.join(leaving)}: docker service"
+            f" update{rule_out} --label-add {ABANDON_VOLUMES}={label} {spec.name}"
+        )
+
+    def _hosts_with(self, volume: str, task: Task, *, spreads: bool) -> frozenset[NodeID]:
+        spec = _current_spec(self._view, task)
+        claimed = self._claimed_host(task, volume)
+        if claimed is not None and self._counts(claimed, volume, spec):
+            return frozenset({claimed})
+        if is_named_by_node(volume):
+            return frozenset()
+        occupied = self._occupied[volume, spec.name] if spreads else set()
+        for hosts in (
+            self._used[volume][spec.name],
+            self._in_use(volume),
+            self._reported[volume],
+        ):
+            usable = frozenset(
+                each
+                for each in hosts - occupied
+                if self._counts(each, volume, spec)
+                and ((node := self._view.node(each)) is None or meets_constraints(spec, node))
+            )
+            if usable:
+                return usable
+        return frozenset()
+
+    def _counts(self, host: NodeID, volume: str, spec: ServiceSpec) -> bool:
+        if volume in report_of(self._view, host).other:
+            return False  # it was created with options that the spec does not show
+        return not is_abandoned(self._view, spec, host, self._hostnames[host])
+
+    def _in_use(self, volume: str) -> set[NodeID]:
+        return set[NodeID]().union(*self._used[volume].values())
+
+    def _claimed_host(self, task: Task, volume: str) -> NodeID | None:
+        claim = self._view.keyed(
+            VolumeClaim, claim_name(task.service_spec.name, task.slot, volume)
+        )
+        return self._host_of(claim) if claim is not None else None
+
+    def _host_of(self, claim: VolumeClaim) -> NodeID:
+        """Return a claim's node, or the new one of its host if that has joined again."""
+        if self._view.node(claim.node_id) is not None:
+            return claim.node_id
+        same = (n for n in self._reported[claim.volume] if self._hostnames[n] == claim.hostname)
+        return min(same, default=claim.node_id)
+
+    def _names(self, hosts: Iterable[NodeID]) -> list[str]:
+        return sorted(self._hostnames[each] for each in hosts)
+
+
+def pinned_volumes(view: View, task: Task) -> tuple[str, ...]:
+    """Return the volumes that tie a task to hosts."""
+    return volumes_of_task(task, _current_spec(view, task))
+
+
+def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
+    """Say which earlier task of the slot may still use the task's volumes on a node.
+
+    The orchestrator holds a task only for the one that it replaces: not for one on a host that
+    was down, of a slot that was scaled away, or of a removed service with the same name.
+    """
+    volumes = set(pinned_volumes(view, task))
+    for other in view.tasks_of_node(node) if volumes else ():
+        if other.slot != task.slot or other.service_spec.name != task.service_spec.name:
+            continue
+        is_held_for = task.desired_state is TaskState.READY and task.replaces == other.id
+        if (
+            other.wanted
+            or other.ended
+            or other.status.state < TaskState.ASSIGNED
+            or is_held_for
+        ):
+            continue
+        if shared := volumes.intersection(pinned_volumes(view, other)):
+            return f"waits for task {other.id} to stop using volume {min(shared)}"
+    return None
+
+
+def _current_spec(view: View, task: Task) -> ServiceSpec:
+    """Return the service's spec: a change of its labels replaces no task."""
+    service = view.service(task.service_id)
+    return service.spec if service is not None else task.service_spec
+
+
+def _either(places: Sequence[str]) -> str:
+    more = [f"{len(places) - _NAMED_HOSTS} more"] if len(places) > _NAMED_HOSTS else []
+    return " or ".join([*places[:_NAMED_HOSTS], *more])

@@ -1,0 +1,44 @@
+"""A service stays on the host that has its volume."""
+
+import shlex
+
+import pytest
+
+from tests.e2e.cluster import Cluster, container_of, eventually
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
+
+
+def test_a_service_goes_to_its_volume_and_leaves_it_only_when_told(cluster: Cluster) -> None:
+    cluster.docker(
+        "w2", "run", "--rm", "-v", "ledger:/v", "busybox", "sh", "-c", "echo 7 >/v/n"
+    )
+    reports = (cluster.etcd_directory("m1"), "get", "--prefix", "shoal/node-volumes/")
+    eventually(lambda: cluster.etcdctl(*reports), lambda stored: "ledger" in stored)
+    cluster.docker(
+        "m1",
+        *("service", "create", "-d", "--name=ledger", "--mount=source=ledger,target=/v"),
+        *("--stop-signal=KILL", "busybox", "sleep", "1000"),
+    )
+    cluster.await_running("m1", "ledger", 1)
+    assert (
+        cluster.docker("w2", "exec", container_of(cluster, "w2", "ledger"), "cat", "/v/n")
+        == "7"
+    )
+
+    cluster.docker(
+        "m1", "service", "update", "-d", "--constraint-add=node.hostname==w1", "ledger"
+    )
+    errors = ("service", "ps", "ledger", "--no-trunc", "--format={{.Error}}")
+    message = eventually(lambda: cluster.docker("m1", *errors), bool).strip('"')
+    assert message.startswith("waits for volume ledger on w2 (constraint node.hostname==w1)")
+    cluster.docker("m1", *shlex.split(message.partition(": docker ")[2]), "-d")
+    eventually(
+        lambda: cluster.tasks("m1", "ledger"), lambda tasks: tasks == [("w1", "Running")]
+    )
+
+    cluster.docker("m1", "service", "rm", "ledger")
+    remove = ("volume", "rm", "-f", "ledger")
+    eventually(lambda: [cluster.run(h, *remove).returncode == 0 for h in ("w1", "w2")], all)
+    claims = (cluster.etcd_directory("m1"), "get", "--prefix", "shoal/volume-claim/ledger/")
+    eventually(lambda: cluster.etcdctl(*claims), lambda stored: not stored)

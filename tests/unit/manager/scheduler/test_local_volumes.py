@@ -1,0 +1,245 @@
+"""Tasks stay with their local volumes; all of the leader's deciders take part."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from shoal.model.container import DriverConfig, Mount, VolumeOptions
+from shoal.model.ids import NodeID
+from shoal.model.local_volumes import local_volumes, volume_warnings
+from shoal.model.objects import Task
+from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES, REBALANCE
+from shoal.model.spec.service import Global, ServiceMode, UpdateConfig
+from shoal.model.spec.task import Placement
+from shoal.model.states import NodeState, TaskState
+from shoal.model.volume_locations import NodeVolumes, VolumeClaim, VolumeReport
+from tests.builders import make_cluster, make_node, make_service, make_spec, make_task
+from tests.properties.world import World
+
+START_FIRST = UpdateConfig(order="start-first")
+
+
+def mounts(*names: str) -> tuple[Mount, ...]:
+    return tuple(Mount(type="volume", source=each, target=f"/{each}") for each in names)
+
+
+def on(node: str) -> Placement:
+    return Placement(constraints=(f"node.labels.is=={node}",))
+
+
+class Hosts(World):
+    """The nodes n1, n2 and n3."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.put(make_cluster())
+        for each in ("n1", "n2", "n3"):
+            self.set_node(each)
+
+    def set_node(self, name: str, **more: Any) -> None:
+        self.put(make_node(name, labels={"is": name}, **more))
+
+    def reports(self, node: str, **volumes: tuple[str, ...]) -> None:
+        self.put(NodeVolumes(id=NodeVolumes.id_for(node), report=VolumeReport(**volumes)))
+
+    def deploy(self, name: str = "db", volumes: str = "data", **more: Any) -> None:
+        spec = make_spec(name=name, mounts=mounts(*volumes.split()), **more)
+        old = self.tables.service_named(name)
+        self.wait(1)
+        if old is None:
+            self.put(make_service(self.ids.new(), spec))
+        else:
+            version = old.spec_version + 1
+            self.put(replace(old, spec=spec, spec_version=version, update_status=None))
+
+    def remove(self, name: str = "db") -> None:
+        service = self.tables.service_named(name)
+        assert service is not None
+        self.drop(service.id)
+
+    def wanted(self, name: str = "db") -> list[Task]:
+        tasks = (t for t in self.tables.tasks() if t.wanted and t.service_spec.name == name)
+        return sorted(tasks, key=lambda task: task.slot)
+
+    def places(self, name: str = "db") -> list[str]:
+        """At rest: the node of each slot, or why it waits."""
+        self.wait(1)
+        self.settle()
+        return [task.node_id or task.status.err for task in self.wanted(name)]
+
+
+@pytest.fixture
+def hosts() -> Hosts:
+    """With the service `db`, whose volume `data` is on n2."""
+    made = Hosts()
+    made.deploy(placement=on("n2"))
+    made.settle()
+    made.deploy(image="app:2")
+    assert made.places() == ["n2"]
+    return made
+
+
+@pytest.mark.parametrize(
+    ("change", "why"),
+    [({"availability": "drain"}, "drained"), ({"state": NodeState.DOWN}, "down")],
+)
+def test_it_waits_for_its_host(hosts: Hosts, change: dict[str, Any], why: str) -> None:
+    hosts.set_node("n2", **change)
+    assert hosts.places()[0] == (
+        f"waits for volume data on host-n2 (node is {why}); to run elsewhere without the data"
+        " on host-n2: docker service update --label-add shoal.volumes.abandon=host-n2 db"
+    )
+    hosts.set_node("n2")
+    assert hosts.places() == ["n2"]
+
+
+def test_the_label_lets_it_leave_one_host_that_is_away(hosts: Hosts) -> None:
+    hosts.deploy(labels={ABANDON_VOLUMES: "other, HOST-n2"})
+    assert hosts.places() == ["n2"]
+    hosts.reports("n3", local=("data",))  # the operator has copied it there
+    hosts.set_node("n2", availability="drain")
+    assert hosts.places() == ["n3"]
+    hosts.set_node("n2")
+    hosts.set_node("n3", availability="drain")
+    assert "on host-n3 (node is drained)" in hosts.places()[0]
+
+
+def test_a_removed_host_is_waited_for_and_known_when_it_joins_again(hosts: Hosts) -> None:
+    node = hosts.tables.node(NodeID("n2"))
+    assert node is not None
+    hosts.drop("n2")
+    assert "on host-n2 (node was removed)" in hosts.places()[0]
+    hosts.put(replace(node, id=NodeID("n4")))
+    assert "removed" in hosts.places()[0]
+    hosts.reports("n4", local=("data",))
+    assert hosts.places() == ["n4"]
+
+
+def test_a_new_constraint_does_not_move_it_unasked(hosts: Hosts) -> None:
+    hosts.deploy(placement=on("n1"))
+    assert "host-n2 (constraint node.labels.is==n1)" in hosts.places()[0]
+    hosts.deploy(placement=on("n1"), labels={ABANDON_VOLUMES: "n2"})
+    assert hosts.places() == ["n1"]
+
+
+def test_without_the_pin_it_moves(hosts: Hosts) -> None:
+    hosts.set_node("n2", availability="drain")
+    hosts.settle()
+    hosts.deploy(image="app:2", labels={PIN_VOLUMES: "False"})
+    assert hosts.places() == ["n1"]
+
+
+def test_replicas_and_other_services_share_it_and_are_not_rebalanced(hosts: Hosts) -> None:
+    hosts.deploy(replicas=3, labels={REBALANCE: "true"})
+    hosts.deploy("backup")
+    hosts.deploy("new", "other", replicas=2)
+    hosts.deploy("twin", "other")
+    assert hosts.places() + hosts.places("backup") == ["n2"] * 4
+    assert hosts.places("new") + hosts.places("twin") == ["n1"] * 3
+
+
+def test_a_service_that_is_bound_to_another_host_gets_its_own(hosts: Hosts) -> None:
+    hosts.deploy("second", placement=on("n3"))
+    assert hosts.places("second") == ["n3"]
+
+
+@pytest.mark.parametrize(
+    ("volume", "placement"),
+    [
+        ("v-{{.Task.Slot}}", None),
+        ("v-{{.Node.Hostname}}", None),
+        ("v", Placement(max_replicas=1)),
+    ],
+)
+def test_replicas_with_volumes_of_their_own(volume: str, placement: Placement | None) -> None:
+    hosts = Hosts()
+    hosts.deploy(volumes=volume, replicas=2, placement=placement)
+    assert hosts.places() == ["n1", "n2"]
+    hosts.deploy(volumes=volume, replicas=0, placement=placement)
+    assert hosts.places() == []
+    hosts.set_node("n1", availability="drain")
+    hosts.deploy(volumes=volume, replicas=3, placement=placement)
+    first, *others = hosts.places()
+    assert "on host-n1 (node is drained)" in first
+    assert others == ["n2", "n3"]
+
+
+def test_volumes_of_one_service_are_created_on_one_host() -> None:
+    hosts = Hosts()
+    for name, volumes in (("one", "a"), ("two", "b"), ("both", "a b")):
+        hosts.deploy(name, volumes)
+    assert hosts.places("one") == hosts.places("two") == hosts.places("both") == ["n1"]
+    hosts.reports("n3", local=("c",))
+    hosts.deploy("split", "a c")
+    assert (
+        "no host has all its volumes (a on host-n1, c on host-n3)" in hosts.places("split")[0]
+    )
+
+
+def test_a_service_that_is_created_again_waits_for_its_earlier_task(hosts: Hosts) -> None:
+    [old] = hosts.wanted()
+    hosts.remove()
+    hosts.deploy()
+    hosts.decide()
+    assert hosts.wanted()[0].status.err == f"waits for task {old.id} to stop using volume data"
+    assert hosts.places() == ["n2"]
+
+
+def test_a_claim_goes_when_service_and_volume_are_gone(hosts: Hosts) -> None:
+    hosts.reports("n2", local=("data",))
+    hosts.remove()
+    hosts.settle()
+    assert len(hosts.tables.all_keyed(VolumeClaim)) == 1
+    hosts.reports("n2")
+    hosts.settle()
+    assert not hosts.tables.all_keyed(VolumeClaim)
+
+
+def test_a_volume_that_its_host_has_on_a_file_server_holds_nobody(hosts: Hosts) -> None:
+    hosts.reports("n2", other=("data",))
+    hosts.set_node("n2", availability="drain")
+    assert hosts.places() == ["n1"]
+
+
+def test_tasks_of_an_earlier_version_keep_the_hosts_on_which_they_ran_last() -> None:
+    hosts = Hosts()
+    service = make_service(spec=make_spec(name="db", replicas=2, mounts=mounts("data")))
+    hosts.put(service)
+    ended: dict[str, Any] = {"node": "n1", "desired_state": TaskState.SHUTDOWN}
+    hosts.put(make_task("a", service, state=TaskState.FAILED, created=-3, **ended))
+    hosts.put(make_task("b", service, node="n3", created=-2))
+    hosts.put(make_task("c", service, state=TaskState.REJECTED, created=-1, **ended))
+    hosts.put(make_task("d", service, node="n2", slot=2))
+    hosts.deploy(replicas=2, image="app:2")
+    assert hosts.places() == ["n3", "n2"]
+
+
+@pytest.mark.parametrize("mode", [None, ServiceMode(global_=Global())])
+def test_it_updates_stop_first(mode: ServiceMode | None) -> None:
+    hosts = Hosts()
+    hosts.deploy(mode=mode)
+    before = hosts.places()
+    hosts.deploy(mode=mode, image="app:2", update=START_FIRST)
+    hosts.decide()
+    assert {task.desired_state for task in hosts.wanted()} == {TaskState.READY}
+    assert hosts.places() == before
+    [warning] = volume_warnings(hosts.wanted()[0].service_spec)
+    assert "start-first has no effect" in warning
+
+
+@pytest.mark.parametrize(
+    ("source", "driver", "kind", "is_local"),
+    [
+        ("v", "local", "ext4", True),
+        ("v", "", "none", True),
+        *(("v", "local", kind, False) for kind in ("NFS", "cifs", "tmpfs", "fuse.sshfs")),
+        ("v", "rexray", "", False),
+        ("", "", "", False),
+        ("v-{{ .Task.ID }}", "", "", False),
+    ],
+)
+def test_which_volumes_are_local(source: str, driver: str, kind: str, is_local: bool) -> None:
+    options = VolumeOptions(driver_config=DriverConfig(name=driver, options={"type": kind}))
+    mount = Mount(type="volume", source=source, target="/v", volume_options=options)
+    assert local_volumes(make_spec(mounts=(mount,))) == ((source,) if is_local else ())
