@@ -90,7 +90,7 @@ class Puller:
         async with open_repository(
             reference, auth, self._settings, on_wait, peers=peers
         ) as repository:
-            registry: OpenRepository = partial(nullcontext, repository)
+            registry: OpenRepository = partial(nullcontext[Repository], repository)
             if peers.endpoints:
                 registry = partial(open_repository, reference, auth, self._settings)
             check = PullCheck(

@@ -8,6 +8,7 @@ import pytest
 from agent.image_garbage_collection import MIN_AGE
 from agent.images.image import Image
 from agent.images.other_hosts import LastCopies
+from agent.images.registry.endpoints import Endpoint
 from agent.images.sharing import ImageSharing
 from shoal.model.errors import Conflict, NotFound, Unavailable
 from tests.integration.images.test_image_garbage_collection import Host
@@ -39,6 +40,9 @@ class Cluster:
 
     async def are_shared(self) -> bool:
         return True
+
+    def endpoint(self, address: str) -> Endpoint:
+        raise NotImplementedError(address)
 
     async def pull(self, name: str) -> Image:
         raise NotFound(name)
