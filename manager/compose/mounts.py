@@ -140,10 +140,7 @@ def volume_options(document: Document, key: str) -> VolumeOptions:
     declared, name = document.root["volumes"][key], document.name_of("volumes", key)
     if is_external(declared):
         note_settings_of_external(declared, "driver", "driver_opts", "labels")
-        declared.notice(
-            f"a host that lacks {name!r} creates it empty: name the host that has it in"
-            " deploy.placement.constraints"
-        )
+        declared.notice(f"if no suitable host has {name!r}, it is created empty")
         return VolumeOptions()
     driver, options = declared["driver"], declared["driver_opts"]
     if driver.text() not in ("", "local"):
