@@ -84,6 +84,8 @@ def build_settings(project: Project, name: str) -> BuildSettings:
     for at, secret in enumerate(settings.secrets):
         with errors_at(*place, "secrets", at):
             _check_secret(secret, project)
+    if not settings.ssh and settings.context.startswith(("git@", "ssh://")):
+        settings = replace(settings, ssh=("default",))
     tags = (service.get("image") or _image_name(project.name, name), *settings.tags)
     for tag in tags:
         with errors_at("services", name):
@@ -98,6 +100,12 @@ def build_settings(project: Project, name: str) -> BuildSettings:
 
 def _refusals(settings: BuildSettings) -> dict[str, tuple[bool, str]]:
     return {
+        "additional_contexts": (
+            any(
+                each.startswith("oci-layout:") for each in settings.additional_contexts.values()
+            ),
+            "OCI layouts are not supported: load the image, and write docker-image://NAME",
+        ),
         "dockerfile_inline": (
             bool(settings.dockerfile and settings.dockerfile_inline),
             "use either this or `dockerfile`",

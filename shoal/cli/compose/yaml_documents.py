@@ -87,13 +87,17 @@ def parse_documents(text: str, file: str) -> list[YamlDocument]:
 
 def _syntax_error(error: Any, text: str, file: str) -> str:
     number = error.problem_mark.line
-    line = "".join(text.split("\n")[number : number + 1])
+    lines = text.split("\n")
+    line = "".join(lines[number : number + 1])
     sentence = f"{file}, line {number + 1}: invalid YAML: {error.problem}"
     if error.context_mark is not None and error.context_mark.line != number:
         sentence += f" {error.context} that starts in line {error.context_mark.line + 1}"
     if line.lstrip(" ").startswith("\t"):
         sentence += ": indent with spaces, not with tabs"
-    return sentence + no_break_space_hint(line)
+    elif line.startswith("```"):
+        sentence += ": remove the Markdown fence"
+    # After `key:`, such a space makes the parser stumble only at the next key.
+    return sentence + no_break_space_hint("".join(lines[max(number - 1, 0) : number + 1]))
 
 
 class _Reader:

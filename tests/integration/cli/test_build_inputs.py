@@ -33,6 +33,7 @@ def settings_of(directory: Path, build: str) -> BuildSettings:
         ("dockerfile: a, dockerfile_inline: b", "either"),
         ("privileged: true", "build.privileged: .*not supported"),
         ("entitlements: [security.insecure]", "only network.host"),
+        ("additional_contexts: ['a=oci-layout://b']", "OCI layouts"),
         ("isolation: hyperv", "build.isolation"),
         ("network: backend", "use default, host or none"),
         ("sbom: true", "attestations"),
@@ -75,6 +76,10 @@ def test_attributes(tmp_path: Path, build: str, attributes: dict[str, str]) -> N
     assert dict(request.FrontendAttrs) == {"filename": "Dockerfile"} | attributes
     assert list(request.Entitlements) == ["network.host"] * ("host" in build)
     assert request.Exporters[0].Attrs["name"] == "app-web"
+
+
+def test_a_context_over_ssh_uses_the_agent(tmp_path: Path) -> None:
+    assert settings_of(tmp_path, "context: 'git@example.test:a.git'").ssh == ("default",)
 
 
 def test_only_the_dockerfile_and_its_patterns_leave_its_directory(tmp_path: Path) -> None:

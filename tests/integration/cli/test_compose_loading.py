@@ -58,6 +58,8 @@ def _doubling(line: str) -> str:
     ("files", "sentence"),
     [
         ({"compose.yaml": "# nothing"}, "no services in compose.yaml"),
+        ({"compose.yaml": "```yaml\na:"}, "Markdown fence"),
+        ({"compose.yaml": "x:\n  a:\u00a0b\n  c: d"}, "no-break space"),
         ({"compose.yaml": "- a"}, "is a mapping"),
         ({"compose.yaml": "services:\n\tweb:"}, "line 2: .*not with tabs"),
         ({"compose.yaml": "services:\n\u00a0 web:"}, "line 2: .*no-break space"),
