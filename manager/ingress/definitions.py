@@ -146,6 +146,11 @@ class Definitions:
             raise ValueError(f"the middleware {name} needs a URL in forwardauth.address")
         names = (f"{app_of(user.spec.labels)}_{url.hostname}", url.hostname)
         target = next(filter(None, map(self._view.service_named, names)), None)
+        if target is None and not {".", ":"} & set(url.hostname):
+            raise ValueError(
+                f"there is no service {url.hostname} for the middleware {name}: write"
+                f" APP_{url.hostname} for one of another app"
+            )
         if target is None:
             return address
         key = qualified(f"{name}!auth", user)

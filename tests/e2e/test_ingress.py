@@ -6,11 +6,14 @@ import signal
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import ROOT, Cluster, eventually, pid_of
+from tests.e2e.cluster import ROOT, Cluster, container_of, eventually, pid_of
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
@@ -88,14 +91,13 @@ def site(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator
         cluster.docker("m1", "service", "rm", "site")
         cluster.docker("m1", "node", "update", "--label-rm", "edge", EDGE)
         for name in ("site", "shoal-ingress"):
-            eventually(lambda name=name: cluster.containers_of(name), lambda left: not left)  # type: ignore[misc]
+            eventually(partial(cluster.containers_of, name), lambda left: not left)
+        cluster.docker(EDGE, "rmi", "-f", "localhost/shoal-ingress:empty", check=False)
 
 
 def test_every_host_answers_and_only_the_ingress_host_has_the_key(site: Site) -> None:
     for host in site.cluster.hosts:
-        answer = eventually(
-            lambda host=host: site.curl("-i", host=host), lambda a: "demo/web" in a
-        )  # type: ignore[misc]
+        answer = eventually(partial(site.curl, "-i", host=host), lambda a: "demo/web" in a)
         assert answer.startswith("HTTP/2 200")
         assert 'alt-svc: h3=":443"' in answer
         assert ["PRIVATE KEY" in each.read_text() for each in site.file(host)] == [True] * (
@@ -142,3 +144,45 @@ def test_a_restarted_agent_keeps_the_routes_and_goes_on(site: Site) -> None:
 
     eventually(new_route, lambda answer: answer.startswith("demo/web"))
     assert pid_of(cluster, EDGE, "shoal-ingress") == traefik
+
+
+def test_a_task_is_not_drained_while_traefik_has_its_route(site: Site) -> None:
+    """Its agent gives up waiting after some seconds, and says so."""
+    cluster = site.cluster
+    form = '{{index .Config.Labels "com.docker.swarm.task.id"}}'
+    task = cluster.docker("m1", "inspect", "-f", form, container_of(cluster, "m1", "site"))
+    log = cluster.run_directory("m1").with_name("state") / "host.log"
+    traefik = container_of(cluster, EDGE, "shoal-ingress")
+    cluster.docker(EDGE, "kill", "-s", "STOP", traefik)
+    try:
+        cluster.docker(
+            "m1", "service", "update", "-d", "--force", "--update-parallelism=0", "site"
+        )
+        eventually(
+            lambda: [line for line in log.read_text().splitlines() if task in line],
+            lambda lines: any("task not drained in time" in line for line in lines),
+        )
+    finally:
+        cluster.docker(EDGE, "kill", "-s", "CONT", traefik)
+    eventually(site.both_tasks_answer, bool)
+
+
+def test_a_replaced_traefik_sends_its_clients_to_the_new_one(site: Site) -> None:
+    cluster = site.cluster
+    old = container_of(cluster, EDGE, "shoal-ingress")
+    with closing(HTTPConnection(cluster.hosts[EDGE]["address"])) as client:
+
+        def is_sent_away() -> bool:
+            client.request("GET", "/", headers={"Host": "site.test"})
+            with client.getresponse() as response:
+                response.read()
+                return response.will_close
+
+        assert not is_sent_away()
+        address = client.sock.getsockname()[0]
+        site.ingress("on", "--traefik-arg", "accesslog=true")
+        eventually(is_sent_away, bool)
+    eventually(lambda: cluster.containers_on(EDGE, "shoal-ingress"), lambda now: old not in now)
+    assert site.curl().startswith("demo/web")
+    new = container_of(cluster, EDGE, "shoal-ingress")
+    eventually(lambda: cluster.docker(EDGE, "logs", new), lambda log: f"{address} - -" in log)

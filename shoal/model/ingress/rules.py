@@ -4,7 +4,6 @@ A rule is written anew from what was parsed, so Traefik reads what was checked. 
 several values, as Traefik 2 had them, become those of Traefik 3.
 """
 
-import json
 import re
 from collections import deque
 from collections.abc import Sequence
@@ -128,8 +127,8 @@ def _matcher(name: str, values: Sequence[str]) -> Rule:
 def _value(token: str) -> str:
     if len(token) > 1 and token[0] == "`":
         return token[1:-1]
-    if len(token) > 1 and token[0] == '"' and "`" not in (value := str(json.loads(token))):
-        return value
+    if re.fullmatch(r'"([^\\`]|\\[\\"])*"', token):
+        return re.sub(r"\\(.)", r"\1", token[1:-1])
     raise _unexpected(token, "a value in backticks, as in Host(`app.example.com`),")
 
 

@@ -85,8 +85,9 @@ async def test_the_ingress_proxy_reaches_routed_ports_only(
                     await ask(client.netns_path, address, port, within=0.2)
             for _ in range(3):
                 assert (await ask(proxy.netns_path, address, 80))[0] == "web"
+    assert f"{proxy.first.ipv4} . " in await networks["a"].rules()
     await networks["a"].detach("proxy")
-    assert f"{address} . 80" not in await networks["a"].rules()
+    assert f"{proxy.first.ipv4} . " not in await networks["a"].rules()
 
 
 async def test_ingress_is_open_on_every_host_from_everywhere(networks: Networks) -> None:

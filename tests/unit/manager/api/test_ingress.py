@@ -1,0 +1,59 @@
+"""Turning the ingress on and off, and what stands in its way."""
+
+from pathlib import Path
+
+import pytest
+
+from manager.ingress.proxy_service import proxy_spec
+from manager.ingress.status import ingress_status
+from manager.orchestrator import global_mode
+from shoal.model.errors import InvalidArgument
+from shoal.model.ingress.api import INGRESS_PATH, IngressSpec
+from shoal.model.ingress.traefik_source import CAPABLE_LABEL
+from shoal.model.validate.ingress import check_ingress
+from tests import builders
+from tests.unit.manager.api.manager_api import manager_api
+from tests.unit.manager.api.test_services import body, created
+
+
+@pytest.mark.parametrize("mode", ["ingress", "host"])
+async def test_a_service_with_one_of_the_ports_is_named(tmp_path: Path, mode: str) -> None:
+    async with manager_api(tmp_path) as (_, client):
+        port = {"TargetPort": 8443, "PublishedPort": 443, "PublishMode": mode}
+        await created(client, body("proxy", EndpointSpec={"Ports": [port]}))
+        _, said = await client.ask("POST", INGRESS_PATH, {})
+        assert "service proxy publishes port 443/tcp" in said["message"]
+        assert not (await client.get(INGRESS_PATH))["Configured"]
+
+
+async def test_a_manager_of_an_earlier_version_is_named(tmp_path: Path) -> None:
+    async with manager_api(tmp_path) as (_, client):
+        _, said = await client.ask("POST", INGRESS_PATH, {})
+        assert "on all managers: upgrade " in said["message"]
+
+
+def test_a_host_of_an_earlier_version_gets_no_traefik() -> None:
+    view = builders.tables(
+        builders.make_node("new", engine_labels={CAPABLE_LABEL: "true"}),
+        builders.make_node("old"),
+        builders.make_service("s", proxy_spec(IngressSpec())),
+    )
+    decision = global_mode.decide(view, "s", builders.START, builders.Ids())
+    assert [task.node_id for task in builders.created(decision)] == ["new"]
+    assert [host.state for host in ingress_status(view).hosts] == ["starting", "forwarding"]
+
+
+@pytest.mark.parametrize(
+    ("spec", "flag"),
+    [
+        (IngressSpec(email="a@b.test,c@d.test"), "--email"),
+        (IngressSpec(acme_directory="ca.test"), "--acme-directory"),
+        (IngressSpec(dns_hook="hook.sh"), "--dns-hook"),
+        (IngressSpec(node_label="edge"), "--node-label"),
+        (IngressSpec(traefik="traefik:v3"), "image:NAME"),
+        (IngressSpec(traefik_arguments=("--entryPoints.http.address=:81",)), "--traefik-arg"),
+    ],
+)
+def test_a_wrong_setting_is_refused(spec: IngressSpec, flag: str) -> None:
+    with pytest.raises(InvalidArgument, match=flag):
+        check_ingress(spec)
