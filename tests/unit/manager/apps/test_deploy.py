@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from manager.control.credentials import registry_auth_of
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import InvalidArgument, ResourceExhausted
 from shoal.model.registry_auth import RegistryAuth, encode_auth
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from tests.builders import make_spec
@@ -164,10 +164,15 @@ async def test_a_newer_deploy_stops_an_older_one(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_configs_beyond_one_transaction(shop: AppCluster) -> None:
+async def test_configs_beyond_the_quota_and_beyond_one_transaction(shop: AppCluster) -> None:
     names = [f"c{number}" for number in range(12)]
     document = project(web={"image": "web", "configs": [{"source": name} for name in names]})
     document["configs"] = {name: {"content": "x" * 400_000} for name in names}
+    shop.manager.etcd.files.quota = 4 << 20
+    with pytest.raises(ResourceExhausted, match="no room for config"):
+        await shop.deploy(document)
+    assert not list(shop.memory.configs())
+    shop.manager.etcd.files.quota = 64 << 20
     assert (await shop.deploy(document)).succeeded
     assert len(list(shop.memory.configs())) == 12
 

@@ -110,3 +110,20 @@ async def test_a_service_that_is_removed_meanwhile(shop: AppCluster) -> None:
         await asyncio.sleep(5)
         await shop.manager.operations.services.remove("shop_db")
     assert deploy.result().failures[0].message == "somebody removed it during the deploy"
+
+
+@simulated
+async def test_a_store_that_is_away_for_a_while_or_too_long(shop: AppCluster) -> None:
+    for seconds, succeeds in ((40, True), (100, False)):
+        document = project(db=f"slow:{seconds}", web=after(f"web:{seconds}", "db"))
+        async with asyncio.TaskGroup() as group:
+            deploy = group.create_task(shop.deploy(document))
+            await asyncio.sleep(5)
+            shop.manager.kv.reachable = False
+            await asyncio.sleep(seconds)
+            shop.manager.kv.reachable = True
+        assert deploy.result().succeeded == succeeds
+        assert ("the same command continues it" in deploy.result().summary) != succeeds
+        await asyncio.sleep(30)
+        assert (await shop.deploy(document)).succeeded
+    assert shop.versions() == {1: "deployed", 2: "deployed"}
