@@ -26,6 +26,7 @@ Send = Callable[[DeployEvent], Awaitable[None]]
 
 STORE_SECONDS = 60.0
 """How long a deploy waits for a store that does not answer."""
+_NAMED = 5
 _LOOK_SECONDS = 0.5
 _REST_SECONDS = 0.05
 """In a busy cluster something changes all the time."""
@@ -135,7 +136,7 @@ class Rollout:
         if stopped:
             summary = f"the deploy of {self._app} has stopped: {stopped}"
         elif failures:
-            names = ", ".join(failure.service for failure in failures)
+            names = _some([failure.service for failure in failures])
             summary = f"{self._app} does not run as asked: {names} failed"
             summary += self._what_stands(status.version)
         elif changed:
@@ -158,7 +159,7 @@ class Rollout:
             for one in self._services.values()
             if one.phase is Phase.FAILED and one.failure is None
         ]
-        text = f"; not deployed because of that: {', '.join(skipped)}" if skipped else ""
+        text = f"; not deployed because of that: {_some(skipped)}" if skipped else ""
         versions = kept_versions(self._memory, self._app)
         good = [one.number for one in versions if one.state is VersionState.DEPLOYED]
         if current in good:
@@ -166,3 +167,8 @@ class Rollout:
         if good:
             return f"{text}; `shoal rollback {self._app} {good[-1]}` undoes the whole deploy"
         return text
+
+
+def _some(names: list[str]) -> str:
+    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
+    return ", ".join(names[:_NAMED]) + more

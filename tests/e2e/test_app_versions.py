@@ -9,6 +9,8 @@ import pytest
 
 from tests.e2e.cluster import Cluster, container_of, eventually
 
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+
 APP = "turns"
 COMPOSE = """
 version: "3.9"
@@ -42,8 +44,9 @@ def folder(cluster: Cluster, tmp_path: Path) -> Iterator[Path]:
     eventually(lambda: containers(cluster), lambda left: not left)
 
 
-def containers(cluster: Cluster) -> dict[str, str]:
-    return cluster.containers_of(f"{APP}_db") | cluster.containers_of(f"{APP}_web")
+def containers(cluster: Cluster) -> set[str]:
+    listing = ("ps", "-aq", "--filter", f"label=com.docker.stack.namespace={APP}")
+    return {one for host in cluster.hosts for one in cluster.docker(host, *listing).split()}
 
 
 def shoal(cluster: Cluster, host: str, *words: str, succeeds: bool = True) -> str:
