@@ -1,7 +1,12 @@
-"""Begins deploys and rollbacks, and answers dry runs. Called by `manager.api.apps`."""
+"""Begins deploys and rollbacks, and answers dry runs. Called by `manager.api.apps`.
+
+Plans are made in a thread, on a copy of the cluster: a large app takes seconds, and a leader
+that is busy for so long loses its lease.
+"""
 
 import asyncio
 from datetime import timedelta
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -10,15 +15,19 @@ from manager.apps.images import AskAgent, ImagePinner
 from manager.apps.planner import DeployPlan, ObjectStep, Planner
 from manager.apps.rollout import Rollout
 from manager.apps.target import Target, project_target, version_target
-from manager.apps.versions import rollback_version
+from manager.apps.versions import current_specs, rollback_version, stored_versions
 from manager.compose.conversion import convert
 from manager.control.operations import Operations
+from manager.control.store_writer import ATTEMPTS
 from manager.store.codec import encode_object
+from manager.store.tables import Tables
+from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.app_api import DeployRequest, Plan
 from shoal.model.changes import Group
 from shoal.model.errors import Conflict, InvalidArgument
+from shoal.model.objects import Config, Network, Secret
 
 MAX_TIMEOUT = 7 * 24 * 3600
 _BATCH_BYTES = 500 << 10
@@ -51,13 +60,9 @@ class Deployer:
 
     async def dry_run(self, target: Target) -> Plan:
         """Say what a deploy would do, or refuse it as the deploy would."""
-        # In a thread, because a leader that is busy for seconds loses its lease.
+        copy, plan = await self._plan(target)
         changes = await asyncio.to_thread(
-            forecast,
-            self._memory.objects(),
-            self._plan(target),
-            self._clock.now(),
-            self._operations.ids,
+            forecast, copy, plan, self._clock.now(), self._operations.ids
         )
         return Plan(changes=changes, notices=target.app.notices)
 
@@ -70,29 +75,49 @@ class Deployer:
             raise InvalidArgument(
                 f"Timeout: give 0 to {MAX_TIMEOUT} seconds, not {patience}", field="Timeout"
             )
-        first, writer = self._plan(target), self._operations.writer
+        copy, first = await self._plan(target)
+        writer, plan = self._operations.writer, first
         await writer.check_room(Group((*first.all_changes, *first.version_changes)))
-
-        def decide() -> tuple[Group, DeployPlan | None]:
-            plan = self._plan(target)
-            batch, is_all = _first_batch([step for step in plan.objects if step.changes])
-            changes = [change for step in batch for change in step.changes]
-            changes += plan.version_changes if is_all else ()
-            return Group(
-                tuple(changes), f"deploy of {target.app.name}"
-            ), plan if is_all else None
-
-        for _ in range(len(first.objects) + 1):
-            if (plan := await uninterrupted(writer.write(decide))) is not None:
+        for _ in range(len(first.objects) + ATTEMPTS):
+            if await uninterrupted(writer.write(partial(self._next_write, target, copy, plan))):
                 plan = replace(plan, objects=first.objects)
                 return Rollout(self._operations, self._clock, plan, timedelta(seconds=patience))
-        raise Conflict(
-            f"another deploy is changing the secrets or configs of {target.app.name}; try again"
-        )
+            copy, plan = await self._plan(target)
+        raise Conflict(f"somebody else keeps changing app {target.app.name}; try again")
 
-    def _plan(self, target: Target) -> DeployPlan:
+    def _next_write(self, target: Target, copy: View, plan: DeployPlan) -> tuple[Group, bool]:
+        """Return the next changes, none if the plan is stale, and whether they are the last."""
+        if _state_of(self._memory, target) != _state_of(copy, target):
+            return Group(()), False
+        batch, is_all = _first_batch([step for step in plan.objects if step.changes])
+        changes = [change for step in batch for change in step.changes]
+        changes += plan.version_changes if is_all else ()
+        return Group(tuple(changes), f"deploy of {target.app.name}"), is_all
+
+    async def _plan(self, target: Target) -> tuple[Tables, DeployPlan]:
+        objects, now = self._memory.objects(), self._clock.now()
         sealer, ids = self._operations.sealer, self._operations.ids
-        return Planner(self._memory, target, sealer, self._clock.now(), ids).plan()
+
+        def plan() -> tuple[Tables, DeployPlan]:
+            copy = Tables()
+            for one in objects:
+                copy.put(one)
+            return copy, Planner(copy, target, sealer, now, ids).plan()
+
+        return await asyncio.to_thread(plan)
+
+
+def _state_of(view: View, target: Target) -> tuple[object, ...]:
+    """Return what a plan builds on. The rest is checked again with each service's write."""
+    app = target.app
+    names = {one.name for one in app.networks} | {one.name for one in app.secrets + app.configs}
+    objects: list[Network | Secret | Config] = [
+        *view.networks(),
+        *view.secrets(),
+        *view.configs(),
+    ]
+    named = [one for one in objects if one.name in names]
+    return current_specs(view, app.name), stored_versions(view, app.name), named
 
 
 def _first_batch(steps: list[ObjectStep]) -> tuple[list[ObjectStep], bool]:

@@ -3,7 +3,7 @@
 Time stands still in the copy, so no deadline passes and no node is lost.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -22,7 +22,7 @@ from shoal.model.changes import Change, Update
 from shoal.model.defaults import is_job
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import IdSource, TaskID
-from shoal.model.objects import Service, StoredObject, Task, TaskStatus
+from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.spec.service import UpdateConfig
 from shoal.model.states import TaskState
 
@@ -34,12 +34,9 @@ _ROWS = tuple(row for row in TABLE if row.decide is not node_health.decide)
 
 
 def forecast(
-    objects: Iterable[StoredObject], plan: DeployPlan, now: datetime, ids: IdSource
+    today: Tables, plan: DeployPlan, now: datetime, ids: IdSource
 ) -> tuple[PlannedChange, ...]:
-    """Return what the plan would do to a cluster of these objects."""
-    today = Tables()
-    for one in objects:
-        today.put(one)
+    """Return what the plan would do to the cluster; `today` is not changed."""
     services = [
         change.object for change in plan.all_changes if isinstance(change.object, Service)
     ]
