@@ -43,6 +43,7 @@ class AppHandlers:
         router.add("POST", APPS_PATH + "/{app}/plan", self.plan, stream=True)
         router.add("POST", APPS_PATH + "/{app}/deploy", self.deploy, stream=True)
         router.add("POST", APPS_PATH + "/{app}/rollback", self.rollback, stream=True)
+        router.add("POST", APPS_PATH + "/{app}/versions/{number}/fail", self.mark_failed)
 
     async def versions(self, call: Call) -> web.StreamResponse:
         return call.json(ApiVersions(versions=(API_VERSION,), release=__version__))
@@ -80,6 +81,10 @@ class AppHandlers:
         request = await call.body(RollbackRequest)
         target = await self._deployer.version(call.parts["app"], request.version)
         return await self._roll_out(call, target, request.timeout)
+
+    async def mark_failed(self, call: Call) -> web.StreamResponse:
+        await self._deployer.mark_failed(call.parts["app"], call.parts["number"])
+        return call.empty(204)
 
     async def _roll_out(self, call: Call, target: Target, patience: int) -> web.StreamResponse:
         rollout = await self._deployer.begin(target, patience)

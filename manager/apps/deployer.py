@@ -25,8 +25,9 @@ from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.app_api import DeployRequest, Plan
-from shoal.model.changes import Group
-from shoal.model.errors import Conflict, InvalidArgument
+from shoal.model.apps import AppVersion, VersionState
+from shoal.model.changes import Group, Update
+from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Config, Network, Secret
 
 MAX_TIMEOUT = 7 * 24 * 3600
@@ -57,6 +58,18 @@ class Deployer:
         """Return what a rollback asks for."""
         await self._operations.barrier.wait()
         return version_target(self._memory, rollback_version(self._memory, app, number))
+
+    async def mark_failed(self, app: str, number: str) -> None:
+        """Note that a version does not work although its tasks run, for later rollbacks."""
+
+        def decide() -> tuple[Group, None]:
+            version = self._memory.keyed(AppVersion, f"{app}/{number}")
+            if version is None:
+                raise NotFound(f"app {app} has no version {number}")
+            failed = replace(version, state=VersionState.FAILED, updated_at=self._clock.now())
+            return Group((Update(failed),), f"version {number} of {app} failed"), None
+
+        await self._operations.writer.write(decide)
 
     async def dry_run(self, target: Target) -> Plan:
         """Say what a deploy would do, or refuse it as the deploy would."""

@@ -24,7 +24,6 @@ from shoal.model.reference import Reference, parse_reference
 from shoal.model.registry_auth import auth_for, encode_auth
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, Platform
-from shoal.model.stack_labels import IMAGE_LABEL
 from shoal.model.states import NodeState
 
 T = TypeVar("T")
@@ -111,7 +110,7 @@ class ImagePinner:
 
     async def _pin(self, service: AppService, reference: Reference) -> _Pin:
         name, policy = short_name(service.spec), service.pull_policy
-        running, as_named = self._running(service.spec), _Pin(reference.familiar)
+        running, as_named = self._running(service.spec, reference), _Pin(reference.familiar)
         if name in self._request.unbuilt:
             if running is not None:
                 self._notices.append(f"service {name} restarts if its build gives a new image")
@@ -136,15 +135,12 @@ class ImagePinner:
             )
             return found
 
-    def _running(self, spec: ServiceSpec) -> _Pin | None:
+    def _running(self, spec: ServiceSpec, reference: Reference) -> _Pin | None:
         """Return the image that the service has now, if it was deployed by the same name."""
         present = self._view.service_named(spec.name)
-        if present is None or present.spec.labels.get(IMAGE_LABEL) != image_of(spec):
+        image = image_of(present.spec) if present is not None else ""
+        if present is None or reference.familiar not in (image, image.partition("@")[0]):
             return None
-        image = image_of(present.spec)
-        wanted = parse_reference(image_of(spec)).tagged().familiar
-        if not {image, image.partition("@")[0]} & {wanted, image_of(spec)}:
-            return None  # `docker service update --image` leaves the label as it was
         return _Pin(image, (present.spec.task_template.placement or Placement()).platforms)
 
     async def _on_hosts(self, reference: Reference, running: _Pin | None) -> _Pin | None:

@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps import versions
+from manager.apps.differences import differing_services
 from manager.apps.readiness import PAUSED, readiness_of, update_state
 from manager.apps.service_specs import resolved, with_force_update, with_update_defaults
 from manager.apps.shared_objects import network_changes, payload_changes
@@ -271,6 +272,7 @@ class Planner:
         restores = self._target.restores
         source = f"rollback to {restores}" if restores else "shoal deploy"
         version = versions.next_version(self._draft, self._target.app.name, source, self._now)
+        before = versions.current_specs(self._view, version.app)
         waits = dict(version.depends_on) | {
             name: {one.service: one.condition.value for one in step.depends_on if one.required}
             for name, step in self._steps.items()
@@ -279,5 +281,6 @@ class Planner:
             version,
             state=VersionState.UNFINISHED,
             restores=restores,
+            changes=tuple(differing_services(before, version.services)),
             depends_on={name: others for name, others in waits.items() if others},
         )

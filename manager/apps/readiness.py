@@ -3,6 +3,8 @@
 A task with a health check is RUNNING only once it is healthy, and ends when it is not.
 """
 
+import re
+
 import msgspec
 
 from manager.orchestrator.global_mode import accepts_new_tasks, constraints_of
@@ -127,5 +129,8 @@ def update_state(service: Service) -> UpdateState | None:
 def trouble_of(task: Task) -> str:
     """Say why a task has ended or does not run yet."""
     if task.status.state is TaskState.COMPLETE:
-        return "its command ended with exit code 0, but the service is meant to keep running"
-    return task.status.err or f"its task is still {task.status.state.api_name}"
+        return "exited with status 0, but the service is meant to keep running"
+    if task.status.err.endswith("unhealthy container"):
+        return "its health check fails"
+    error = re.sub(r"^task: non-zero exit \((\d+)\)", r"exited with status \1", task.status.err)
+    return error or f"its task is still {task.status.state.api_name}"

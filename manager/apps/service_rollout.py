@@ -104,15 +104,14 @@ class ServiceRollout:
                 self.fail(Trouble(plain_sentence(error)))
 
     def _may_begin(self, others: Mapping[str, "ServiceRollout"]) -> bool:
-        if self._step.action is Action.KEEP:
-            return True
+        """An unchanged service waits, too, and thereby those that depend on it."""
         awaited = []
         for dependency in self._step.depends_on:
             other = others[dependency.service]
             if other.phase is not Phase.FAILED:
                 if not other.meets(dependency.condition):
                     awaited.append(f"{other.name} to {_AWAITED[dependency.condition]}")
-            elif dependency.required:
+            elif dependency.required and self._step.action is not Action.KEEP:
                 self.phase = Phase.FAILED
                 self._show("Skipped", f"it depends on {other.name}")
                 return False
@@ -185,6 +184,10 @@ class ServiceRollout:
             return "Scheduled"
         if watch.tasks.completed and not watch.tasks.running:
             return "Completed"
+        container = self._step.spec.task_template.container_spec
+        check = container.healthcheck if container is not None else None
+        if watch.tasks.running and check is not None and check.test and check.test[0] != "NONE":
+            return "Healthy"
         return {Action.KEEP: "Running", Action.UPDATE: "Updated"}.get(action, "Started")
 
     def fail(self, trouble: Trouble) -> None:

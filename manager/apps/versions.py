@@ -61,7 +61,14 @@ def unstored_version(view: View, app: str) -> AppVersion | None:
     services, stored = view.services_of_app(app), stored_versions(view, app)
     if not services or (stored and _results_from(stored, current_specs(view, app))):
         return None
-    return next_version(view, app, ENGINE_API, max(one.updated_at for one in services))
+    version = next_version(view, app, ENGINE_API, max(one.updated_at for one in services))
+    before = dict(stored[-1].services) if stored else {}
+    for good in [one for one in stored if one.state is VersionState.DEPLOYED][-1:]:
+        # What a failed deploy has rolled back is no change of this version.
+        before |= {
+            key: one for key, one in good.services.items() if version.services.get(key) == one
+        }
+    return replace(version, changes=tuple(differing_services(before, version.services)))
 
 
 def _results_from(stored: Sequence[AppVersion], specs: Mapping[str, ServiceSpec]) -> bool:
@@ -109,7 +116,6 @@ def current_number(view: View, app: str) -> int:
 def history(view: View, app: str) -> list[HistoryEntry]:
     """Return the versions as the API shows them."""
     versions, current = _existing(view, app), current_number(view, app)
-    first = replace(versions[0], services={}) if versions[0].number == 1 else versions[0]
     return [
         HistoryEntry(
             version=version.number,
@@ -118,10 +124,10 @@ def history(view: View, app: str) -> list[HistoryEntry]:
             state=version.state,
             failed=version.state is VersionState.FAILED,
             current=version.number == current,
-            changes=tuple(differing_services(before.services, version.services)),
+            changes=version.changes,
             images={short_name(spec): image_of(spec) for spec in version.services.values()},
         )
-        for before, version in zip([first, *versions], versions, strict=False)
+        for version in versions
     ]
 
 

@@ -7,6 +7,7 @@
     POST /shoal/v1/apps/APP/plan        DeployRequest -> Plan; changes nothing
     POST /shoal/v1/apps/APP/deploy      DeployRequest -> lines of DeployEvent
     POST /shoal/v1/apps/APP/rollback    RollbackRequest -> lines of DeployEvent
+    POST /shoal/v1/apps/APP/versions/N/fail    marks a version that runs but does not answer
 
 A request that is refused gets an error status, and nothing was changed. Within `v1` fields and
 words are only added, so states and actions are strings that a client can show without knowing
@@ -193,7 +194,7 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
         source: `shoal deploy`, `rollback to N`, or `docker` for any client of the Engine API.
         state: `deployed`, `unfinished`, `failed` or `superseded`.
         current: it is what the app's services are now.
-        changes: how it differs from the version before, such as `web: image, env`.
+        changes: how it differs from what ran before, such as `web: image, env`.
         images: by service.
     """
 

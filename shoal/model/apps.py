@@ -26,6 +26,7 @@ class AppVersion(KeyedObject, frozen=True, kw_only=True, gc=False):
     Attributes:
         source: what made it, in words for users.
         restores: the version that a rollback made it from; else 0.
+        changes: how it differs from what ran before it, in words for users.
         services: by their full names; with images by digest, secrets and configs by id.
         networks: the networks of the services by id, to create them again for a rollback.
         depends_on: by service, those that it waits for, each with Compose's condition.
@@ -38,6 +39,7 @@ class AppVersion(KeyedObject, frozen=True, kw_only=True, gc=False):
     source: str
     restores: int = 0
     state: VersionState = VersionState.DEPLOYED
+    changes: tuple[str, ...] = ()
     services: Mapping[str, ServiceSpec] = field(default_factory=dict)
     networks: Mapping[str, NetworkSpec] = field(default_factory=dict)
     depends_on: Mapping[str, Mapping[str, str]] = field(default_factory=dict)

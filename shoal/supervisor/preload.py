@@ -30,6 +30,7 @@ SHARED_MODULES = (
     "shoal.common.supervisor_client",
     "shoal.common.join_token",
     "shoal.common.join_wire",
+    "shoal.common.uninterrupted",
     "shoal.common.data_key_files",
     "shoal.common.known_managers",
     "shoal.common.log",

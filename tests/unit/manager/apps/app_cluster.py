@@ -32,7 +32,7 @@ _LIVES = {
     "job": ((0, TaskState.RUNNING), (10, TaskState.COMPLETE)),
     "stuck": ((0, TaskState.PREPARING),),
 }
-EXIT = "task: non-zero exit (1)"
+EXIT = "exited with status 1"
 
 
 def project(**services: str | Mapping[str, Any]) -> dict[str, Any]:
@@ -73,8 +73,10 @@ class AppCluster:
     async def rollback(self, version: int = 0) -> Verdict:
         return await self._run(await self._deployer.version(APP, version), 0)
 
-    async def plan(self, document: Mapping[str, Any]) -> dict[str, PlannedChange]:
-        target = await self._deployer.project(APP, DeployRequest(document=document))
+    async def plan(
+        self, document: Mapping[str, Any], **options: Any
+    ) -> dict[str, PlannedChange]:
+        target = await self._deployer.project(APP, DeployRequest(document=document, **options))
         return {one.name: one for one in (await self._deployer.dry_run(target)).changes}
 
     async def _run(self, target: Target, patience: int) -> Verdict:
@@ -142,7 +144,7 @@ class AppCluster:
             await asyncio.sleep(seconds)
             if (present := self.memory.task(task.id)) is None or present.ended:
                 return
-            error = EXIT if state is TaskState.FAILED else ""
+            error = "task: non-zero exit (1)" if state is TaskState.FAILED else ""
             status = TaskStatus(state=state, timestamp=self.manager.clock.now(), err=error)
             await self.manager.etcd.client().txn(
                 (), (Put(keys.status_key(task.id).encode(), encode(status)),)

@@ -82,6 +82,13 @@ async def test_each_condition_is_waited_for(shop: AppCluster) -> None:
     began = shop.service("db").created_at
     created = [shop.service(name).created_at - began for name in ("cache", "migrate", "web")]
     assert [one.seconds for one in created] == [0, 30, 40]
+    document["services"]["db"]["image"] = "slow:2"
+    document["services"]["web"]["image"] = "web:2"
+    began = shop.manager.clock.now()
+    await shop.deploy(document)
+    update = shop.service("web").update_status
+    assert update is not None
+    assert (update.started_at - began).seconds == 30, "also through the unchanged job"
 
 
 @simulated

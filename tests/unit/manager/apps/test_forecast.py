@@ -40,3 +40,10 @@ async def test_restarts_and_room_of_an_update(shop: AppCluster) -> None:
         ]
         assert (plan["a"].unplaced, plan["b"].fields) == (unplaced, ("labels",))
         assert (await shop.deploy(document)).succeeded == (not unplaced)
+
+
+@simulated
+async def test_an_image_that_is_not_built_yet_counts_as_unchanged(shop: AppCluster) -> None:
+    document = project(web={"build": {"context": "/src"}})
+    await shop.deploy(document, images={"web": "shop-web"})
+    assert (await shop.plan(document, unbuilt=("web",)))["web"].action == "keep"

@@ -49,6 +49,10 @@ async def test_deploys_without_a_pause_between_them(tmp_path: Path) -> None:
         ]
         (app,) = await client.get("/shoal/v1/apps")
         assert (app["Name"], app["Version"]) == ("shop", 4)
+        for number, status in ((3, 204), (9, 404)):
+            path = f"/shoal/v1/apps/shop/versions/{number}/fail"
+            assert (await client.ask("POST", path))[0] == status
+        assert (await client.get("/shoal/v1/apps/shop/history"))[2]["State"] == "failed"
 
 
 async def test_a_stack_too_large_for_a_version_can_be_changed(tmp_path: Path) -> None:

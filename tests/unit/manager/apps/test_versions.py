@@ -53,6 +53,7 @@ async def test_failures_do_not_push_out_the_last_good_version(shop: AppCluster) 
     assert list(shop.versions()) == [1, *range(4, 13)]
     assert (await shop.rollback()).succeeded
     assert shop.images() == {"web": "web", "mail": "mail"}
+    assert history(shop.memory, APP)[-1].changes == ("mail: image",)
 
 
 @simulated
