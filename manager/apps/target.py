@@ -13,6 +13,7 @@ from manager.view import View
 from shoal.model.app_api import DeployRequest
 from shoal.model.apps import AppVersion, app_of, short_name
 from shoal.model.errors import InvalidArgument
+from shoal.model.local_volumes import volume_warnings
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -55,7 +56,11 @@ def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
         for name, spec in sorted(current_specs(view, app.name).items())
         if name not in names.values() and short_name(spec) not in request.inactive_services
     )
-    notices = app.notices
+    notices = app.notices + tuple(
+        f"service {short_name(service.spec)}: {warning}"
+        for service in services.values()
+        for warning in volume_warnings(service.spec)
+    )
     if orphans and not request.remove_orphans:
         notice = (
             f"the app has services that the project lacks: {', '.join(orphans)}; they keep"

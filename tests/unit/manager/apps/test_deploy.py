@@ -207,3 +207,14 @@ async def test_credentials_go_only_to_their_registry_and_are_renewed(shop: AppCl
         stored = [registry_auth_of(shop.manager.sealer, shop.service(name)) for name in "ab"]
         assert stored == shop.registry_headers[-2:] == [encode_auth(auth), ""]
     assert list(shop.versions()) == [1]
+
+
+@simulated
+async def test_start_first_with_a_volume_gets_a_notice(shop: AppCluster) -> None:
+    db = {
+        "image": "db",
+        "volumes": [{"type": "volume", "source": "data", "target": "/data"}],
+        "deploy": {"update_config": {"order": "start-first"}},
+    }
+    await shop.deploy(project(db=db) | {"volumes": {"data": {}}})
+    assert sum("start-first" in line for line in shop.notices.splitlines()) == 1
