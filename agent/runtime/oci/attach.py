@@ -172,6 +172,8 @@ class StdioConnection:
                 packet = self._socket.recv(_PACKET)
             except BlockingIOError:
                 return
+            except ConnectionResetError:
+                continue  # conmon has left input unread; its last output follows this error
             except OSError:
                 packet = b""
             if not packet:
