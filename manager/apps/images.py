@@ -85,7 +85,7 @@ class ImagePinner:
                 for name, service in target.app.services.items()
             }
         if self._refusals:
-            raise InvalidArgument("\n".join(sorted(self._refusals)))
+            raise InvalidArgument.listing(sorted(self._refusals))
         app = replace(
             target.app,
             services={name: task.result() for name, task in tasks.items()},

@@ -137,7 +137,7 @@ class Planner:
         for stage in (self._plan_objects, self._plan_services):
             stage()
             if self._refusals:
-                raise InvalidArgument("\n".join(self._refusals))
+                raise InvalidArgument.listing(self._refusals)
         all_changes, self._changes = fold(self._changes), []
         self._plan_version()
         last = versions.stored_versions(self._draft, self._target.app.name)[-1]

@@ -40,9 +40,9 @@ def convert(
         root.refuse_unknown_keys()
     except TooManyRefusals:
         last = f"only the first {MAX_REFUSALS} faults are shown"
-        raise InvalidArgument("\n".join((*findings.refusals, last))) from None
+        raise InvalidArgument.listing((*findings.refusals, last)) from None
     if findings.refusals:
-        raise InvalidArgument("\n".join(findings.refusals))
+        raise InvalidArgument.listing(findings.refusals)
     return app
 
 

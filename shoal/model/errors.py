@@ -19,6 +19,9 @@ two edges convert them further: `shoal.common.engine_http` to HTTP statuses, `sh
 to gRPC codes. Both tables cover every class.
 """
 
+from collections.abc import Sequence
+from typing import Self
+
 
 class ClusterError(Exception):
     """Base class of all errors that a caller may see. `str()` is the sentence for the user."""
@@ -30,11 +33,20 @@ class InvalidArgument(ClusterError):
     Attributes:
         field: path of the wrong field, spelled as in the request, e.g.
             `TaskTemplate.ContainerSpec.Image`.
+        refusals: a sentence for each fault, if the request was checked for all of them.
     """
 
     def __init__(self, sentence: str, *, field: str = "") -> None:
         super().__init__(sentence)
         self.field = field
+        self.refusals: Sequence[str] = ()
+
+    @classmethod
+    def listing(cls, refusals: Sequence[str]) -> Self:
+        """Return an error with a line for each refusal."""
+        error = cls("\n".join(refusals))
+        error.refusals = refusals
+        return error
 
 
 class NotFound(ClusterError):

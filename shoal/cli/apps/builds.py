@@ -56,7 +56,7 @@ async def build_images(
 
 def _detail(event: Step | Transfer) -> str:
     if isinstance(event, Step):
-        return {"running": event.name, "cached": f"CACHED {event.name}"}.get(event.state, "")
+        return event.name if event.state == "running" else ""
     if event.current < _MEGABYTE:
         return ""
     total = f" of {event.total // _MEGABYTE}" if event.total else ""

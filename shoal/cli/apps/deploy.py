@@ -25,7 +25,7 @@ from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import STDIN, Project, ProjectOptions
 from shoal.cli.watch.rules import watch_rules
 from shoal.cli.watch.watcher import Deployment, Running, watch
-from shoal.model.app_api import APPS_PATH, Plan, Verdict
+from shoal.model.app_api import APPS_PATH, DeployRequest, Plan, Verdict
 
 _SWITCHES = {
     "--no-deps": "leave out what the named services depend on",
@@ -104,6 +104,9 @@ async def _build_and_apply(
     rollout: Rollout, project: Project, arguments: argparse.Namespace
 ) -> Verdict:
     names = services_to_deploy(project, arguments)
+    request = await deploy_request(project, arguments, say)
+    if request.unbuilt:  # what the manager refuses should not wait for a long build
+        await _plan(rollout.client, project, request)
     with open_display(f"Deploying {project.name}", arguments.progress) as display:
         built = await build_images(
             rollout.client,
@@ -118,9 +121,9 @@ async def _build_and_apply(
             project = implied_project.with_published_ports(project, exposed)
             if not exposed:
                 display.note("The image has no EXPOSE, so the app gets no address.")
-        request = await deploy_request(project, arguments, display.note)
         images = {service: image.name for service, image in built.items()}
-        verdict = await rollout.apply(replace(request, images=images), display)
+        request = replace(request, document=project.document, images=images, unbuilt=())
+        verdict = await rollout.apply(request, display)
         return await rollout.verify(
             verdict, display, timeout=arguments.timeout, names=names, email=arguments.email
         )
@@ -130,15 +133,16 @@ def _publishes_exposed_ports(project: Project) -> bool:
     return project.is_implied and HOST_KEY not in project.services[implied_project.SERVICE]
 
 
+async def _plan(client: Client, project: Project, request: DeployRequest) -> Plan:
+    plan_builds(project, request.unbuilt)  # refuses a wrong `build`
+    return await client.call("POST", f"{APPS_PATH}/{project.name}/plan", Plan, body=request)
+
+
 async def _dry_run(client: Client, project: Project, arguments: argparse.Namespace) -> int:
     if _publishes_exposed_ports(project):
         exposed = await last_exposed_ports(client, project)
         project = implied_project.with_published_ports(project, exposed)
-    names = services_to_deploy(project, arguments)
-    unbuilt = tuple(name for name in names if "build" in project.services[name])
-    plan_builds(project, unbuilt)  # refuses what a deploy would
-    request = replace(await deploy_request(project, arguments, say), unbuilt=unbuilt)
-    plan = await client.call("POST", f"{APPS_PATH}/{project.name}/plan", Plan, body=request)
+    plan = await _plan(client, project, await deploy_request(project, arguments, say))
     for notice in plan.notices:
         say(notice)
     print_changes(plan.changes)

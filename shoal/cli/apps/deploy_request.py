@@ -31,11 +31,13 @@ def services_to_deploy(project: Project, arguments: argparse.Namespace) -> list[
 async def deploy_request(
     project: Project, arguments: argparse.Namespace, warn: Callable[[str], None]
 ) -> DeployRequest:
-    services = [project.services[name] for name in services_to_deploy(project, arguments)]
-    images = [str(each["image"]) for each in services if "image" in each]
+    """Return the request as it is before any image is built."""
+    services = {name: project.services[name] for name in services_to_deploy(project, arguments)}
+    images = [str(each["image"]) for each in services.values() if "image" in each]
     return DeployRequest(
         document=project.document,
         files=project.files,
+        unbuilt=tuple(name for name, each in services.items() if "build" in each),
         credentials=await _credentials(images, warn),
         services=tuple(arguments.services),
         no_deps=arguments.no_deps,

@@ -142,7 +142,7 @@ class TerminalDisplay:
             printable(progress.detail),
         )
         seconds = f" {(row.changed if row.is_finished else now) - row.began:.1f}s"
-        room = min(self._console.width, _MAX_WIDTH) - len(seconds) - 1
+        room = min(self._console.width, _MAX_WIDTH) - len(seconds) - 3  # ^C must not wrap
         line.truncate(max(room, 1), overflow="ellipsis", pad=True)
         return line.append(seconds, "blue")
 

@@ -77,6 +77,8 @@ async def await_certificates(
     for each in certificates:
         if each.state != CertificateState.READY or each.source == Source.CLUSTER:
             display.note(f"Certificate of {each.name}: {each.message or each.state}")
+    if any(each.source == Source.CLUSTER for each in certificates):
+        display.note("Browsers warn unless they trust the cluster's CA: shoal ingress ca")
 
 
 def _certificate_row(certificate: CertificateStatus) -> Progress:

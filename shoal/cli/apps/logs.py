@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Sequence
 
 from shoal.cli.apps.log_reader import LogLine, read_log
-from shoal.cli.apps.targets import Target, find_target, list_replicas, target_name
+from shoal.cli.apps.targets import Replica, Target, find_target, list_replicas, target_name
 from shoal.cli.client.api import Client, Query
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.common.clock import SystemClock
@@ -22,6 +22,7 @@ _COLORS = (36, 33, 32, 35, 34, 96, 93, 92, 95, 94)
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("target", type=target_name, metavar="APP[/SERVICE[.REPLICA]]")
+    add("-a", "--all", action="store_true", help="also replaced tasks; --since implies it")
     add("-f", "--follow", action="store_true", help="go on with new lines and new tasks")
     add("-n", "--tail", type=_line_count, default="all", metavar="N", help="lines per task")
     add("--since", default="", metavar="TIME", help="such as 10m or 2026-01-02T13:00:00Z")
@@ -48,8 +49,7 @@ async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
         "tail": arguments.tail,
         "since": arguments.since,
     }
-    printer = _LogPrinter(client, target, arguments)
-    await printer.learn_names(target)
+    printer = _LogPrinter(client, target, await list_replicas(client, target), arguments)
     async with asyncio.TaskGroup() as group:
         readers = [
             group.create_task(printer.print_service(service, query), name=service.name)
@@ -58,17 +58,32 @@ async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
     return max(reader.result() for reader in readers)
 
 
+def _replaced_tasks(replicas: Sequence[Replica]) -> set[str]:
+    """Return the tasks that have ended, except the last one of a slot in which none runs."""
+    started = [each for each in replicas if each.container_id]
+    started.sort(key=lambda each: (each.is_live, each.since))
+    current = {each.name: each for each in started}
+    return {each.task_id for each in started if not each.is_live and current[each.name] != each}
+
+
 class _LogPrinter:
-    def __init__(self, client: Client, target: Target, arguments: argparse.Namespace) -> None:
+    def __init__(
+        self,
+        client: Client,
+        target: Target,
+        replicas: Sequence[Replica],
+        arguments: argparse.Namespace,
+    ) -> None:
         self._client = client
         self._replica = target.replica
         self._arguments = arguments
         self._names: dict[str, str] = {}
         self._width = 0
         self._has_color = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+        self._hidden = set() if arguments.all or arguments.since else _replaced_tasks(replicas)
+        self._learn_names(replicas)
 
-    async def learn_names(self, target: Target) -> None:
-        replicas = await list_replicas(self._client, target)
+    def _learn_names(self, replicas: Sequence[Replica]) -> None:
         self._names |= {replica.task_id: replica.name for replica in replicas}
         self._width = max(map(len, self._names.values()), default=0)
 
@@ -78,7 +93,7 @@ class _LogPrinter:
             async for lines in read_log(self._client, service, query):
                 if unknown := {line.task_id for line in lines} - self._names.keys():
                     self._names |= dict.fromkeys(unknown, service.name)  # if it is gone again
-                    await self.learn_names(Target([service]))
+                    self._learn_names(await list_replicas(self._client, Target([service])))
                 self._print(lines)
         except ClusterError as error:
             print(f"shoal: {error}", file=sys.stderr)
@@ -88,7 +103,7 @@ class _LogPrinter:
     def _print(self, lines: Sequence[LogLine]) -> None:
         for line in lines:
             name = self._names[line.task_id]
-            if self._replica in ("", name):
+            if self._replica in ("", name) and line.task_id not in self._hidden:
                 time = line.timestamp + b" " if self._arguments.timestamps else b""
                 sys.stdout.buffer.write(self._prefix(name) + time + line.text + b"\n")
         sys.stdout.buffer.flush()

@@ -3,12 +3,13 @@
 import asyncio
 import sys
 from collections.abc import Awaitable, Iterable
+from typing import Any
 
 from shoal.cli.apps.display import say
 from shoal.cli.apps.listings import print_services
 from shoal.cli.apps.log_reader import read_log
 from shoal.cli.apps.rollout import Rollout
-from shoal.cli.apps.targets import app_status
+from shoal.cli.apps.targets import Target, app_status, list_replicas
 from shoal.cli.build.events import BuildFailed
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
@@ -78,23 +79,33 @@ async def _print_what_stands(rollout: Rollout) -> None:
 async def _print_failure(client: Client, failure: ServiceFailure, status: AppStatus) -> None:
     place = f" on {failure.node}" if failure.node else ""
     say(f"\n{failure.service}{place}: {failure.message}")
-    for service in status.services:
-        if service.name == failure.service and (failure.node or not failure.task_id):
-            await _print_last_lines(client, service, failure.task_id)
+    service = next((each for each in status.services if each.name == failure.service), None)
+    if service is not None:
+        try:
+            async with asyncio.timeout(_LOOK_SECONDS):
+                await _print_last_output(client, service, failure.task_id)
+        except (ClusterError, TimeoutError) as error:
+            say(f"  (cannot read its log: {str(error) or 'no answer'})")
     if failure.outcome:
         say(failure.outcome)
 
 
-async def _print_last_lines(client: Client, service: ServiceStatus, task_id: str) -> None:
-    lines = []
-    try:
-        async with asyncio.timeout(_LOOK_SECONDS):
-            async for batch in read_log(client, service, {"tail": str(_LOG_LINES)}, task_id):
-                lines += batch
-    except (ClusterError, TimeoutError) as error:
-        say(f"  (cannot read its log: {str(error) or 'no answer'})")
-    lines.sort(key=lambda line: line.timestamp)
-    _quote(line.text.decode(errors="replace") for line in lines[-_LOG_LINES:])
+async def _print_last_output(client: Client, service: ServiceStatus, task_id: str) -> None:
+    """Quote log and health check of a task; without an id, of one that runs."""
+    replicas = await list_replicas(client, Target([service]))
+    meant = (
+        each for each in replicas if (each.task_id == task_id if task_id else each.is_live)
+    )
+    replica = next(meant, None)
+    if replica is None or not replica.container_id:
+        return
+    async for lines in read_log(client, service, {"tail": str(_LOG_LINES)}, replica.task_id):
+        _quote(line.text.decode(errors="replace") for line in lines)
+    container = await client.get(f"/containers/{replica.container_id}/json", dict[str, Any])
+    checks = (container["State"].get("Health") or {}).get("Log")
+    if checks and checks[-1].get("ExitCode"):
+        say(f"Its last health check ended with status {checks[-1]['ExitCode']}.")
+        _quote(checks[-1].get("Output", "").splitlines()[-_LOG_LINES:])
 
 
 def _quote(lines: Iterable[str]) -> None:

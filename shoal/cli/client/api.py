@@ -26,6 +26,7 @@ Query = Mapping[str, str]
 
 class _ErrorBody(msgspec.Struct, frozen=True):
     message: str
+    refusals: tuple[str, ...] = ()
 
 
 class Client:
@@ -165,7 +166,8 @@ def _upgrade_request(
 
 def _error(status: int, content: bytes) -> ClusterError:
     try:
-        message = msgspec.json.decode(content, type=_ErrorBody).message
+        body = msgspec.json.decode(content, type=_ErrorBody)
+        message = "\n".join(body.refusals) or body.message
     except msgspec.MsgspecError:
         message = printable(content.decode(errors="replace")) or f"HTTP status {status}"
     return error_from_status(status, message)

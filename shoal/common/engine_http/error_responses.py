@@ -4,6 +4,7 @@
 """
 
 import errno
+from collections.abc import Sequence
 
 import msgspec
 from aiohttp import web
@@ -65,18 +66,20 @@ def disk_full_error(error: Exception) -> ClusterError | None:
     return ResourceExhausted(f"{where}no space left on device: free some on this host")
 
 
-def error_response(status: int, message: str) -> web.Response:
-    """Return a response with Docker's error body."""
+def error_response(status: int, message: str, refusals: Sequence[str] = ()) -> web.Response:
+    """Return a response with Docker's error body, whose message is one short line."""
+    listed = {"refusals": [printable(each) for each in refusals]} if refusals else {}
     return web.Response(
         status=status,
-        body=msgspec.json.encode({"message": printable(message)}) + b"\n",
+        body=msgspec.json.encode({"message": printable(message), **listed}) + b"\n",
         content_type="application/json",
     )
 
 
 def response_to(error: ClusterError) -> web.Response:
     """Return the response to a request that failed with this error."""
-    response = error_response(status_of(error), str(error))
+    refusals = error.refusals if isinstance(error, InvalidArgument) else ()
+    response = error_response(status_of(error), str(error), refusals)
     if isinstance(error, Unavailable) and error.retry_after is not None:
         response.headers["Retry-After"] = str(max(1, round(error.retry_after)))
     return response
