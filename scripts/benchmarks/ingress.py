@@ -20,9 +20,9 @@ from typing import Any
 from scripts.benchmarks.failover import leader_name
 from scripts.benchmarks.host import ROOT, TIMEOUT, Host, sandbox, wait_until
 from scripts.benchmarks.ingress_load import Chat, Load, ask, open_chat
-from shoal.common.background_loops import stoppable_group
 from shoal.common.http_client import public_tls_context
 from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
 
 WEB, CHAT, DRAINED = "web.trial.test", "chat.trial.test", "w2"
 COUNTS = {
@@ -48,7 +48,7 @@ class _Trial:
         self._hosts = {host.run.parent.name: host for host in hosts}
         self._addresses = [host.address for host in hosts]
         self._at, self._folder = hosts[0], folder
-        self._shoal("ingress", "on")
+        self._shoal("ingress", "on", "--traefik", "host")
         (folder / "ca.pem").write_text(self._shoal("ingress", "ca"))
         self._load = Load(public_tls_context(str(folder / "ca.pem")))
         self._deploy(0)
@@ -57,19 +57,18 @@ class _Trial:
         self, deploys: int, routes: int, websockets: int, rate: int
     ) -> dict[str, Any]:
         load, clients = self._load, self._addresses * _CLIENTS_PER_HOST
-        async with load.session() as session, stoppable_group() as group:
+        async with load.session() as session, asyncio.TaskGroup() as group:
             for name in (WEB, CHAT):
                 await self._until_answered(name, "0")
             chats = [
                 await open_chat(session, clients[number % len(clients)], CHAT)
                 for number in range(websockets)
             ]
-            for chat in chats:
-                group.start(load.keep_chatting(chat), name="websocket")
-            for address in clients:
-                group.start(load.keep_asking(address, WEB, len(clients) / rate), name="client")
+            work = [load.keep_asking(address, WEB, len(clients) / rate) for address in clients]
+            tasks = [group.create_task(one) for one in (*work, *map(load.keep_chatting, chats))]
             await self._disturb(deploys, routes, chats)
-            group.stop()
+            for task in tasks:
+                task.cancel()
         return {"deploys": deploys, "route_changes": routes, **self._result(chats)}
 
     async def _disturb(self, deploys: int, routes: int, chats: list[Chat]) -> None:
@@ -121,15 +120,25 @@ class _Trial:
 
     async def _change_route(self, name: str) -> None:
         """Give `chat` another second name, which also needs another certificate."""
-        label = f"{HOST_LABEL}={CHAT}:8000,{name}:8000"
-        words = ("service", "update", "--detach", "--label-add", label, "trial_chat")
-        await asyncio.to_thread(self._run, "docker", *words)
+        await asyncio.to_thread(self._set_hosts, f"{CHAT}:8000,{name}:8000")
         await self._until_answered(name, "0")
+
+    def _set_hosts(self, hosts: str) -> None:
+        service = self._at.ask("GET", "/services/trial_chat")
+        service["Spec"]["Labels"][HOST_LABEL] = hosts
+        path = f"/services/trial_chat/update?version={service['Version']['Index']}"
+        self._at.ask("POST", path, service["Spec"])
 
     def _drain(self) -> None:
         self._run("docker", "node", "update", "--availability", "drain", DRAINED)
         host = self._hosts[DRAINED]
-        wait_until(lambda: not host.ask("GET", "/containers/json"), f"{DRAINED} is empty")
+        # Its Traefik stays for a while, for the websockets that are open through it.
+        wait_until(
+            lambda: all(
+                PROXY_SERVICE in c["Names"][0] for c in host.ask("GET", "/containers/json")
+            ),
+            f"the app has left {DRAINED}",
+        )
         wait_until(lambda: self._at.running("trial_web") == 5, "all of web run again")
 
     def _kill_leader(self) -> None:
