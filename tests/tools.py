@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-_INSTALLED = Path(__file__).parents[1] / ".venv" / "tools" / "bin"
+_VENV = Path(__file__).parents[1] / ".venv"
 _DOCKER_PLUGINS = Path("/usr/libexec/docker/cli-plugins")
 
 
-def tool(name: str) -> Path:
+def tool(name: str, installed_in: str = "tools") -> Path:
     """Return the path of a program, or skip the test if this machine does not have it."""
-    for directory in (_INSTALLED, _DOCKER_PLUGINS, None):
+    for directory in (_VENV / installed_in / "bin", _DOCKER_PLUGINS, None):
         if found := shutil.which(name, path=directory):
             return Path(found)
     pytest.skip(f"needs {name}: install it, or install micromamba and run scripts/test")

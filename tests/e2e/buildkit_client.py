@@ -1,4 +1,4 @@
-"""The stock clients of BuildKit's protocol: buildx, and Compose, which calls it."""
+"""The stock clients of BuildKit's protocol: buildx and Compose."""
 
 import json
 import os
@@ -29,6 +29,7 @@ class BuildKitClient:
             "DOCKER_HOST": cluster.hosts[host]["docker_host"],
             "DOCKER_CONFIG": str(config),
             "BUILDKIT_PROGRESS": "plain",
+            "COMPOSE_BAKE": "false",  # Compose 2 then builds by itself; Compose 5 cannot
         }
 
     def run(
@@ -51,6 +52,11 @@ class BuildKitClient:
         done = self.run(self._buildx, *words, cwd=cwd)
         assert done.returncode == 0, done.stderr
         return done.stdout + done.stderr
+
+    def compose_build(self, file: Path) -> None:
+        """Run `docker compose build`, which must succeed."""
+        done = self.run(tool("docker-compose", "compose2"), "-f", file, "build")
+        assert done.returncode == 0, done.stdout + done.stderr
 
     def build(
         self, context: Path | str, tag: str, *flags: str

@@ -52,7 +52,7 @@ def test_what_was_built_runs_on_every_host(cluster: Cluster, tmp_path: Path) -> 
     client = BuildKitClient(cluster, "m2", tmp_path)
     for page in ("first", "second"):
         (source / "page").write_text(f"{page}\n")
-        client.buildx("bake", "--file=stack.yaml", cwd=tmp_path)
+        client.compose_build(tmp_path / "stack.yaml")
         cluster.docker(
             "m2", "stack", "deploy", "-d=false", "-c", str(tmp_path / "stack.yaml"), "source"
         )
