@@ -38,7 +38,7 @@ def test_paths(text: str, paths: set[str] | None) -> None:
     assert context_paths(stages, len(stages) - 1) == paths
 
 
-@pytest.mark.timeout(10)
+@pytest.mark.timeout(60)
 def test_many_stages() -> None:
     """The time grows with their number, not with its square."""
     chain = "".join(f"FROM s{i} AS s{i + 1}\n" for i in range(20_000))

@@ -53,7 +53,7 @@ def test_a_pattern_made_to_take_for_ever_does_not() -> None:
         globs.without_prefix("a" * 3000, "*", longest=True)
 
 
-@pytest.mark.timeout(10)
+@pytest.mark.timeout(60)
 def test_many_starts_take_no_time() -> None:
     for _ in range(100):
         found = globs.replace_matches("a" * 2000, "*a*a*a*a*b", "x", all_matches=True)

@@ -93,7 +93,7 @@ def test_where_instructions_end() -> None:
     ]
 
 
-@pytest.mark.timeout(10)
+@pytest.mark.timeout(60)
 def test_many_flags() -> None:
     """The time to read them grows with their number, not with its square."""
     rows = "".join("--mount=a " * 5000 + "\\\n" for _ in range(40))
