@@ -8,6 +8,7 @@ Copies of build contexts are kept in the same way, as caches of another kind.
 
 import asyncio
 import shutil
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from datetime import datetime, timedelta
@@ -61,6 +62,7 @@ class _Cache:
         self.record = record
         self.users = 0
         self.is_shared = False
+        self._saving = threading.Lock()  # steps that share the cache may end at once
 
     @property
     def files(self) -> Path:
@@ -69,7 +71,8 @@ class _Cache:
     def save(self) -> None:
         """Store the record. On a full disk the previous one stays, which does no harm."""
         try:
-            state_files.replace(self.directory / _RECORD, msgspec.json.encode(self.record))
+            with self._saving:
+                state_files.replace(self.directory / _RECORD, msgspec.json.encode(self.record))
         except OSError as error:
             _log.warning("cache record not stored", path=str(self.directory), reason=str(error))
 

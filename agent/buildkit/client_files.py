@@ -13,6 +13,7 @@ from agent.buildkit.directory_copy import update_copy
 from agent.buildkit.kept_contexts import KeptContexts
 from agent.buildkit.progress import BuildProgress
 from agent.dockerfile.context_paths import absolute
+from shoal.model.dockerignore import clean_patterns
 from shoal.model.errors import InvalidArgument
 
 _IGNORED = ".dockerignore"
@@ -85,7 +86,7 @@ class ClientDirectory:
             root = self._target / "ignored"
             await receive_texts(source, (_IGNORED,), root)
             text = await asyncio.to_thread(context.read_text, root, _IGNORED)
-            self._exclude = ignored_patterns(text)
+            self._exclude = clean_patterns((text or "").splitlines())
         sending = source.session.directory(source.name, only=only, exclude=self._exclude)
         with progress.internal_step(self._title), progress.transfer(source.name) as count:
             async with sending as transfer:
@@ -105,9 +106,3 @@ async def receive_texts(source: LocalSource, names: Sequence[str], root: Path) -
                 f"{' and '.join(names)} are larger than {_MAX_TEXT_SIZE} bytes"
             )
         await update_copy(root, (), files, transfer)
-
-
-def ignored_patterns(text: str | None) -> list[str]:
-    """Return the patterns of a `.dockerignore`, as the client takes them."""
-    lines = [line.strip() for line in (text or "").splitlines()]
-    return [line for line in lines if line and not line.startswith("#")]

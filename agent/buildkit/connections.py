@@ -102,6 +102,7 @@ class Sessions:
 
         async def pipe(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             server.close()  # the channel connects once: there is only one client behind it
+            socket.unlink(missing_ok=True)  # now, in case the agent dies
             try:
                 await copy_both_ways(client, _ToChannel(reader, writer), upgraded=True)
             finally:

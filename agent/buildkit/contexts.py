@@ -13,7 +13,6 @@ from agent.building.source_reader import Origin
 from agent.buildkit.client_files import (
     ClientDirectory,
     LocalSource,
-    ignored_patterns,
     receive_texts,
 )
 from agent.buildkit.client_session import ClientSession
@@ -25,6 +24,7 @@ from agent.buildkit.options import Options
 from agent.buildkit.progress import BuildProgress
 from agent.buildkit.remote_sources import NO_POLICIES, POLICY_SUFFIX, UPLOAD, fetch_source
 from shoal.common.masked_urls import mask_passwords
+from shoal.model.dockerignore import clean_patterns
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.numbers import parse_bool
 
@@ -68,7 +68,7 @@ class BuildInput:
             self._work / "context",
             self._progress,
             title="[internal] load build context",
-            exclude=None if ignored is None else ignored_patterns(ignored),
+            exclude=None if ignored is None else clean_patterns(ignored.splitlines()),
         )
         name = posixpath.normpath(self._options.dockerfile)
         return Context(files=files, dockerfile=text, name=name)

@@ -35,6 +35,7 @@ _CAPABILITIES = (
     "frontend.inputs",
     "reference.output",
     "gateway.evaluate",
+    "gc.freespacefilter",
     # For the graphs that `definitions.remote_source_of` reads.
     *("readfile", "statfile", "constraints", "platform", "meta.description", "file.base"),
     *("source.http", "source.git", "source.git.fullurl", "source.git.keepgitdir"),

@@ -15,17 +15,28 @@ Matched = tuple[bool, ...]
 """For each pattern, whether it matches a path or a directory above it."""
 
 
+def clean_patterns(lines: Iterable[str]) -> list[str]:
+    """Return the patterns of some lines as relative paths: buildx matches no others."""
+    found = []
+    for line in lines:
+        text = line.strip()
+        mark = "!" if text.startswith("!") else ""
+        pattern = posixpath.normpath(text.removeprefix(mark).strip()).lstrip("/")
+        if text and pattern and not text.startswith("#"):
+            escape = "\\" if pattern.startswith(("!", "#")) else ""
+            found.append(mark + escape + pattern)
+    return found
+
+
 class IgnorePatterns:
     """The patterns of some lines. The last matching one decides; `!` includes a path again."""
 
     def __init__(self, lines: Iterable[str]) -> None:
         self._patterns: list[tuple[PathPattern, bool]] = []
-        for line in lines:
-            text = line.strip()
+        for text in clean_patterns(lines):
             is_exception = text.startswith("!")
-            pattern = posixpath.normpath(text[is_exception:].strip()).lstrip("/")
-            if text and not text.startswith("#") and len(pattern) <= _MAX_PATTERN_LENGTH:
-                self._patterns.append((PathPattern(pattern), is_exception))
+            if len(text) - is_exception <= _MAX_PATTERN_LENGTH:
+                self._patterns.append((PathPattern(text[is_exception:]), is_exception))
         self.has_exceptions = any(is_exception for _, is_exception in self._patterns)
 
     def __len__(self) -> int:

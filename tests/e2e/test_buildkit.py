@@ -26,7 +26,10 @@ def test_an_image_and_its_progress(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text(DOCKERFILE)
-    (tmp_path / ".dockerignore").write_text("# no rubbish\n*.tmp\n")
+    (tmp_path / ".dockerignore").write_text(
+        "# no rubbish\n*.tmp\n/.env\n./deep/\n! /deep/empty\n"
+    )
+    (tmp_path / ".env").write_text("secret")
     (tmp_path / "rubbish.tmp").write_text("1")
     (tmp_path / "größe").write_text("x" * 3_000_000)
     (tmp_path / "deep").mkdir()
@@ -103,12 +106,11 @@ def test_services_that_share_a_directory_and_build_on_each_other(
     }
     (tmp_path / "compose.yaml").write_text(json.dumps({"services": services}))
     if program == "bake":
-        client.buildx("bake", cwd=tmp_path)
+        printed = client.run(tool("docker-compose"), "build", "--print", cwd=tmp_path)
+        (tmp_path / "bake.json").write_text(printed.stdout)  # what Compose 5 gives to buildx
+        client.buildx("bake", "--file=bake.json", cwd=tmp_path)
     else:
-        if "v0.0.0" in client.buildx("version"):
-            pytest.skip("Compose refuses this buildx, which was built without its version")
-        done = client.run(tool("docker-compose"), "build", cwd=tmp_path)
-        assert done.returncode == 0, done.stderr
+        client.compose_build(tmp_path / "compose.yaml")
     assert host.docker("m1", "run", "--rm", "kit:two", "cat", "/1", "/2") == program * 2
 
 

@@ -230,5 +230,6 @@ def test_a_running_command_has_no_secret_on_disk_and_leaves_no_mount(
     eventually(lambda: list((state / "tmp").iterdir()), lambda left: not left)
     assert host.docker("m1", "ps", "-aq") == ""
     assert host.docker("m1", "images", "-q", "run:3") == ""
+    assert not list(host.run_directory("m1").glob("buildkit/session*"))
     host.docker("m1", "builder", "prune", "-f")
     assert list((state / "build-caches").iterdir()) == []

@@ -98,6 +98,7 @@ def test_steps_that_no_image_needs_are_build_cache(
         "FROM busybox\nCOPY Dockerfile /left\nENV a=b\nCOPY no /\n"
     )
     assert client.build(tmp_path, "stages:5").returncode != 0
+    client.buildx("prune", "-f", "--max-used-space=10gb")
     usage = client.buildx("du", "--verbose")
     assert "in /left" in usage
     assert "local source for context" in usage
