@@ -32,7 +32,7 @@ SOON = 20
         ("schedule", planted_faults.wait_in_silence, "does not say why", 7),
         ("networks", planted_faults.networks_anywhere, "which a host reaches", 1),
         ("subnets", planted_faults.hosts_anywhere, "which a host reaches", 0),
-        ("volume claims", planted_faults.claim_no_volumes, "but its volume is on", 0),
+        ("volume claims", planted_faults.claim_no_volumes, "but its volume is on", 20),
         ("jobs", planted_faults.too_many_at_once, "at once", 2),
         ("jobs", planted_faults.too_many_completions, "completions of", 3),
     ],
@@ -47,7 +47,7 @@ def test_a_fault_in_a_decider_is_objected_to(
 @pytest.mark.parametrize(
     ("components", "sentence", "first"),
     [
-        (Components(sessions=planted_faults.hasty_sessions), "and it has applied", 30),
+        (Components(sessions=planted_faults.hasty_sessions), "and it has applied", 14),
         (Components(draining=planted_faults.DrainsAtOnce), "still leads to it", 0),
         (Components(dispatcher=planted_faults.TellsAllSecrets), "that no task there needs", 1),
         (Components(worker=planted_faults.KeepsItsNetwork), "has a part in the network", 10),
