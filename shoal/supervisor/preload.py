@@ -26,6 +26,8 @@ SHARED_MODULES = (
     "shoal.common.engine_http.shared_filters",
     "shoal.common.engine_http.reverse_proxy",
     "shoal.common.engine_http.server",
+    "shoal.common.http_client",
+    "shoal.common.proxies",
     "shoal.common.random_values",
     "shoal.common.supervisor_client",
     "shoal.common.join_token",
@@ -53,6 +55,7 @@ SHARED_MODULES = (
     "shoal.model.validate.mounts",
     "shoal.model.validate.network",
     "shoal.model.validate.node",
+    "shoal.model.volume_locations",
 )
 """These import all that both programs need (`tests/architecture/test_shared_modules.py`)."""
 _CERTIFICATE_VARIABLES = ("SSL_CERT_FILE", "SSL_CERT_DIR")
