@@ -26,6 +26,7 @@ from shoal.cli.compose.project import STDIN, Project, ProjectOptions
 from shoal.cli.watch.rules import watch_rules
 from shoal.cli.watch.watcher import Deployment, Running, watch
 from shoal.model.app_api import APPS_PATH, DeployRequest, Plan, Verdict
+from shoal.model.ingress.api import INGRESS_PATH, IngressStatus
 
 _SWITCHES = {
     "--no-deps": "leave out what the named services depend on",
@@ -47,7 +48,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="[SERVICE=]NAME",
         help="serve it at https://NAME; kept for later deploys, until --host none",
     )
-    add("--email", default="", help="for Let's Encrypt, if this deploy switches the ingress on")
+    add("--email", default="", help="get certificates from Let's Encrypt, under its terms")
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--dry-run", action="store_true", help="only say what would change")
     mode.add_argument("--watch", action="store_true", help="then follow develop.watch")
@@ -123,10 +124,7 @@ async def _build_and_apply(
                 display.note("The image has no EXPOSE, so the app gets no address.")
         images = {service: image.name for service, image in built.items()}
         request = replace(request, document=project.document, images=images, unbuilt=())
-        verdict = await rollout.apply(request, display)
-        return await rollout.verify(
-            verdict, display, timeout=arguments.timeout, names=names, email=arguments.email
-        )
+        return await rollout.run(request, display, names, arguments.email)
 
 
 def _publishes_exposed_ports(project: Project) -> bool:
@@ -146,6 +144,9 @@ async def _dry_run(client: Client, project: Project, arguments: argparse.Namespa
     for notice in plan.notices:
         say(notice)
     print_changes(plan.changes)
+    has_host = any(HOST_KEY in service for service in project.services.values())
+    if has_host and not (await client.get(INGRESS_PATH, IngressStatus)).configured:
+        print("The ingress would be switched on, and take ports 80 and 443 of every host.")
     print("This was a dry run: nothing was built or changed.")
     return 1 if any(change.unplaced for change in plan.changes) else 0
 

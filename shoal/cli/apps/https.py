@@ -3,6 +3,8 @@
 import asyncio
 from collections.abc import Collection
 
+from msgspec.structs import replace
+
 from shoal.cli.apps.display import Display
 from shoal.cli.client.api import Client
 from shoal.cli.ingress.switch import switch_on
@@ -24,25 +26,27 @@ _CERTIFICATE_SECONDS = 60
 
 async def ensure_ingress(
     client: Client, specs: Collection[ServiceSpec], email: str, display: Display
-) -> bool:
-    """Switch the ingress on if it was never configured; return whether it serves `specs`.
+) -> IngressStatus | None:
+    """Switch the ingress on if it was never configured; None if it serves none of `specs`.
 
     `traefik.*` labels alone switch nothing on: they may be for a Traefik of the user's own.
     """
     if not any(map(urls_of, specs)):
         if email:
             display.note("--email is not used: no service has a host name (see --host)")
-        return False
+        return None
     status = await client.get(INGRESS_PATH, IngressStatus)
     if status.on:
+        if email and not status.spec.email:
+            return await switch_on(client, replace(status.spec, email=email))
         if email not in ("", status.spec.email):
             display.note(
                 f"The ingress keeps its email. Change it: shoal ingress on --email {email}"
             )
-        return True
+        return status
     if not email and not any(HOST_LABEL in spec.labels for spec in specs):
         display.note("To have Shoal serve the traefik.* labels: shoal ingress on")
-        return False
+        return None
     if status.configured:
         raise FailedPrecondition(
             "the ingress was switched off, so no host name answers: run shoal ingress on"
@@ -53,7 +57,7 @@ async def ensure_ingress(
     display.update(Progress(kind="ingress", name="", state="Running", done=True))
     addresses = ", ".join(host.address for host in status.hosts[:10])
     display.note(f"Let host names lead to any of the hosts ({addresses}) in the DNS.")
-    return True
+    return status
 
 
 async def await_certificates(

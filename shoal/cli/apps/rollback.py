@@ -45,5 +45,4 @@ async def _main(client: Client, arguments: argparse.Namespace) -> int:
 async def _roll_back(rollout: Rollout, arguments: argparse.Namespace) -> Verdict:
     request = RollbackRequest(version=arguments.version, timeout=arguments.timeout)
     with open_display(f"Rolling back {rollout.app}", arguments.progress) as display:
-        verdict = await rollout.apply(request, display)
-        return await rollout.verify(verdict, display, timeout=arguments.timeout)
+        return await rollout.run(request, display)

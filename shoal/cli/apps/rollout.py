@@ -3,23 +3,22 @@
 import argparse
 import asyncio
 import math
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from functools import partial
 
 import msgspec
-from msgspec.structs import replace
 
-from shoal.cli.apps.answers import DEFAULT_SECONDS, await_answer
 from shoal.cli.apps.display import Display
-from shoal.cli.apps.https import await_certificates, ensure_ingress
-from shoal.cli.apps.targets import app_status, service_spec
+from shoal.cli.apps.verification import verify
 from shoal.cli.client.api import Client
+from shoal.cli.client.command import first_error
 from shoal.model.app_api import (
     APPS_PATH,
     KEEP_ALIVE_SECONDS,
     DeployEvent,
     DeployRequest,
+    Progress,
     RollbackRequest,
-    ServiceFailure,
     Verdict,
 )
 from shoal.model.errors import Unavailable
@@ -63,20 +62,37 @@ class Rollout:
         self.client = client
         self.app = app
         self.has_begun = False
-        self._last_heard = 0.0
+        self._seen: set[Progress] = set()
+        self._give_up_at = math.inf
 
-    async def apply(
-        self, request: DeployRequest | RollbackRequest, display: Display
+    async def run(
+        self,
+        request: DeployRequest | RollbackRequest,
+        display: Display,
+        names: Collection[str] = (),
+        email: str = "",
     ) -> Verdict:
-        """Return the manager's verdict. If the manager is lost, the request is sent again."""
+        """Return the verdict. Of the services, `names` must answer; by default all."""
+        verdict = await self._retrying(partial(self._follow, request, display), display)
+        if not verdict.succeeded:
+            return verdict
+        step = partial(verify, self.client, verdict, display, request.timeout, names, email)
+        return await self._retrying(step, display)
+
+    async def _retrying(
+        self, step: Callable[[], Awaitable[Verdict]], display: Display
+    ) -> Verdict:
+        """Begin a step again while the manager restarts or the cluster elects a leader."""
         clock = asyncio.get_running_loop().time
-        self._last_heard, last_reason = clock(), ""
+        self._give_up_at, last_reason = math.inf, ""
         while True:
             try:
-                return await self._follow(request, display)
+                with first_error():
+                    return await step()
             except Unavailable as error:
                 self.has_begun = True
-                if clock() - self._last_heard > _RECONNECT_SECONDS:
+                self._give_up_at = min(self._give_up_at, clock() + _RECONNECT_SECONDS)
+                if clock() > self._give_up_at:
                     raise
                 if str(error) != last_reason:
                     display.note(f"Trying again: {error}")
@@ -94,59 +110,23 @@ class Rollout:
         async with self.client.stream("POST", path, body=request) as chunks:
             self.has_begun = True
             while chunk := await _next_chunk(chunks):
-                self._last_heard = asyncio.get_running_loop().time()
                 *lines, rest = (rest + chunk).split(b"\n")
                 for line in lines:
                     event = msgspec.json.decode(line, type=DeployEvent)
                     if event.verdict is not None:
                         return event.verdict
                     if event.progress is not None:
+                        self._note_progress(event.progress)
                         display.update(event.progress)
                     if event.notice:
                         display.note(event.notice)
         raise Unavailable(f"the manager at {self.client.url} has stopped answering")
 
-    async def verify(
-        self,
-        verdict: Verdict,
-        display: Display,
-        *,
-        timeout: int,
-        names: Collection[str] = (),
-        email: str = "",
-    ) -> Verdict:
-        """Return the verdict after asking the services `names`, by default all."""
-        if not verdict.succeeded:
-            return verdict
-        client, wanted = self.client, {name.replace(".", "-") for name in names}
-        services = [
-            each for each in verdict.status.services if not wanted or each.name in wanted
-        ]
-        specs = [await service_spec(client, each) for each in services]
-        if await ensure_ingress(client, specs, email, display):
-            await await_certificates(client, specs, display)
-        async with asyncio.TaskGroup() as group:
-            waits = {
-                each.name: group.create_task(
-                    await_answer(client, each, timeout or DEFAULT_SECONDS, display),
-                    name=each.name,
-                )
-                for each in services
-                if each.running and each.state not in ("completed", "scheduled")
-            }
-        verdict = replace(verdict, status=await app_status(client, self.app))
-        advice = "Does it listen on 0.0.0.0, at the port that the project or the image names?"
-        failures = tuple(
-            ServiceFailure(service=name, message=wait.result(), outcome=advice)
-            for name, wait in waits.items()
-            if wait.result()
-        )
-        if not failures:
-            return verdict
-        summary = f"{self.app} does not answer, and was not rolled back."
-        if verdict.status.version > 1:
-            summary += f" To go back: shoal rollback {self.app}"
-        return replace(verdict, succeeded=False, summary=summary, failures=failures)
+    def _note_progress(self, progress: Progress) -> None:
+        """Only news extends the patience: a manager may fail at the same place each time."""
+        if progress not in self._seen:
+            self._seen.add(progress)
+            self._give_up_at = math.inf
 
 
 async def _next_chunk(chunks: AsyncIterator[bytes]) -> bytes:

@@ -1,0 +1,86 @@
+"""The client's side of a deploy, against a server that plays a manager in trouble."""
+
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+
+import pytest
+from aiohttp import web
+
+from shoal.cli.apps.display import PlainDisplay
+from shoal.cli.apps.https import ensure_ingress
+from shoal.cli.apps.rollout import Rollout
+from shoal.cli.client.api import Client
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.server import EngineServer
+from shoal.model.app_api import APPS_PATH, AppStatus, DeployEvent, DeployRequest, Verdict
+from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.ingress.api import INGRESS_PATH, IngressStatus
+from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.spec.service import ServiceSpec
+
+
+@pytest.fixture
+def router() -> Router:
+    return Router()
+
+
+@pytest.fixture
+async def client(
+    router: Router, tmp_path_factory: pytest.TempPathFactory
+) -> AsyncIterator[Client]:
+    path = tmp_path_factory.mktemp("api") / "socket"
+    async with EngineServer(router) as server, aclosing(Client("m1", str(path))) as opened:
+        await server.serve_unix(path)
+        yield opened
+
+
+def answer(router: Router, method: str, path: str, *answers: object) -> None:
+    remaining = iter(answers)
+
+    async def respond(call: Call) -> web.StreamResponse:
+        if isinstance(value := next(remaining), Exception):
+            raise value
+        stream = await call.stream("application/json")
+        await stream.json(value)
+        return stream.response
+
+    router.add(method, path, respond)
+
+
+async def test_a_deploy_outlasts_a_lost_manager(client: Client, router: Router) -> None:
+    status = AppStatus(name="shop")
+    verdict = Verdict(succeeded=True, changed=True, summary="it runs", status=status)
+    answer(
+        router, "POST", f"{APPS_PATH}/shop/deploy", DeployEvent(), DeployEvent(verdict=verdict)
+    )
+    answer(router, "GET", f"{APPS_PATH}/shop", Unavailable("no leader"), status)
+    assert (
+        await Rollout(client, "shop").run(DeployRequest(document={}), PlainDisplay()) == verdict
+    )
+
+
+async def test_every_refusal_arrives_on_its_line(client: Client, router: Router) -> None:
+    refusals = [f"key {number}: {'x' * 200}" for number in range(30)]
+    answer(router, "POST", f"{APPS_PATH}/shop/deploy", InvalidArgument.listing(refusals))
+    rollout = Rollout(client, "shop")
+    with pytest.raises(InvalidArgument) as error:
+        await rollout.run(DeployRequest(document={}), PlainDisplay())
+    assert str(error.value).splitlines() == refusals
+    assert not rollout.has_begun
+
+
+async def test_the_ingress_is_not_switched_on_unasked(client: Client, router: Router) -> None:
+    answer(
+        router,
+        "GET",
+        INGRESS_PATH,
+        IngressStatus(on=False),
+        IngressStatus(on=False, configured=True),
+    )
+    labels = {"traefik.enable": "true", "traefik.http.routers.a.rule": "Host(`a.test`)"}
+    own_proxy = ServiceSpec(name="a", labels=labels)
+    assert await ensure_ingress(client, [own_proxy], "", PlainDisplay()) is None
+    named = ServiceSpec(name="a", labels={HOST_LABEL: "a.test"})
+    with pytest.raises(FailedPrecondition, match="was switched off"):
+        await ensure_ingress(client, [named], "", PlainDisplay())
