@@ -15,6 +15,7 @@ from shoal.cli.build.events import BuildEvent
 from shoal.cli.build.image_build import ImageBuild
 from shoal.cli.build.settings import BuildSettings, build_settings
 from shoal.cli.client.api import Client
+from shoal.cli.client.docker_config import DockerConfig
 from shoal.cli.compose.key_paths import WrongValue
 from shoal.cli.compose.project import Project
 from shoal.model.errors import InvalidArgument
@@ -54,8 +55,14 @@ async def build_services(
     wanted = [name for name in names if "build" in project.services[name]]
     ids: dict[str, str] = {}
     built = {}
+    proxies = DockerConfig.load(project.environment).proxy_variables(client.url)
     for name, own in plan_builds(project, wanted).items():
-        settings = replace(own, no_cache=own.no_cache or no_cache, pull=own.pull or pull)
+        settings = replace(
+            own,
+            args={**proxies, **own.args},
+            no_cache=own.no_cache or no_cache,
+            pull=own.pull or pull,
+        )
         ids[name] = await ImageBuild(
             client, project, name, settings, partial(report, name)
         ).run(ids)

@@ -1,4 +1,4 @@
-"""Reads what the docker CLI keeps in `~/.docker`: contexts and registry credentials."""
+"""Reads what the docker CLI keeps in `~/.docker`: contexts, proxies and logins."""
 
 import base64
 import hashlib
@@ -23,11 +23,20 @@ class _Login(RegistryAuth, frozen=True, kw_only=True):
     auth: str = ""
 
 
+class _Proxies(Struct, frozen=True, rename="camel"):
+    http_proxy: str = ""
+    https_proxy: str = ""
+    ftp_proxy: str = ""
+    no_proxy: str = ""
+    all_proxy: str = ""
+
+
 class _ConfigFile(Struct, frozen=True, rename="camel"):
     auths: dict[str, _Login] = {}
     creds_store: str = ""
     cred_helpers: dict[str, str] = {}
     current_context: str = ""
+    proxies: dict[str, _Proxies] = {}
 
 
 class _ContextEndpoint(Struct, frozen=True):
@@ -71,6 +80,12 @@ class DockerConfig:
             certificates=contexts / "tls" / key / "docker",
             skip_verify=endpoints["docker"].skip_verify,
         )
+
+    def proxy_variables(self, host: str) -> dict[str, str]:
+        """Return `http_proxy`, `HTTP_PROXY` and the like for builds on the host at this URL."""
+        proxies = self._file.proxies
+        given = msgspec.structs.asdict(proxies.get(host, proxies.get("default", _Proxies())))
+        return {name: url for key, url in given.items() if url for name in (key, key.upper())}
 
     async def credentials(self, address: str) -> RegistryAuth | None:
         """Return what `docker login` has stored for a registry, by its name or URL."""

@@ -17,6 +17,7 @@ from shoal.cli.build.services import plan_builds
 from shoal.cli.build.settings import BuildSettings
 from shoal.cli.build.solve_request import solve_request
 from shoal.cli.build.ssh_service import SshService, ssh_agents
+from shoal.cli.client.docker_config import DockerConfig
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from tests.project_files import project_of, write_files
 
@@ -164,3 +165,18 @@ async def test_a_builder_can_use_a_key_but_not_read_it(work: Path) -> None:
 async def test_ssh_without_a_key(work: Path, entry: str, sentence: str) -> None:
     with pytest.raises(FailedPrecondition, match=sentence):
         await ssh_agents([entry.format(work)], {}, work).__aenter__()
+
+
+@pytest.mark.parametrize(
+    ("host", "proxies"),
+    [
+        ("ssh://b", {"HTTP_PROXY": "http://p.test", "http_proxy": "http://p.test"}),
+        ("ssh://a", {"NO_PROXY": "a.test", "no_proxy": "a.test"}),
+    ],
+)
+def test_proxies_of_the_docker_cli(tmp_path: Path, host: str, proxies: dict[str, str]) -> None:
+    (tmp_path / "config.json").write_text(
+        '{"proxies": {"default": {"httpProxy": "http://p.test"},'
+        ' "ssh://a": {"noProxy": "a.test"}}}'
+    )
+    assert DockerConfig(tmp_path).proxy_variables(host) == proxies
