@@ -24,7 +24,7 @@ from shoal.model.objects import (
     ServiceVersion,
     Task,
 )
-from shoal.model.states import NodeRole
+from shoal.model.states import NodeRole, NodeState
 
 K = TypeVar("K", bound=KeyedObject)
 
@@ -152,6 +152,17 @@ def ingress_of(view: View) -> Network | None:
     """Return the ingress network; None if it was removed."""
     there = (one for one in view.networks() if one.spec.ingress and not one.pending_delete)
     return next(there, None)
+
+
+def nodes_without_image_sharing(view: View) -> list[Node]:
+    """Return the hosts that are up and get images from registries only."""
+    return [
+        node
+        for node in view.nodes()
+        if node.description is not None
+        and node.state is not NodeState.DOWN
+        and not node.shares_images
+    ]
 
 
 def managers_in(view: View) -> dict[NodeID, str]:

@@ -79,7 +79,7 @@ class AppHandlers:
 
     async def rollback(self, call: Call) -> web.StreamResponse:
         request = await call.body(RollbackRequest)
-        target = await self._deployer.version(call.parts["app"], request.version)
+        target = await self._deployer.version(call.parts["app"], request)
         return await self._roll_out(call, target, request.timeout)
 
     async def mark_failed(self, call: Call) -> web.StreamResponse:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from manager.apps.images import image_registry
 from manager.apps.planner import ServiceStep, service_change
 from manager.apps.versions import ENGINE_API, stored_versions
 from manager.control.credentials import registry_auth_of, seal_registry_auth
@@ -38,25 +39,42 @@ class AppWriter:
 
     async def apply(self, step: ServiceStep) -> None:
         """Give a service its spec and its credentials."""
-        sealer = self._operations.sealer
 
         def decide() -> Change | None:
             present = self._memory.service_named(step.spec.name)
             changed = service_change(
                 self._memory, step.spec, self._clock.now(), self._operations.ids
             )
-            service = changed or present
-            if service is not None and step.credentials not in (
-                "",
-                registry_auth_of(sealer, service),
-            ):
-                sealed = seal_registry_auth(sealer, service.id, step.credentials)
-                changed = replace(service, registry_auth=sealed)
-            if changed is None:
-                return None
-            return Create(changed) if present is None else Update(changed)
+            return self._with_credentials(step, present, changed or present)
 
         await self._write(decide)
+
+    async def restore_credentials(self, step: ServiceStep) -> None:
+        """Give a service that was rolled back the credentials for its earlier image."""
+
+        def decide() -> Change | None:
+            present = self._memory.service_named(step.spec.name)
+            return self._with_credentials(step, present, present)
+
+        await self._write(decide)
+
+    def _with_credentials(
+        self, step: ServiceStep, present: Service | None, wanted: Service | None
+    ) -> Change | None:
+        """Agents send a service's credentials to whichever registry its image names."""
+        if wanted is None:
+            return None
+        sealer, registry = self._operations.sealer, image_registry(wanted.spec)
+        header = step.credentials if registry == image_registry(step.spec) else ""
+        if step.before is not None and registry == image_registry(step.before.spec):
+            header = header or registry_auth_of(sealer, step.before)
+        if header != registry_auth_of(sealer, wanted):
+            wanted = replace(
+                wanted, registry_auth=seal_registry_auth(sealer, wanted.id, header)
+            )
+        if wanted is present:
+            return None
+        return Create(wanted) if present is None else Update(wanted)
 
     async def remove(self, service: Service) -> None:
         """Remove a service, if it is still there."""

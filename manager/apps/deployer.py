@@ -10,8 +10,9 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from manager.apps.external_volumes import missing_volumes
 from manager.apps.forecast import forecast
-from manager.apps.images import AskAgent, ImagePinner
+from manager.apps.images import AskAgent, ImagePinner, with_credentials
 from manager.apps.planner import DeployPlan, ObjectStep, Planner
 from manager.apps.rollout import Rollout
 from manager.apps.target import Target, project_target, version_target
@@ -24,13 +25,15 @@ from manager.store.tables import Tables
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.uninterrupted import uninterrupted
-from shoal.model.app_api import DeployRequest, Plan
+from shoal.model.app_api import DeployRequest, Plan, RollbackRequest
 from shoal.model.apps import AppVersion, VersionState
 from shoal.model.changes import Group, Update
+from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Config, Network, Secret
 
 MAX_TIMEOUT = 7 * 24 * 3600
+_REPORT_SECONDS = 4
 _BATCH_BYTES = 500 << 10
 _BATCH_OBJECTS = 200
 """With up to three versions, this much fits into one transaction."""
@@ -52,12 +55,27 @@ class Deployer:
         )
         await self._operations.barrier.wait()
         pinner = ImagePinner(self._memory, self._operations.me, self._ask_agent, request)
-        return await pinner.pinned(project_target(self._memory, spec, request))
+        target = await self._with_volumes_checked(project_target(self._memory, spec, request))
+        return with_credentials(await pinner.pinned(target), request.credentials)
 
-    async def version(self, app: str, number: int) -> Target:
+    async def _with_volumes_checked(self, target: Target) -> Target:
+        """A host reports a volume that was just created with its next heartbeat."""
+        app = target.app
+        wait = heartbeat_interval(self._memory.cluster()).total_seconds() + _REPORT_SECONDS
+        deadline = self._clock.monotonic() + wait
+        while True:
+            refusals, notices = missing_volumes(self._memory, app)
+            if not refusals:
+                return replace(target, app=replace(app, notices=(*app.notices, *notices)))
+            if self._clock.monotonic() > deadline:
+                raise InvalidArgument.listing(refusals)
+            await asyncio.sleep(1)
+
+    async def version(self, app: str, request: RollbackRequest) -> Target:
         """Return what a rollback asks for."""
         await self._operations.barrier.wait()
-        return version_target(self._memory, rollback_version(self._memory, app, number))
+        version = rollback_version(self._memory, app, request.version)
+        return with_credentials(version_target(self._memory, version), request.credentials)
 
     async def mark_failed(self, app: str, number: str) -> None:
         """Note that a version does not work although its tasks run, for later rollbacks."""

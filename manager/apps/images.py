@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from manager.apps.target import Target
 from manager.compose.app_spec import AppService
-from manager.view import View, managers_in
+from manager.view import View, managers_in, nodes_without_image_sharing
 from shoal.model.app_api import DeployRequest
 from shoal.model.apps import short_name
 from shoal.model.defaults import image_of
@@ -21,7 +21,7 @@ from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavaila
 from shoal.model.ids import NodeID
 from shoal.model.json_names import SwarmJSON
 from shoal.model.reference import Reference, parse_reference
-from shoal.model.registry_auth import auth_for, encode_auth
+from shoal.model.registry_auth import RegistryAuth, auth_for, encode_auth
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, Platform
 from shoal.model.states import NodeState
@@ -73,12 +73,18 @@ class ImagePinner:
         self._ask_agent = ask
         self._request = request
         self._slots = asyncio.Semaphore(_AT_ONCE)
-        self._credentials: dict[str, str] = {}
+        self._built: set[str] = set()
         self._notices: list[str] = []
         self._refusals: list[str] = []
 
     async def pinned(self, target: Target) -> Target:
-        """Return the target with digests and credentials, or raise which images are missing."""
+        """Return the target with digests, or raise which images are missing."""
+        # By the image's name: other services may name what one service builds.
+        keys = {
+            key.replace(".", "-") for key in (*self._request.images, *self._request.unbuilt)
+        }
+        specs = (service.spec for service in target.app.services.values())
+        self._built = {image_of(spec) for spec in specs if short_name(spec) in keys}
         async with asyncio.TaskGroup() as group:
             tasks = {
                 name: group.create_task(self._pinned(service), name=f"pin image of {name}")
@@ -91,13 +97,12 @@ class ImagePinner:
             services={name: task.result() for name, task in tasks.items()},
             notices=(*target.app.notices, *sorted(self._notices)),
         )
-        return replace(target, app=app, credentials=self._credentials)
+        return replace(target, app=app)
 
     async def _pinned(self, service: AppService) -> AppService:
         spec = service.spec
         try:
             reference = parse_reference(image_of(spec)).tagged()
-            self._credentials[spec.name] = self._header(reference)
             async with self._slots:
                 return replace(
                     service, spec=_with_pin(spec, await self._pin(service, reference))
@@ -111,12 +116,13 @@ class ImagePinner:
     async def _pin(self, service: AppService, reference: Reference) -> _Pin:
         name, policy = short_name(service.spec), service.pull_policy
         running, as_named = self._running(service.spec, reference), _Pin(reference.familiar)
-        if name in self._request.unbuilt:
+        if image_of(service.spec) in self._built:
+            self._check_sharing()
+            if not self._request.unbuilt:
+                return await self._describe(self._me, reference)
             if running is not None:
                 self._notices.append(f"service {name} restarts if its build gives a new image")
             return running or as_named
-        if name in self._request.images:
-            return await self._describe(self._me, reference)
         if reference.digest is not None:
             return running or as_named
         if policy in ("missing", "never"):
@@ -134,6 +140,14 @@ class ImagePinner:
                 f" because its registry gives none: {error}"
             )
             return found
+
+    def _check_sharing(self) -> None:
+        """Without sharing the agent describes a registry's image, not the built one."""
+        if hosts := sorted(node.hostname for node in nodes_without_image_sharing(self._view)):
+            raise InvalidArgument(
+                "not all hosts can get an image that is built here: upgrade Shoal on"
+                f" {', '.join(hosts)}, or push the image to a registry and remove `build`"
+            )
 
     def _running(self, spec: ServiceSpec, reference: Reference) -> _Pin | None:
         """Return the image that the service has now, if it was deployed by the same name."""
@@ -163,7 +177,7 @@ class ImagePinner:
 
     async def _describe(self, host: NodeID, reference: Reference) -> _Pin:
         path = f"/distribution/{reference.familiar}/json"
-        headers = {"X-Registry-Auth": self._header(reference)}
+        headers = {"X-Registry-Auth": _header(reference.domain, self._request.credentials)}
         found = await self._ask(host, path, headers, _Distribution)
         platforms = tuple(  # as Docker's client: nodes call 32-bit ARM by many names
             Platform(
@@ -172,10 +186,6 @@ class ImagePinner:
             for one in found.platforms
         )
         return _Pin(replace(reference, digest=found.descriptor.digest).familiar, platforms)
-
-    def _header(self, reference: Reference) -> str:
-        auth = auth_for(reference.domain, self._request.credentials)
-        return encode_auth(auth) if auth is not None and auth.has_credentials else ""
 
     async def _ask(
         self, host: NodeID, path: str, headers: Mapping[str, str], kind: type[T]
@@ -190,6 +200,26 @@ class ImagePinner:
             raise Unavailable(f"no answer within {ANSWER_SECONDS:.0f} s") from error
         except msgspec.MsgspecError as error:
             raise Unavailable(f"the answer of node {host} cannot be read: {error}") from error
+
+
+def with_credentials(target: Target, logins: Mapping[str, RegistryAuth]) -> Target:
+    """Give each service the user's login for the registry of its image."""
+    services = target.app.services.items()
+    headers = {name: _header(image_registry(one.spec), logins) for name, one in services}
+    return replace(target, credentials=headers)
+
+
+def image_registry(spec: ServiceSpec) -> str:
+    """Return the registry of a service's image; empty for an image's id."""
+    try:
+        return parse_reference(image_of(spec)).domain
+    except InvalidArgument:
+        return ""
+
+
+def _header(registry: str, logins: Mapping[str, RegistryAuth]) -> str:
+    auth = auth_for(registry, logins)
+    return encode_auth(auth) if auth is not None and auth.has_credentials else ""
 
 
 def _with_pin(spec: ServiceSpec, pin: _Pin) -> ServiceSpec:

@@ -274,7 +274,11 @@ class Planner:
         version = versions.next_version(self._draft, self._target.app.name, source, self._now)
         before = versions.current_specs(self._view, version.app)
         waits = dict(version.depends_on) | {
-            name: {one.service: one.condition.value for one in step.depends_on if one.required}
+            name: {
+                one.service: one.condition.value
+                for one in step.depends_on
+                if one.required or restores
+            }
             for name, step in self._steps.items()
         }
         return replace(

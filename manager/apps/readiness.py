@@ -129,7 +129,7 @@ def update_state(service: Service) -> UpdateState | None:
 def trouble_of(task: Task) -> str:
     """Say why a task has ended or does not run yet."""
     if task.status.state is TaskState.COMPLETE:
-        return "exited with status 0, but the service is meant to keep running"
+        return 'exited with status 0, but must keep running unless it has restart: "no"'
     if task.status.err.endswith("unhealthy container"):
         return "its health check fails"
     error = re.sub(r"^task: non-zero exit \((\d+)\)", r"exited with status \1", task.status.err)

@@ -158,6 +158,7 @@ class ServiceRollout:
         watch = self._watch = self._watch or self._new_watch(service)
         if self._rolls_back_for is None and service.spec != self._step.spec:
             if update_state(service) in _ROLLBACK:
+                await self._writer.restore_credentials(self._step)
                 self._rolls_back_for = watch.trouble or watch.cause(self._view, service)
                 watch = self._watch = self._new_watch(service)
             elif not compare_specs(service.spec, self._step.spec)[0]:

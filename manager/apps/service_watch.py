@@ -22,7 +22,9 @@ from manager.orchestrator.slots import creation_order, slot_key_of, stopping, un
 from manager.view import View
 from shoal.model.defaults import job_schedule, longest_stop_time, update_rule
 from shoal.model.ids import TaskID
+from shoal.model.lifecycle_hooks import POST_START
 from shoal.model.objects import Service, Task
+from shoal.model.run_options import run_options
 from shoal.model.states import TaskState
 
 CRASHES = 3
@@ -30,6 +32,8 @@ CRASHES = 3
 NO_ROOM_WAIT = timedelta(seconds=15)
 ERROR_WAIT = timedelta(seconds=60)
 """How long an agent may try again, as it does while a registry is away."""
+HOOK_WAIT = timedelta(minutes=10)
+"""Beyond the update's deadline. Unlike a health check, a hook has no time limit of its own."""
 
 
 class Trouble(msgspec.Struct, frozen=True):
@@ -118,11 +122,23 @@ class ServiceWatch:
         limit += rule.delay + (rule.monitor if self.tasks.is_ready else timedelta())
         # A health check ends its own wait, and a job that runs takes as long as it takes.
         is_busy = any(task.status.state >= TaskState.STARTING for task in self.tasks.coming)
-        if waited < limit or (is_busy and not self._timeout):
+        if waited < limit:
             return None
+        if is_busy and not self._timeout:
+            return self._hanging_hook(service) if waited >= limit + HOOK_WAIT else None
         task = next(iter((*reversed(self._crashed.values()), *self.tasks.coming)), None)
         why = f": {trouble_of(task)}" if task is not None else ""
         return Trouble(f"no progress for {limit.total_seconds():.0f} s{why}", task)
+
+    def _hanging_hook(self, service: Service) -> Trouble | None:
+        for task in self.tasks.coming if POST_START in run_options(service.spec.labels) else ():
+            if task.status.state is TaskState.STARTING:
+                return Trouble(
+                    "its post_start hooks have not ended, or it is not healthy yet; --timeout"
+                    " gives it more time",
+                    task,
+                )
+        return None
 
 
 def _time_to_unblock(view: View, service: Service, blocked: Task) -> timedelta:

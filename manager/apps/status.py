@@ -12,7 +12,7 @@ from manager.apps.readiness import (
 )
 from manager.apps.versions import current_number
 from manager.ingress.proxy_service import active_settings
-from manager.orchestrator.slots import creation_order
+from manager.orchestrator.slots import creation_order, name_of
 from manager.view import View
 from shoal.model.app_api import AppStatus, ServiceStatus
 from shoal.model.apps import short_name
@@ -20,6 +20,7 @@ from shoal.model.defaults import image_of, ingress_ports, job_schedule, protocol
 from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service
+from shoal.model.run_options import address_ports
 from shoal.model.states import UpdateState
 
 _UPDATE_WORDS = {
@@ -80,5 +81,13 @@ def _ports(view: View, service: Service, tasks: Readiness, host: NodeID) -> Iter
         published += [(task.node_id or host, port) for port in task.status.ports]
     for identity, port in published:
         if (node := view.node(identity)) is not None and node.addr:
-            address = f"[{node.addr}]" if ":" in node.addr else node.addr
-            yield f"{address}:{port.published_port}/{protocol_of(port)}"
+            yield _address(node.addr, port.published_port, protocol_of(port))
+    nodes = (view.node(task.node_id or host) for task in tasks.running)
+    names = " and ".join(sorted({name_of(node) for node in nodes if node is not None}))
+    for one in address_ports(service.spec.labels) if names else ():
+        if one.published:  # only the host knows a port that it has chosen
+            yield f"{_address(one.address, one.published, one.protocol)} on {names}"
+
+
+def _address(ip: str, port: int, protocol: str) -> str:
+    return f"[{ip}]:{port}/{protocol}" if ":" in ip else f"{ip}:{port}/{protocol}"

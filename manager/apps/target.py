@@ -6,6 +6,7 @@ from graphlib import CycleError, TopologicalSorter
 import msgspec
 from msgspec.structs import replace
 
+from manager.apps.external_volumes import named_volumes
 from manager.apps.versions import current_specs
 from manager.compose.app_spec import AppService, AppSpec, Condition, Dependency
 from manager.control.lookup import visible_networks
@@ -121,7 +122,12 @@ def version_target(view: View, version: AppVersion) -> Target:
         name: AppService(
             spec=_with_network_names(version.services[name], version),
             depends_on=tuple(
-                Dependency(service=other, condition=Condition(condition))
+                # An old migration often fails on a newer database; the rest still goes back.
+                Dependency(
+                    service=other,
+                    condition=Condition(condition),
+                    required=condition != Condition.COMPLETED,
+                )
                 for other, condition in waits[name].items()
             ),
         )
@@ -153,13 +159,7 @@ def _with_network_names(spec: ServiceSpec, version: AppVersion) -> ServiceSpec:
 
 
 def _volume_notices(specs: list[ServiceSpec]) -> tuple[str, ...]:
-    volumes = {
-        mount.source
-        for spec in specs
-        if (container := spec.task_template.container_spec) is not None
-        for mount in container.mounts
-        if mount.type == "volume" and mount.source
-    }
+    volumes = {volume for spec in specs for volume in named_volumes(spec)}
     if not volumes:
         return ()
     names = ", ".join(sorted(volumes))

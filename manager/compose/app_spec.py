@@ -60,4 +60,5 @@ class AppSpec(msgspec.Struct, frozen=True, kw_only=True):
     networks: tuple[NetworkSpec, ...] = ()
     secrets: tuple[PayloadSpec, ...] = ()
     configs: tuple[PayloadSpec, ...] = ()
+    external_volumes: frozenset[str] = frozenset()
     notices: tuple[str, ...] = ()

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from manager.compose.app_spec import AppService, AppSpec, Condition
 from manager.compose.dependencies import ordered_dependencies
-from manager.compose.document import Document
+from manager.compose.document import Document, is_external
 from manager.compose.element import MAX_REFUSALS, Element, Findings, TooManyRefusals
 from manager.compose.mounts import volume_options
 from manager.compose.networks import DEFAULT, further_names, network_spec
@@ -19,6 +19,8 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.spec.network import NetworkSpec
 
 MAX_SERVICES = 500
+MAX_APP_PORTS = 5000
+"""A few lines with ranges make many ports, and each is compared with all others."""
 
 
 def convert(
@@ -68,8 +70,7 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         for one in waits
         if one.condition is Condition.COMPLETED
     }
-    for key in document.root["volumes"].entries():
-        volume_options(document, key)  # checks those that no service mounts, too
+    external_volumes, ports = _external_volumes(document), 0
     secrets = payload_specs(document, "secrets")
     configs = {one.name: one for one in payload_specs(document, "configs")}
     networks = _declared_networks(document)
@@ -79,6 +80,11 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         service, refused_before = document.root["services"][key], len(findings.refusals)
         converted = convert_service(document, key, images.get(key, ""), aliases.get(key, ()))
         spec = as_job(service, converted.spec) if key in jobs else converted.spec
+        if (ports := ports + converted.ports) > MAX_APP_PORTS:
+            raise InvalidArgument(
+                f"{service.path}.ports: an app publishes at most {MAX_APP_PORTS} ports: use"
+                " network_mode: host"
+            )
         if len(findings.refusals) == refused_before:  # else the spec has gaps
             check_converted_service(service, spec)
         if (first := keys_by_name.setdefault(spec.name.lower(), key)) != key:
@@ -98,8 +104,20 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         networks=tuple(networks[name] for name in sorted(used & networks.keys())),
         secrets=secrets,
         configs=tuple(configs.values()),
+        external_volumes=external_volumes,
         notices=tuple(findings.notices),
     )
+
+
+def _external_volumes(document: Document) -> frozenset[str]:
+    """Check all volumes, also those that no service mounts, and name the external ones."""
+    found = set()
+    for key, declared in document.root["volumes"].entries().items():
+        name = document.name_of("volumes", key)
+        volume_options(document, key)
+        if is_external(declared):
+            found.add(name)
+    return frozenset(found)
 
 
 def _declared_networks(document: Document) -> dict[str, NetworkSpec]:

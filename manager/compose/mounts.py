@@ -128,6 +128,11 @@ def _volume(document: Document, item: Element, mount: Mount) -> Mount:
         subpath=given["subpath"].text(),
         labels={**given["labels"].text_map(), **declared.labels},
     )
+    if not mount.source:
+        item.notice(
+            "each new task gets a new anonymous volume: to keep its data, name it"
+            f" (NAME:{mount.target})"
+        )
     if not is_named:
         return replace(mount, volume_options=None if options == declared else options)
     return replace(
@@ -137,10 +142,9 @@ def _volume(document: Document, item: Element, mount: Mount) -> Mount:
 
 def volume_options(document: Document, key: str) -> VolumeOptions:
     """Return how hosts create a top-level volume when a task first needs it."""
-    declared, name = document.root["volumes"][key], document.name_of("volumes", key)
+    declared = document.root["volumes"][key]
     if is_external(declared):
         note_settings_of_external(declared, "driver", "driver_opts", "labels")
-        declared.notice(f"if no suitable host has {name!r}, it is created empty")
         return VolumeOptions()
     driver, options = declared["driver"], declared["driver_opts"]
     if driver.text() not in ("", "local"):

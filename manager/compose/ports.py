@@ -25,6 +25,9 @@ class Ports(msgspec.Struct):
     public: list[PortConfig] = []
     of_addresses: list[AddressPort] = []
 
+    def __len__(self) -> int:
+        return len(self.public) + len(self.of_addresses)
+
 
 def ports_of(service: Element, default_address: str) -> Ports:
     """Return the published ports, in the order of the docker CLI."""
@@ -34,7 +37,7 @@ def ports_of(service: Element, default_address: str) -> Ports:
         return found
     for item in given.items():
         _add_port(found, item, default_address)
-        if len(found.public) + len(found.of_addresses) > MAX_PORTS:
+        if len(found) > MAX_PORTS:
             given.refuse(f"at most {MAX_PORTS} can be published: use network_mode: host")
             return Ports()
     # `0.0.0.0:80:80` and `[::]:80:80` are one port here.

@@ -57,6 +57,7 @@ class ConvertedService(msgspec.Struct, frozen=True):
     spec: ServiceSpec
     configs: Sequence[PayloadSpec]
     network: NetworkSpec | None
+    ports: int
 
 
 def convert_service(
@@ -101,7 +102,7 @@ def convert_service(
     )
     for warning in task_warnings(spec.task_template):
         deploy["placement"].notice(warning.partition(": ")[2])
-    return ConvertedService(spec, mounts.configs, isolated)
+    return ConvertedService(spec, mounts.configs, isolated, len(ports))
 
 
 def as_job(service: Element, spec: ServiceSpec) -> ServiceSpec:

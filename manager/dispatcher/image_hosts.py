@@ -17,7 +17,7 @@ import structlog
 
 from manager.api import agent_http
 from manager.api.backend import AgentConnector
-from manager.view import View
+from manager.view import View, nodes_without_image_sharing
 from shoal.model.apps import AppVersion
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError
@@ -73,11 +73,7 @@ class ImageHosts:
 
     def share_images(self) -> bool:
         """Whether every host that is up gets images from other hosts."""
-        return all(
-            each.shares_images
-            for each in self._view.nodes()
-            if each.description is not None and each.state is not NodeState.DOWN
-        )
+        return not nodes_without_image_sharing(self._view)
 
     def keepers(self) -> list[Node]:
         """Return the hosts that can keep copies, in the order in which they get one.

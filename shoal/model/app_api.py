@@ -73,6 +73,7 @@ class RollbackRequest(SwarmJSON, frozen=True, kw_only=True):
 
     version: int = 0
     timeout: int = 0
+    credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)
 
 
 class PlannedChange(SwarmJSON, frozen=True, kw_only=True):
@@ -110,7 +111,8 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
             `paused`, `failing` or `waiting`; `message` says why.
         running: tasks that run and are healthy; of a job, those that have completed.
         urls: where the ingress serves it; none while the ingress is off.
-        ports: where its published ports answer, as `ADDRESS:PORT/PROTOCOL`.
+        ports: where its published ports answer, as `ADDRESS:PORT/PROTOCOL`; ` on HOST` follows
+            for a port that is published on one address.
     """
 
     name: str

@@ -38,7 +38,7 @@ async def deploy_request(
         document=project.document,
         files=project.files,
         unbuilt=tuple(name for name, each in services.items() if "build" in each),
-        credentials=await _credentials(images, warn),
+        credentials=await credentials_for(images, warn),
         services=tuple(arguments.services),
         no_deps=arguments.no_deps,
         inactive_services=tuple(project.inactive_services),
@@ -48,7 +48,7 @@ async def deploy_request(
     )
 
 
-async def _credentials(
+async def credentials_for(
     images: Iterable[str], warn: Callable[[str], None]
 ) -> dict[str, RegistryAuth]:
     """Return the user's logins for the registries of these images, and for no others."""

@@ -2,13 +2,14 @@
 
 import argparse
 
-from shoal.cli.apps.display import open_display
+from shoal.cli.apps.deploy_request import credentials_for
+from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import Rollout, add_rollout_arguments
 from shoal.cli.apps.targets import app_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.model.app_api import RollbackRequest, Verdict
+from shoal.model.app_api import APPS_PATH, HistoryEntry, RollbackRequest, Verdict
 from shoal.model.numbers import parse_integer
 
 
@@ -43,6 +44,11 @@ async def _main(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _roll_back(rollout: Rollout, arguments: argparse.Namespace) -> Verdict:
-    request = RollbackRequest(version=arguments.version, timeout=arguments.timeout)
+    history = await rollout.client.get(f"{APPS_PATH}/{rollout.app}/history", list[HistoryEntry])
+    meant = (each for each in history if arguments.version in (0, each.version))
+    logins = await credentials_for((one for each in meant for one in each.images.values()), say)
+    request = RollbackRequest(
+        version=arguments.version, timeout=arguments.timeout, credentials=logins
+    )
     with open_display(f"Rolling back {rollout.app}", arguments.progress) as display:
         return await rollout.run(request, display)

@@ -1,7 +1,7 @@
 """A manager with its control loop in virtual time, and agents that go by an image's name.
 
 `slow` takes 30 s to become healthy, `crash` fails after a second, `job` completes after ten,
-and `stuck` is prepared for ever. Any other image runs.
+`stuck` is prepared for ever, and `hung` starts for ever. Any other image runs.
 """
 
 import asyncio
@@ -13,9 +13,15 @@ from manager.apps.deployer import Deployer
 from manager.apps.target import Target
 from manager.apps.versions import history
 from manager.store import keys
-from manager.store.codec import encode
+from manager.store.codec import RoutesRecord, encode
 from manager.store.kv import Put
-from shoal.model.app_api import DeployEvent, DeployRequest, PlannedChange, Verdict
+from shoal.model.app_api import (
+    DeployEvent,
+    DeployRequest,
+    PlannedChange,
+    RollbackRequest,
+    Verdict,
+)
 from shoal.model.changes import Event
 from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, TaskID
@@ -30,6 +36,7 @@ _LIVES = {
     "slow": ((0, TaskState.STARTING), (30, TaskState.RUNNING)),
     "crash": ((0, TaskState.RUNNING), (1, TaskState.FAILED)),
     "job": ((0, TaskState.RUNNING), (10, TaskState.COMPLETE)),
+    "hung": ((0, TaskState.STARTING),),
     "stuck": ((0, TaskState.PREPARING),),
 }
 EXIT = "exited with status 1"
@@ -70,14 +77,22 @@ class AppCluster:
         request = DeployRequest(document=document, **options)
         return await self._run(await self._deployer.project(APP, request), request.timeout)
 
-    async def rollback(self, version: int = 0) -> Verdict:
-        return await self._run(await self._deployer.version(APP, version), 0)
+    async def rollback(self, version: int = 0, **options: Any) -> Verdict:
+        request = RollbackRequest(version=version, **options)
+        return await self._run(await self._deployer.version(APP, request), 0)
 
     async def plan(
         self, document: Mapping[str, Any], **options: Any
     ) -> dict[str, PlannedChange]:
         target = await self._deployer.project(APP, DeployRequest(document=document, **options))
         return {one.name: one for one in (await self._deployer.dry_run(target)).changes}
+
+    async def report_sharing(self, without: str = "") -> None:
+        """Let all hosts get images from each other, except one of an earlier version."""
+        for node in list(self.memory.nodes()):
+            record = RoutesRecord(shares_images=node.hostname != without)
+            put = Put(keys.routes_key(node.id).encode(), encode(record))
+            await self.manager.etcd.client().txn((), (put,))
 
     async def _run(self, target: Target, patience: int) -> Verdict:
         self.events = events = [DeployEvent(notice=one) for one in target.app.notices]
@@ -162,6 +177,7 @@ def simulated(test: Callable[[AppCluster], Awaitable[None]]) -> Callable[[], Non
             asyncio.TaskGroup() as agents,
         ):
             cluster = AppCluster(manager, agents)
+            await cluster.report_sharing()
             stop_listening = manager.memory.listen(cluster.on_events)
             try:
                 await test(cluster)

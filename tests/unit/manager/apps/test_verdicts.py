@@ -127,3 +127,27 @@ async def test_a_store_that_is_away_for_a_while_or_too_long(shop: AppCluster) ->
         await asyncio.sleep(30)
         assert (await shop.deploy(document)).succeeded
     assert shop.versions() == {1: "deployed", 2: "deployed"}
+
+
+@simulated
+async def test_a_hook_that_never_ends(shop: AppCluster) -> None:
+    web = {"image": "hung", "post_start": [{"command": ["serve"]}]}
+    (failure,) = (await shop.deploy(project(web=web))).failures
+    assert "post_start" in failure.message
+
+
+@simulated
+async def test_a_full_subnet_is_named(shop: AppCluster) -> None:
+    networks = {"networks": {"default": {"ipam": {"config": [{"subnet": "10.9.0.0/29"}]}}}}
+    verdict = await shop.deploy(project(web={"image": "web", "scale": 6}) | networks)
+    assert (
+        "no free address in network shop_default (10.9.0.0/29)" in verdict.failures[0].message
+    )
+
+
+@simulated
+async def test_a_loopback_port_is_shown_with_its_host(shop: AppCluster) -> None:
+    ports = [{"host_ip": one, "published": "81", "target": 80} for one in ("127.0.0.1", "::1")]
+    deploy = {"placement": {"constraints": ["node.hostname==w1"]}}
+    verdict = await shop.deploy(project(db={"image": "db", "ports": ports, "deploy": deploy}))
+    assert verdict.status.services[0].ports == ("127.0.0.1:81/tcp on w1", "[::1]:81/tcp on w1")

@@ -96,3 +96,14 @@ async def test_a_version_that_came_to_run_without_its_client(shop: AppCluster) -
     await shop.deploy(project(web="web"))
     await shop.rollback()
     assert shop.images() == {"web": "slow"}
+
+
+@simulated
+async def test_an_old_migration_that_fails_does_not_stop_a_rollback(shop: AppCluster) -> None:
+    for number, migrate in ((1, "crash"), (2, "job")):
+        web = after(f"web:{number}", "migrate", "completed_successfully")
+        await shop.deploy(project(web=web, migrate=migrate))
+    verdict = await shop.rollback(1)
+    assert [one.service for one in verdict.failures] == ["migrate"]
+    assert shop.images()["web"] == "web:1"
+    assert all(one.depends_on for one in shop.memory.all_keyed(AppVersion))

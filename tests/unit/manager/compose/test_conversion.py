@@ -153,3 +153,15 @@ def test_large_documents_get_short_refusals() -> None:
         convert("app", {"services": {f"s{number}": {} for number in range(501)}}, {}, {})
     with pytest.raises(InvalidArgument, match="only the first 100 faults"):
         app_of({f"key{number}": 1 for number in range(10_000)})
+
+
+def test_the_ports_of_a_whole_app_are_limited() -> None:
+    service = {"image": "a", "ports": [{"target": 80, "published": "1-2000"}]}
+    with pytest.raises(InvalidArgument, match="an app publishes at most 5000 ports"):
+        convert("app", {"services": dict.fromkeys("abc", service)}, {}, {})
+
+
+def test_an_anonymous_volume_is_said_to_lose_its_data() -> None:
+    service = {"image": "a", "volumes": [{"type": "volume", "target": "/data"}]}
+    (notice,) = convert("app", {"services": {"db": service}}, {}, {}).notices
+    assert "NAME:/data" in notice

@@ -1,0 +1,61 @@
+"""Finds external volumes that are missing: an agent would create them empty. Pure."""
+
+from manager.compose.app_spec import AppSpec
+from manager.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestrator.slots import name_of
+from manager.scheduler.volume_claims import meets_constraints, report_of
+from manager.view import View
+from shoal.model.apps import short_name
+from shoal.model.defaults import Mode, mode_of
+from shoal.model.local_volumes import local_volumes
+from shoal.model.objects import Node
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.volume_locations import NodeVolumes
+
+
+def missing_volumes(view: View, app: AppSpec) -> tuple[list[str], list[str]]:
+    """Return refusals, and notices where it is not known. What is mounted already passes."""
+    refusals, notices = [], []
+    for spec in (service.spec for service in app.services.values()):
+        present = view.service_named(spec.name)
+        new = named_volumes(spec) - (named_volumes(present.spec) if present else set())
+        for volume in sorted(new & app.external_volumes):
+            if not (hosts := _hosts_without(view, spec, volume)):
+                continue
+            what = f"service {short_name(spec)}: the external volume {volume}"
+            if all(_surely_lacks(view, host, volume) for host in hosts):
+                refusals.append(
+                    f"{what} is not on {', '.join(sorted(map(name_of, hosts)))}; run `docker"
+                    f" volume create {volume}` where the service is to run, or choose the hosts"
+                    " that have it with deploy.placement.constraints"
+                )
+            else:
+                notices.append(f"{what} is created empty if the task's host lacks it")
+    return refusals, notices
+
+
+def named_volumes(spec: ServiceSpec) -> set[str]:
+    """Return the names of the volumes that a service mounts."""
+    container = spec.task_template.container_spec
+    mounts = container.mounts if container is not None else ()
+    return {mount.source for mount in mounts if mount.type == "volume" and mount.source}
+
+
+def _hosts_without(view: View, spec: ServiceSpec, volume: str) -> list[Node]:
+    """Return the hosts that may get a task although they have not reported the volume."""
+    suitable = [node for node in view.nodes() if meets_constraints(spec, node)]
+    reports = [report_of(view, node.id) for node in suitable]
+    is_global = mode_of(spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB)
+    follows_it = not is_global and volume in local_volumes(spec)
+    if follows_it and any(volume in report.local for report in reports):
+        return []
+    return [
+        node
+        for node, report in zip(suitable, reports, strict=True)
+        if accepts_new_tasks(node) and volume not in report.local + report.other
+    ]
+
+
+def _surely_lacks(view: View, node: Node, volume: str) -> bool:
+    known = view.keyed(NodeVolumes, node.id)
+    return known is not None and "{{" not in volume and known.report.lacks(volume)

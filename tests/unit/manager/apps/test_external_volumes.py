@@ -1,0 +1,65 @@
+"""A deploy never puts an empty volume in the place of an external one."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from manager.store.codec import encode
+from manager.store.keys import volumes_key
+from manager.store.kv import Put
+from shoal.model.errors import InvalidArgument
+from shoal.model.volume_locations import NodeVolumes, VolumeReport
+from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
+
+ON_M1 = {"constraints": ["node.hostname==m1"]}
+
+
+def database(**deploy: Any) -> dict[str, Any]:
+    mount = {"type": "volume", "source": "data", "target": "/data"}
+    service = {"image": "db", "volumes": [mount], "deploy": deploy}
+    return project(db=service) | {"volumes": {"data": {"external": True}}}
+
+
+async def report(shop: AppCluster, **hosts: VolumeReport) -> None:
+    for node in list(shop.memory.nodes()):
+        volumes = hosts.get(node.hostname, VolumeReport())
+        record = NodeVolumes(id=NodeVolumes.id_for(node.id), report=volumes)
+        put = Put(volumes_key(node.id).encode(), encode(record))
+        await shop.manager.etcd.client().txn((), (put,))
+
+
+@simulated
+async def test_a_suitable_host_must_have_it(shop: AppCluster) -> None:
+    await report(shop)
+    with pytest.raises(InvalidArgument, match=r"service db: .*`docker volume create data`"):
+        await shop.deploy(database())
+    await report(shop, w1=VolumeReport(local=("data",)))
+    with pytest.raises(InvalidArgument, match="volume data is not on m1;"):
+        await shop.deploy(database(placement=ON_M1))
+    assert not shop.images()
+
+
+@simulated
+async def test_one_that_was_just_created_is_waited_for(shop: AppCluster) -> None:
+    await report(shop)
+    async with asyncio.TaskGroup() as group:
+        deploy = group.create_task(shop.deploy(database()))
+        await asyncio.sleep(4)
+        await report(shop, w1=VolumeReport(local=("data",)))
+    assert deploy.result().succeeded
+    assert not shop.notices
+
+
+@simulated
+async def test_one_that_holds_no_task_must_be_on_each_host(shop: AppCluster) -> None:
+    await report(shop, m1=VolumeReport(other=("data",)))
+    with pytest.raises(InvalidArgument, match="volume data is not on m2, w1;"):
+        await shop.deploy(database())
+    assert (await shop.deploy(database(placement=ON_M1))).succeeded
+
+
+@simulated
+async def test_hosts_that_report_no_volumes_get_a_notice(shop: AppCluster) -> None:
+    assert (await shop.deploy(database())).succeeded
+    assert "is created empty" in shop.notices

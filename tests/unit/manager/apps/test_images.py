@@ -1,0 +1,61 @@
+"""Which image a service gets, and whose credentials."""
+
+import pytest
+
+from manager.control.credentials import registry_auth_of
+from shoal.model.defaults import image_of
+from shoal.model.errors import InvalidArgument
+from shoal.model.registry_auth import RegistryAuth, decode_auth
+from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
+
+LOGINS = {name: RegistryAuth(username=name, password="p") for name in ("a.test", "docker.io")}
+BUILT = {"image": "mine", "build": {"context": "/src"}}
+
+
+def login_of(shop: AppCluster, name: str) -> RegistryAuth | None:
+    return decode_auth(registry_auth_of(shop.manager.sealer, shop.service(name)))
+
+
+@simulated
+async def test_a_login_never_follows_a_service_to_another_registry(shop: AppCluster) -> None:
+    await shop.deploy(project(web="a.test/web:1"), credentials=LOGINS)
+    await shop.deploy(project(web="a.test/web:2"))
+    assert login_of(shop, "web") == LOGINS["a.test"]
+    assert (await shop.deploy(project(web="crash"), credentials=LOGINS)).failures[0].rolled_back
+    assert login_of(shop, "web") == LOGINS["a.test"]
+    await shop.deploy(project(web="b.test/web"), credentials=LOGINS)
+    assert login_of(shop, "web") is None
+
+
+@simulated
+async def test_a_service_that_is_created_again_has_a_login(shop: AppCluster) -> None:
+    await shop.deploy(project(web="a.test/web"), credentials=LOGINS)
+    await shop.deploy(project(web={"image": "a.test/web", "deploy": {"mode": "global"}}))
+    assert login_of(shop, "web") == LOGINS["a.test"]
+    await shop.deploy(project(other="other"), remove_orphans=True)
+    await shop.rollback(credentials=LOGINS)
+    assert login_of(shop, "web") == LOGINS["a.test"]
+
+
+@simulated
+async def test_a_service_uses_the_image_that_another_builds(shop: AppCluster) -> None:
+    document = project(
+        web=BUILT, worker={"image": "mine:latest", "pull_policy": "never"}, b="mine"
+    )
+    shop.release = None
+    assert (await shop.plan(document, unbuilt=("web",)))["b"].action == "create"
+    shop.release = 1
+    await shop.deploy(document, images={"web": "mine"})
+    assert image_of(shop.service("worker").spec) == image_of(shop.service("web").spec)
+
+
+@simulated
+async def test_a_build_is_refused_while_a_host_asks_only_registries(shop: AppCluster) -> None:
+    """The name would be pinned to what a registry has, and not to what was built."""
+    await shop.report_sharing(without="w1")
+    with pytest.raises(InvalidArgument, match="upgrade Shoal on w1"):
+        await shop.plan(project(web=BUILT), unbuilt=("web",))
+    with pytest.raises(InvalidArgument, match="upgrade Shoal on w1"):
+        await shop.deploy(project(web=BUILT), images={"web": "mine"})
+    assert not shop.registry_headers
+    assert (await shop.deploy(project(web="web"))).succeeded
