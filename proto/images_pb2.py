@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12proto/images.proto\x12\x05shoal\"6\n\x10\x46indImageRequest\x12\r\n\x05image\x18\x01 \x01(\t\x12\x13\n\x0bneeds_relay\x18\x02 \x01(\x08\"n\n\x11\x46indImageResponse\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12\x11\n\tmade_here\x18\x03 \x01(\x08\x12\r\n\x05relay\x18\x04 \x01(\t\x12\x14\n\x0c\x61re_complete\x18\x05 \x01(\x08\"\x15\n\x13\x43heckSharingRequest\"&\n\x14\x43heckSharingResponse\x12\x0e\n\x06\x62y_all\x18\x01 \x01(\x08\"(\n\x15\x46indLastCopiesRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\"9\n\x16\x46indLastCopiesResponse\x12\x1f\n\x06\x63opies\x18\x01 \x03(\x0b\x32\x0f.shoal.LastCopy\",\n\x08LastCopy\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x10\n\x08services\x18\x02 \x03(\t2\xdb\x01\n\x06Images\x12\x39\n\x04\x46ind\x12\x17.shoal.FindImageRequest\x1a\x18.shoal.FindImageResponse\x12M\n\x0e\x46indLastCopies\x12\x1c.shoal.FindLastCopiesRequest\x1a\x1d.shoal.FindLastCopiesResponse\x12G\n\x0c\x43heckSharing\x12\x1a.shoal.CheckSharingRequest\x1a\x1b.shoal.CheckSharingResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12proto/images.proto\x12\x05shoal\"6\n\x10\x46indImageRequest\x12\r\n\x05image\x18\x01 \x01(\t\x12\x13\n\x0bneeds_relay\x18\x02 \x01(\x08\"n\n\x11\x46indImageResponse\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12\x11\n\tmade_here\x18\x03 \x01(\x08\x12\r\n\x05relay\x18\x04 \x01(\t\x12\x14\n\x0c\x61re_complete\x18\x05 \x01(\x08\"\x17\n\x15ListBuiltStepsRequest\"9\n\x16ListBuiltStepsResponse\x12\x1f\n\x05steps\x18\x01 \x03(\x0b\x32\x10.shoal.BuiltStep\"_\n\tBuiltStep\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x10\n\x08image_id\x18\x02 \x01(\t\x12\x10\n\x08manifest\x18\x03 \x01(\t\x12\x10\n\x08\x62uilt_at\x18\x04 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\"\x15\n\x13\x43heckSharingRequest\"&\n\x14\x43heckSharingResponse\x12\x0e\n\x06\x62y_all\x18\x01 \x01(\x08\"(\n\x15\x46indLastCopiesRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\"9\n\x16\x46indLastCopiesResponse\x12\x1f\n\x06\x63opies\x18\x01 \x03(\x0b\x32\x0f.shoal.LastCopy\",\n\x08LastCopy\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x10\n\x08services\x18\x02 \x03(\t2\xaa\x02\n\x06Images\x12\x39\n\x04\x46ind\x12\x17.shoal.FindImageRequest\x1a\x18.shoal.FindImageResponse\x12M\n\x0e\x46indLastCopies\x12\x1c.shoal.FindLastCopiesRequest\x1a\x1d.shoal.FindLastCopiesResponse\x12G\n\x0c\x43heckSharing\x12\x1a.shoal.CheckSharingRequest\x1a\x1b.shoal.CheckSharingResponse\x12M\n\x0eListBuiltSteps\x12\x1c.shoal.ListBuiltStepsRequest\x1a\x1d.shoal.ListBuiltStepsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,16 +35,22 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_FINDIMAGEREQUEST']._serialized_end=83
   _globals['_FINDIMAGERESPONSE']._serialized_start=85
   _globals['_FINDIMAGERESPONSE']._serialized_end=195
-  _globals['_CHECKSHARINGREQUEST']._serialized_start=197
-  _globals['_CHECKSHARINGREQUEST']._serialized_end=218
-  _globals['_CHECKSHARINGRESPONSE']._serialized_start=220
-  _globals['_CHECKSHARINGRESPONSE']._serialized_end=258
-  _globals['_FINDLASTCOPIESREQUEST']._serialized_start=260
-  _globals['_FINDLASTCOPIESREQUEST']._serialized_end=300
-  _globals['_FINDLASTCOPIESRESPONSE']._serialized_start=302
-  _globals['_FINDLASTCOPIESRESPONSE']._serialized_end=359
-  _globals['_LASTCOPY']._serialized_start=361
-  _globals['_LASTCOPY']._serialized_end=405
-  _globals['_IMAGES']._serialized_start=408
-  _globals['_IMAGES']._serialized_end=627
+  _globals['_LISTBUILTSTEPSREQUEST']._serialized_start=197
+  _globals['_LISTBUILTSTEPSREQUEST']._serialized_end=220
+  _globals['_LISTBUILTSTEPSRESPONSE']._serialized_start=222
+  _globals['_LISTBUILTSTEPSRESPONSE']._serialized_end=279
+  _globals['_BUILTSTEP']._serialized_start=281
+  _globals['_BUILTSTEP']._serialized_end=376
+  _globals['_CHECKSHARINGREQUEST']._serialized_start=378
+  _globals['_CHECKSHARINGREQUEST']._serialized_end=399
+  _globals['_CHECKSHARINGRESPONSE']._serialized_start=401
+  _globals['_CHECKSHARINGRESPONSE']._serialized_end=439
+  _globals['_FINDLASTCOPIESREQUEST']._serialized_start=441
+  _globals['_FINDLASTCOPIESREQUEST']._serialized_end=481
+  _globals['_FINDLASTCOPIESRESPONSE']._serialized_start=483
+  _globals['_FINDLASTCOPIESRESPONSE']._serialized_end=540
+  _globals['_LASTCOPY']._serialized_start=542
+  _globals['_LASTCOPY']._serialized_end=586
+  _globals['_IMAGES']._serialized_start=589
+  _globals['_IMAGES']._serialized_end=887
 # @@protoc_insertion_point(module_scope)

@@ -81,6 +81,74 @@ class FindImageResponse(_message.Message):
 Global___FindImageResponse: _TypeAlias = FindImageResponse  # noqa: Y015
 
 @_typing.final
+class ListBuiltStepsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListBuiltStepsRequest: _TypeAlias = ListBuiltStepsRequest  # noqa: Y015
+
+@_typing.final
+class ListBuiltStepsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STEPS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def steps(self) -> _containers.RepeatedCompositeFieldContainer[Global___BuiltStep]: ...
+    def __init__(
+        self,
+        *,
+        steps: _abc.Iterable[Global___BuiltStep] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["steps", b"steps"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListBuiltStepsResponse: _TypeAlias = ListBuiltStepsResponse  # noqa: Y015
+
+@_typing.final
+class BuiltStep(_message.Message):
+    """As `shoal.model.built_steps.BuiltStep`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEY_FIELD_NUMBER: _builtins.int
+    IMAGE_ID_FIELD_NUMBER: _builtins.int
+    MANIFEST_FIELD_NUMBER: _builtins.int
+    BUILT_AT_FIELD_NUMBER: _builtins.int
+    ADDRESS_FIELD_NUMBER: _builtins.int
+    key: _builtins.str
+    image_id: _builtins.str
+    manifest: _builtins.str
+    built_at: _builtins.str
+    address: _builtins.str
+    def __init__(
+        self,
+        *,
+        key: _builtins.str = ...,
+        image_id: _builtins.str = ...,
+        manifest: _builtins.str = ...,
+        built_at: _builtins.str = ...,
+        address: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "built_at", b"built_at", "image_id", b"image_id", "key", b"key", "manifest", b"manifest"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BuiltStep: _TypeAlias = BuiltStep  # noqa: Y015
+
+@_typing.final
 class CheckSharingRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

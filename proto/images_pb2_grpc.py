@@ -49,6 +49,11 @@ class ImagesStub:
                 request_serializer=proto_dot_images__pb2.CheckSharingRequest.SerializeToString,
                 response_deserializer=proto_dot_images__pb2.CheckSharingResponse.FromString,
                 _registered_method=True)
+        self.ListBuiltSteps = channel.unary_unary(
+                '/shoal.Images/ListBuiltSteps',
+                request_serializer=proto_dot_images__pb2.ListBuiltStepsRequest.SerializeToString,
+                response_deserializer=proto_dot_images__pb2.ListBuiltStepsResponse.FromString,
+                _registered_method=True)
 
 
 class ImagesServicer:
@@ -78,6 +83,13 @@ class ImagesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListBuiltSteps(self, request, context):
+        """The build caches of the other managers' hosts, as far as they answer. For managers only.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ImagesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -95,6 +107,11 @@ def add_ImagesServicer_to_server(servicer, server):
                     servicer.CheckSharing,
                     request_deserializer=proto_dot_images__pb2.CheckSharingRequest.FromString,
                     response_serializer=proto_dot_images__pb2.CheckSharingResponse.SerializeToString,
+            ),
+            'ListBuiltSteps': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListBuiltSteps,
+                    request_deserializer=proto_dot_images__pb2.ListBuiltStepsRequest.FromString,
+                    response_serializer=proto_dot_images__pb2.ListBuiltStepsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -178,6 +195,33 @@ class Images:
             '/shoal.Images/CheckSharing',
             proto_dot_images__pb2.CheckSharingRequest.SerializeToString,
             proto_dot_images__pb2.CheckSharingResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListBuiltSteps(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/shoal.Images/ListBuiltSteps',
+            proto_dot_images__pb2.ListBuiltStepsRequest.SerializeToString,
+            proto_dot_images__pb2.ListBuiltStepsResponse.FromString,
             options,
             channel_credentials,
             insecure,

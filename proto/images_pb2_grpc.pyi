@@ -43,6 +43,8 @@ class ImagesStub:
     """Whether every host gets images from other hosts. Until then a service must not name an image
     by a digest that no registry has.
     """
+    ListBuiltSteps: _grpc.UnaryUnaryMultiCallable[_images_pb2.ListBuiltStepsRequest, _images_pb2.ListBuiltStepsResponse]
+    """The build caches of the other managers' hosts, as far as they answer. For managers only."""
 
 @_typing.type_check_only
 class ImagesAsyncStub(ImagesStub):
@@ -59,6 +61,8 @@ class ImagesAsyncStub(ImagesStub):
     """Whether every host gets images from other hosts. Until then a service must not name an image
     by a digest that no registry has.
     """
+    ListBuiltSteps: _aio.UnaryUnaryMultiCallable[_images_pb2.ListBuiltStepsRequest, _images_pb2.ListBuiltStepsResponse]  # type: ignore[assignment]
+    """The build caches of the other managers' hosts, as far as they answer. For managers only."""
 
 class ImagesServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -90,5 +94,13 @@ class ImagesServicer(metaclass=_abc_1.ABCMeta):
         """Whether every host gets images from other hosts. Until then a service must not name an image
         by a digest that no registry has.
         """
+
+    @_abc_1.abstractmethod
+    def ListBuiltSteps(
+        self,
+        request: _images_pb2.ListBuiltStepsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_images_pb2.ListBuiltStepsResponse, _abc.Awaitable[_images_pb2.ListBuiltStepsResponse]]:
+        """The build caches of the other managers' hosts, as far as they answer. For managers only."""
 
 def add_ImagesServicer_to_server(servicer: ImagesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

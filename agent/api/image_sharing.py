@@ -11,6 +11,7 @@ import structlog
 from aiohttp import web
 
 from agent.api.image_relay import READER_HEADER, relay
+from agent.building.step_keys import OwnSteps
 from agent.images import manifest as documents
 from agent.images.pulls_under_way import GrowingFile, complete_file
 from agent.images.registry.endpoints import HOLDER_HEADER
@@ -21,6 +22,7 @@ from shoal.common.certificates import Role
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.tls import peer_of_transport
+from shoal.model.built_steps import STEPS_PATH
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
 
 _log = structlog.get_logger(__name__)
@@ -36,6 +38,7 @@ class ImageSharingHandlers:
     def __init__(self, images: ImageStore, sharing: ImageSharing) -> None:
         self._images = images
         self._sharing = sharing
+        self._steps = OwnSteps(images)
         self._under_way = images.puller.under_way
 
     def add_routes(self, router: Router) -> None:
@@ -45,6 +48,8 @@ class ImageSharingHandlers:
         router.add("GET", ALLOW_PATH, self.allow)
         router.add("GET", RELAY_PATH, self.allow_relay)
         router.add("POST", COPY_PATH, self.copy)
+        router.add("GET", STEPS_PATH, self.steps)
+        router.add("GET", f"{STEPS_PATH}/{{digest}}/allow", self.allow_step)
 
     async def allow(self, call: Call) -> web.StreamResponse:
         """Let a node read an image, and return the digest to ask for.
@@ -71,6 +76,16 @@ class ImageSharingHandlers:
         """Let a node read through this host from hosts that it cannot reach."""
         self._sharing.allow_relay(call.text("node"), call.request.query.getall("holder", ()))
         return call.json({})
+
+    async def steps(self, call: Call) -> web.StreamResponse:
+        """List the build cache, for a build on another manager."""
+        return call.json(await asyncio.to_thread(self._steps.newest))
+
+    async def allow_step(self, call: Call) -> web.StreamResponse:
+        """Let the manager that asks read the image of a step."""
+        name = f"image@{call.parts['digest']}"
+        await asyncio.to_thread(self._sharing.allow, _reader(call) or "", name)
+        return call.empty(204)
 
     async def copy(self, call: Call) -> web.StreamResponse:
         """Get an image from another host, because managers want it to be on two."""

@@ -21,6 +21,7 @@ from agent.building.cache_mounts import CacheMounts
 from agent.building.cache_usage import BuildCacheUsage
 from agent.building.context import Context, ContextFiles, ReceivedFiles
 from agent.building.copy_step import BuildFiles
+from agent.building.manager_caches import ManagerCaches
 from agent.building.remote_cache import RemoteCache
 from agent.building.request import BuildOutput, BuildRequest
 from agent.building.run_mounts import RunMounts
@@ -105,6 +106,7 @@ class Builder:
             dockerfile = stages.up_to(dockerfile, target)
         dockerfile = stages.with_labels(dockerfile, request.labels, target)
         images = BaseImages(self._images, request)
+        managers = ManagerCaches(self._images, self._maker)
         numbers = itertools.count()
         main_files = context.files or ReceivedFiles(context.root)
         main_files.plan(context_paths(dockerfile.stages, target))
@@ -124,7 +126,7 @@ class Builder:
             namespace = request.build_args.get(_CACHE_NAMESPACE) or ""
             return BuildTools(
                 maker=self._maker,
-                cache=self._cache(request, is_used=name not in request.uncached_stages),
+                cache=self._cache(request, managers, name),
                 containers=BuildContainers(
                     self._engine, request, stage_output, work / CONTAINER_IDS
                 ),
@@ -157,10 +159,13 @@ class Builder:
         labels = image.config.labels
         self._engine.events.publish_image("tag", image.id, familiar(tag), labels)
 
-    def _cache(self, request: BuildRequest, *, is_used: bool) -> BuildCache:
-        sources, disabled = self._cache_sources(request), not (request.use_cache and is_used)
+    def _cache(self, request: BuildRequest, managers: ManagerCaches, stage: str) -> BuildCache:
+        sources = self._cache_sources(request)
+        disabled = not request.use_cache or stage in request.uncached_stages
         remote = RemoteCache(self._maker, request.cached_images)
-        return BuildCache(self._images, self._maker, sources, remote, disabled=disabled)
+        return BuildCache(
+            self._images, self._maker, sources, remote, managers, disabled=disabled
+        )
 
     def _cache_sources(self, request: BuildRequest) -> list[Image] | None:
         """Return the images of `--cache-from`, without those that are not on this host."""

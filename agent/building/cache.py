@@ -7,28 +7,16 @@ the image of the matching step is made again from the source's layers.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
-from pathlib import Path
-from typing import Any
+from collections.abc import Sequence
 
 import msgspec
 
-from agent.building.remote_cache import RemoteCache
-from agent.images.image import HistoryEntry, Image, platform_of
-from agent.images.new_image import Draft, ImageMaker, image_config
-from agent.images.platforms import is_same
+from agent.building.manager_caches import ManagerCaches
+from agent.building.remote_cache import RemoteCache, read_chunks
+from agent.building.step_keys import key_of_draft, key_of_image
+from agent.images.image import HistoryEntry, Image
+from agent.images.new_image import Draft, ImageMaker
 from agent.images.store import ImageStore
-from shoal.common.uninterrupted import open_in_thread
-
-_CHUNK = 1 << 20
-
-
-class _ConfigDocument(msgspec.Struct, frozen=True):
-    container_config: Mapping[str, Any] | None = None
-    config: Mapping[str, Any] | None = None
-
-
-_decode_document = msgspec.json.Decoder(_ConfigDocument).decode
 
 
 class BuildCache:
@@ -39,6 +27,7 @@ class BuildCache:
         maker: makes images out of the layers of a source.
         sources: if not None, only steps of these images count.
         remote: finds steps in images that are elsewhere.
+        managers: finds steps on other managers, unless there are `sources`.
         disabled: find nothing, as with `--no-cache`.
     """
 
@@ -48,6 +37,7 @@ class BuildCache:
         maker: ImageMaker,
         sources: Sequence[Image] | None,
         remote: RemoteCache | None = None,
+        managers: ManagerCaches | None = None,
         *,
         disabled: bool = False,
     ) -> None:
@@ -55,6 +45,7 @@ class BuildCache:
         self._maker = maker
         self._sources = sources
         self._remote = remote
+        self._managers = managers if sources is None else None
         self._missed = disabled
 
     async def find(self, parent: Image | None, draft: Draft) -> Image | None:
@@ -62,6 +53,8 @@ class BuildCache:
         if self._missed:
             return None
         found = await asyncio.to_thread(self._find_built, draft)
+        if self._managers is not None:
+            found = await self._managers.find(parent, draft, found)
         if found is None:
             found = await self._find_in_history(parent, draft)
         if found is None and self._remote is not None:
@@ -70,17 +63,10 @@ class BuildCache:
         return found
 
     def _find_built(self, draft: Draft) -> Image | None:
-        document = _ConfigDocument(
-            container_config=draft.step, config=image_config(draft.config)
-        )
-        wanted = _decode_document(msgspec.json.encode(document))
-        for image in self._images.list():  # newest first
-            if image.parent != draft.base or not self._is_allowed(image):
-                continue
-            _, content = self._images.manifest_and_config(image.id)
-            if _decode_document(content) == wanted and is_same(
-                platform_of(image), draft.platform
-            ):
+        key = key_of_draft(draft)
+        children = [each for each in self._images.list() if each.parent == draft.base]
+        for image in sorted(children, key=lambda each: each.built_at, reverse=True):
+            if self._is_allowed(image) and key_of_image(self._images, image) == key:
                 return image
         return None
 
@@ -118,7 +104,7 @@ class BuildCache:
             return await self._maker.make(draft, None)
         layer_index = sum(not each.empty_layer for each in source.history[:length])
         blob = self._images.blob_path(manifest.layers[layer_index].digest)
-        return await self._maker.make(draft, _read_chunks(blob))
+        return await self._maker.make(draft, read_chunks(blob))
 
 
 def _is_built_on(image: Image, base: Image | None) -> bool:
@@ -127,9 +113,3 @@ def _is_built_on(image: Image, base: Image | None) -> bool:
         image.layers[: len(base.layers)] == base.layers
         and image.history[: len(base.history)] == base.history
     )
-
-
-async def _read_chunks(file: Path) -> AsyncIterator[bytes]:
-    with await open_in_thread(lambda: file.open("rb")) as content:
-        while chunk := await asyncio.to_thread(content.read, _CHUNK):
-            yield chunk

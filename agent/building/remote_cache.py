@@ -4,7 +4,9 @@ An image's history names its steps, so an image is the cache of its own build. T
 matching step is made again, from the layer and the history entry.
 """
 
-from collections.abc import AsyncIterable, Callable, Sequence
+import asyncio
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Sequence
+from pathlib import Path
 
 import msgspec
 import structlog
@@ -13,9 +15,11 @@ from agent.images.image import Image, ImageDocument
 from agent.images.manifest import Descriptor
 from agent.images.new_image import Draft, ImageMaker
 from agent.images.platforms import is_same
+from shoal.common.uninterrupted import open_in_thread
 from shoal.model.errors import ClusterError
 
 _log = structlog.get_logger(__name__)
+_CHUNK = 1 << 20
 
 
 class CachedImage(msgspec.Struct, frozen=True, kw_only=True):
@@ -63,6 +67,13 @@ class RemoteCache:
             return await self._maker.make(draft, None)
         layer = cached.layers[len(parent.layers) if parent is not None else 0]
         return await self._maker.make(draft, cached.read(layer))
+
+
+async def read_chunks(file: Path) -> AsyncIterator[bytes]:
+    """Yield a layer that this host has already."""
+    with await open_in_thread(lambda: file.open("rb")) as content:
+        while chunk := await asyncio.to_thread(content.read, _CHUNK):
+            yield chunk
 
 
 def _has_step(cached: ImageDocument, parent: Image | None, draft: Draft) -> bool:

@@ -20,9 +20,11 @@ from agent.images.other_hosts import LastCopies
 from agent.images.registry.endpoints import NO_PEERS, Endpoint, Peers
 from agent.images.store import ImageStore
 from proto import images_pb2, images_pb2_grpc
+from shoal.common.certificates import Role
 from shoal.common.identity import CurrentIdentity
 from shoal.common.rpc import UnaryMethod
 from shoal.common.tls import client_context
+from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import (
     ClusterError,
     NotFound,
@@ -35,6 +37,8 @@ from shoal.model.registry_auth import RegistryAuth
 
 _log = structlog.get_logger(__name__)
 
+_STEPS_SECONDS = 6.0
+"""Longer than a manager waits for a silent host, so that the others' steps arrive."""
 
 _ON_A_MANAGER = "; to do without a registry, build or load the image on a manager"
 
@@ -183,6 +187,28 @@ class NodeImages:
         except ClusterError as error:  # a manager of an earlier version does not know the call
             _log.info("managers do not tell whether hosts share images", reason=str(error))
             return False
+
+    async def built_steps(self) -> Sequence[BuiltStep]:
+        """Implement `agent.images.other_hosts.ClusterImages`."""
+        if self._current.get().role is not Role.MANAGER:
+            return ()
+        request = images_pb2.ListBuiltStepsRequest()
+        try:
+            async with asyncio.timeout(_STEPS_SECONDS):
+                reply = await self._ask(lambda stub: stub.ListBuiltSteps, request)
+        except (ClusterError, TimeoutError) as error:  # also from an earlier version
+            _log.info("managers do not tell their build caches", reason=repr(error))
+            return ()
+        return [
+            BuiltStep(
+                key=each.key,
+                image_id=each.image_id,
+                manifest=each.manifest,
+                built_at=each.built_at,
+                address=each.address,
+            )
+            for each in reply.steps
+        ]
 
     def endpoint(self, address: str) -> Endpoint:
         """Implement `agent.images.other_hosts.ClusterImages`."""

@@ -46,6 +46,7 @@ class IncomingImage(msgspec.Struct, frozen=True, kw_only=True):
         tags: full references with a tag.
         digests: full references with a digest.
         parent: id of the image that it was made from, if known.
+        is_step: a step of a build has made it.
         is_cache: as in `catalog.ImageRecord`.
     """
 
@@ -58,6 +59,7 @@ class IncomingImage(msgspec.Struct, frozen=True, kw_only=True):
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
     parent: str = ""
+    is_step: bool = False
     is_cache: bool = False
 
 

@@ -28,6 +28,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         digests: full references with a digest.
         parent: id of the image that it was made from, if it was made here.
         stages: ids of the images of other build stages that it was made with.
+        built_at: when a step of a build last made it here, RFC 3339.
         is_cache: it was made for a build, and is not what the client wanted to have.
         doomed: it was removed by force while a container used it. It is hidden, and will be
             deleted when no container uses it any more.
@@ -42,6 +43,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     parent: str = ""
     stages: tuple[str, ...] = ()
     tagged_at: str = ""
+    built_at: str = ""
     is_cache: bool = False
     doomed: bool = False
 

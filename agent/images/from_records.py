@@ -43,6 +43,7 @@ def with_names(image: Image, record: ImageRecord) -> Image:
         repo_digests=tuple(sorted(familiar(digest) for digest in record.digests)),
         unpublished_manifests=_unpublished_manifests(record),
         tagged_at=record.tagged_at,
+        built_at=record.built_at,
         parent=record.parent,
         stages=record.stages,
         is_cache=record.is_cache and not record.tagged_at,
@@ -98,6 +99,7 @@ def merge_record(former: ImageRecord | None, incoming: IncomingImage, now: str) 
         digests=tuple(sorted({*base.digests, *incoming.digests})),
         parent=incoming.parent or base.parent,
         stages=base.stages,
+        built_at=now if incoming.is_step else base.built_at,
         is_cache=incoming.is_cache and (former is None or former.is_cache),
         tagged_at=now if set(incoming.tags) - set(base.tags) else base.tagged_at,
     )

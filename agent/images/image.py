@@ -89,6 +89,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         layers: diff ids, lowest first.
         size: bytes of all layers, unpacked.
         tagged_at: when it last got a name, RFC 3339.
+        built_at: when a step of a build last made it here, RFC 3339.
         parent: id of the image that it was made from, if it was made here.
         stages: ids of the images of other build stages that it was made with.
         is_cache: it was made for a build, and never had a name.
@@ -111,6 +112,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     history: tuple[HistoryEntry, ...] = ()
     size: int = 0
     tagged_at: str = ""
+    built_at: str = ""
     parent: str = ""
     stages: tuple[str, ...] = ()
     is_cache: bool = False

@@ -118,6 +118,7 @@ class ImageMaker:
             staged=files,
             tags=(draft.tag,) if draft.tag else (),
             parent=draft.base,
+            is_step=draft.step is not None,
             is_cache=draft.is_cache,
         )
 

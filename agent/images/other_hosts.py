@@ -12,6 +12,7 @@ from typing import Protocol
 
 from agent.images.image import Image
 from agent.images.registry.endpoints import Endpoint
+from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import FailedPrecondition
 
 LastCopies = Mapping[str, Sequence[str]]
@@ -35,6 +36,10 @@ class ClusterImages(Protocol):
 
     async def are_shared(self) -> bool:
         """Whether every host gets images from other hosts; earlier versions do not."""
+        ...
+
+    async def built_steps(self) -> Sequence[BuiltStep]:
+        """Return the build caches of the other managers that answer; none to a worker."""
         ...
 
     def endpoint(self, address: str) -> Endpoint:
@@ -79,6 +84,11 @@ class OtherHosts:
         """Whether every other host can get an image that only this one has."""
         cluster = self.find_cluster()
         return cluster is not None and await cluster.are_shared()
+
+    async def built_steps(self) -> Sequence[BuiltStep]:
+        """Return the build caches of the other managers, if this host is one."""
+        cluster = self.find_cluster()
+        return await cluster.built_steps() if cluster is not None else ()
 
     async def copy(self, name: str) -> Image:
         """Get an image, because managers want a copy here."""

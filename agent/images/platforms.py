@@ -90,10 +90,15 @@ def distance(found: Platform, wanted: Platform) -> int | None:
         return None
     if not wanted.architecture:
         return 0
-    architecture, variant = _normalized(found.architecture.lower(), found.variant.lower())
-    platform = (architecture, variant or _DEFAULT_VARIANTS.get(architecture, ""))
+    platform = processor_of(found)
     runnable = _runnable(*_normalized(wanted.architecture, wanted.variant))
     return runnable.index(platform) if platform in runnable else None
+
+
+def processor_of(platform: Platform) -> tuple[str, str]:
+    """Return architecture and variant in the form in which all spellings are the same."""
+    architecture, variant = _normalized(platform.architecture.lower(), platform.variant.lower())
+    return architecture, variant or _DEFAULT_VARIANTS.get(architecture, "")
 
 
 def _runnable(architecture: str, variant: str) -> list[tuple[str, str]]:

@@ -19,6 +19,7 @@ from manager.api import agent_http
 from manager.api.backend import AgentConnector
 from manager.view import View, nodes_without_image_sharing
 from shoal.model.apps import AppVersion
+from shoal.model.built_steps import STEPS_PATH, BuiltStep
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
@@ -174,6 +175,23 @@ class ImageHosts:
         for copy in found:
             self._remember(copy)
         return found
+
+    async def built_steps(self, reader: NodeID) -> list[BuiltStep]:
+        """Return the build caches of the other managers' hosts.
+
+        Never those of workers: one that was taken over could put its files into every image.
+        """
+        async with asyncio.TaskGroup() as group:
+            asked = [
+                (host, group.create_task(self._get(host, STEPS_PATH, list[BuiltStep])))
+                for host in self.managers()
+                if host.id != reader
+            ]
+        return [
+            msgspec.structs.replace(step, address=self._address_of(host))
+            for host, answer in asked
+            for step in answer.result() or ()
+        ]
 
     def why_missing(self, reference: Reference) -> str:
         """Say that no host has an image, and name those that had it or cannot be asked."""

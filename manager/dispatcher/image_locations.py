@@ -12,11 +12,12 @@ to more than two.
 from collections.abc import Sequence
 from typing import Any
 
+from msgspec.structs import asdict
 from typing_extensions import override
 
 from manager.dispatcher.image_hosts import Copy, ImageHosts
 from proto import images_pb2, images_pb2_grpc
-from shoal.common.rpc import EVERY_ROLE, Access
+from shoal.common.rpc import EVERY_ROLE, MANAGERS, Access
 from shoal.common.tls import peer_of_call
 from shoal.model.errors import NotFound
 from shoal.model.ids import NodeID
@@ -26,6 +27,7 @@ ACCESS: Access = {
     "/shoal.Images/Find": EVERY_ROLE,
     "/shoal.Images/FindLastCopies": EVERY_ROLE,
     "/shoal.Images/CheckSharing": EVERY_ROLE,
+    "/shoal.Images/ListBuiltSteps": MANAGERS,
 }
 
 
@@ -88,6 +90,15 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
         self, request: images_pb2.CheckSharingRequest, context: Any
     ) -> images_pb2.CheckSharingResponse:
         return images_pb2.CheckSharingResponse(by_all=self._hosts.share_images())
+
+    @override
+    async def ListBuiltSteps(
+        self, request: images_pb2.ListBuiltStepsRequest, context: Any
+    ) -> images_pb2.ListBuiltStepsResponse:
+        steps = await self._hosts.built_steps(NodeID(peer_of_call(context).node_id))
+        return images_pb2.ListBuiltStepsResponse(
+            steps=[images_pb2.BuiltStep(**asdict(each)) for each in steps]
+        )
 
     async def _is_on_another_host(self, digest: str, node: NodeID) -> bool:
         hosts = [*self._hosts.managers(), *self._hosts.workers_with(digest)]

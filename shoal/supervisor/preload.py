@@ -43,6 +43,7 @@ SHARED_MODULES = (
     "shoal.common.rpc",
     "shoal.common.background_loops",
     "shoal.model.assignment",
+    "shoal.model.built_steps",
     "shoal.model.defaults",
     "shoal.model.ingress.certificates",
     "shoal.model.ingress.delivery",

@@ -310,6 +310,8 @@ HOST = (
     ),
     _post("/build/cancel", "/build/cancel?id=nosuch"),
     _get("/shoal/images/allow", "/shoal/images/allow?node=a&image=nosuch", query=("image",)),
+    _get("/shoal/images/steps", "/shoal/images/steps"),
+    _get("/shoal/images/steps/{digest}/allow", "/shoal/images/steps/nosuch/allow"),
     _post("/shoal/images/copy", "/shoal/images/copy?image=nosuch", query=("image",)),
     *(
         Entry(route=f"{method} /v2/{{name*}}/{kind}/{{digest}}", path=f"/v2/a/{kind}/nosuch")

@@ -20,14 +20,15 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 class Folder:
     """A user's shell in the folder of a project."""
 
-    def __init__(self, cluster: Cluster, path: Path) -> None:
+    def __init__(self, cluster: Cluster, path: Path, host: str = "m2") -> None:
         self.cluster = cluster
         self.path = path
+        self.host = host
 
     def start(self, *words: str) -> "subprocess.Popen[str]":
         environment = {
             "PATH": os.environ["PATH"],
-            "DOCKER_HOST": self.cluster.hosts["m2"]["docker_host"],
+            "DOCKER_HOST": self.cluster.hosts[self.host]["docker_host"],
             "DOCKER_CONFIG": str(self.path / ".docker"),
         }
         return subprocess.Popen(

@@ -10,6 +10,7 @@ from agent.images.image import Image
 from agent.images.other_hosts import LastCopies
 from agent.images.registry.endpoints import Endpoint
 from agent.images.sharing import ImageSharing
+from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import Conflict, NotFound, Unavailable
 from tests.integration.images.test_image_garbage_collection import Host
 
@@ -40,6 +41,9 @@ class Cluster:
 
     async def are_shared(self) -> bool:
         return True
+
+    async def built_steps(self) -> list[BuiltStep]:
+        return []
 
     def endpoint(self, address: str) -> Endpoint:
         raise NotImplementedError(address)

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 import msgspec
 import pytest
 
-from agent.buildkit.cache_import import read_images
+from agent.building.cached_images import read_images
 from agent.images import manifest as documents
 from agent.images.image import HistoryEntry
 from agent.images.manifest import Descriptor

@@ -1,0 +1,111 @@
+"""Steps of other managers: real stores, served over mutual TLS."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from typing_extensions import override
+
+from agent.building.cache import BuildCache
+from agent.building.manager_caches import ManagerCaches
+from agent.building.step_keys import OwnSteps
+from agent.images.image import Image
+from agent.images.new_image import ImageMaker
+from agent.images.other_hosts import OtherHosts
+from agent.images.platforms import Platform
+from agent.images.registry.endpoints import Endpoint
+from agent.images.store import ImageStore
+from shoal.common.clock import SystemClock
+from shoal.model.built_steps import BuiltStep
+from tests.integration.agent.cluster import Lab
+from tests.integration.building.test_cache import content, step
+from tests.integration.images.test_sharing import peer
+from tests.integration.images.test_store import opened
+from tests.loopback import free_port
+
+pytestmark = pytest.mark.root
+
+
+class Managers(OtherHosts):
+    """This host and another, which claims its steps under each of `addresses`."""
+
+    def __init__(self, mine: ImageStore, theirs: ImageStore, endpoint: Endpoint) -> None:
+        super().__init__()
+        self.mine, self.theirs, self._endpoint = mine, theirs, endpoint
+        self.addresses = ["up"]
+        self.calls: list[str] = []
+        mine.other_hosts = self
+
+    @override
+    async def built_steps(self) -> list[BuiltStep]:
+        self.calls.append("list")
+        steps = OwnSteps(self.theirs).newest()
+        return [replace(each, address=at) for at in self.addresses for each in steps]
+
+    @override
+    def endpoint(self, address: str) -> Endpoint:
+        self.calls.append(address)
+        if address == "up":
+            return self._endpoint
+        return replace(self._endpoint, url=self._endpoint.url.with_port(free_port()))
+
+    def cache(
+        self, sources: list[Image] | None = None, *, disabled: bool = False
+    ) -> BuildCache:
+        maker = ImageMaker(self.mine, SystemClock())
+        others = ManagerCaches(self.mine, maker)
+        return BuildCache(self.mine, maker, sources, None, others, disabled=disabled)
+
+
+@pytest.fixture
+async def managers(tmp_path: Path) -> AsyncIterator[Managers]:
+    mine, theirs = await opened(tmp_path / "mine"), await opened(tmp_path / "theirs")
+    async with peer(theirs, Lab(), "other") as endpoint:
+        yield Managers(mine, theirs, endpoint)
+
+
+async def run(store: ImageStore, writes: str, parent: Image | None = None) -> Image:
+    draft = replace(step(parent, "run"), created="2020-01-01T00:00:00Z")
+    return await ImageMaker(store, SystemClock()).make(draft, content(writes))
+
+
+async def found(cache: BuildCache, parent: Image | None = None) -> str | None:
+    image = await cache.find(parent, step(parent, "run"))
+    return image.manifest_digest if image is not None else None
+
+
+async def test_a_build_asks_once_and_tries_a_lost_host_once(managers: Managers) -> None:
+    first = await run(managers.theirs, "a")
+    second = await run(managers.theirs, "b", first)
+    managers.addresses = ["lost", "up"]
+    cache = managers.cache()
+    assert await found(cache) == first.manifest_digest
+    assert await found(cache, first) == second.manifest_digest
+    assert await found(cache, second) is None
+    assert managers.calls == ["list", "lost", "up", "up"]
+
+
+async def test_the_result_that_was_built_last_counts(managers: Managers) -> None:
+    mine, theirs = managers.mine, managers.theirs
+    for store, writes in ((mine, "a"), (theirs, "b"), (mine, "c"), (theirs, "a"), (mine, "b")):
+        last = await run(store, writes)
+        assert await found(managers.cache()) == last.manifest_digest
+
+
+async def test_a_damaged_layer_is_not_taken(managers: Managers) -> None:
+    own, newer = await run(managers.mine, "a"), await run(managers.theirs, "b")
+    other_layer = managers.mine.blob_path(own.layers[0]).read_bytes()
+    managers.theirs.blob_path(newer.layers[0]).write_bytes(other_layer + bytes(512))
+    assert await found(managers.cache()) == own.manifest_digest
+
+
+async def test_what_does_not_count(managers: Managers) -> None:
+    await run(managers.theirs, "a")
+    assert await found(managers.cache(disabled=True)) is None
+    assert await found(managers.cache(sources=[])) is None
+    assert managers.calls == []
+    foreign = replace(step(None, "run"), platform=Platform(os="linux", architecture="arm64"))
+    for draft in (foreign, step(None, "run", user="other"), step(None, "walk")):
+        assert await managers.cache().find(None, draft) is None
+    assert "up" not in managers.calls
