@@ -55,6 +55,7 @@ def build(files: int, rounds: int) -> dict[str, Any]:
         "files": files,
         "first_seconds": round(first.wall, 2),
         "one_change_seconds": round(changed.wall, 2),
+        "one_change_agent_processor_seconds": round(changed.agent, 2),
         "cached_seconds": round(cached.wall, 2),
         "cached_agent_processor_seconds": round(cached.agent, 2),
         "client_floor_seconds": round(cached.client, 2),
