@@ -44,7 +44,7 @@ def convert(
         last = f"only the first {MAX_REFUSALS} faults are shown"
         raise InvalidArgument.listing((*findings.refusals, last)) from None
     if findings.refusals:
-        raise InvalidArgument.listing(findings.refusals)
+        raise InvalidArgument.listing(tuple(findings.refusals))
     return app
 
 

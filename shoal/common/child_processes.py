@@ -23,7 +23,8 @@ async def child_process(
         yield process
     finally:
         if process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
+            # macOS answers with EPERM for a group whose processes have just ended.
+            with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(process.pid, signal.SIGKILL)
             for stream in (process.stdout, process.stderr):
                 await _drain(stream)

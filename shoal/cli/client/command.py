@@ -2,8 +2,10 @@
 
 import argparse
 import asyncio
+import io
 import os
 import signal
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager
 from pathlib import Path
@@ -42,6 +44,8 @@ def run_with_client(
     arguments: argparse.Namespace, verb: Callable[[Client, argparse.Namespace], Awaitable[int]]
 ) -> int:
     """Connect, check the version, and run the verb. Ctrl-C and SIGTERM cancel it."""
+    if isinstance(sys.stdout, io.TextIOWrapper):  # the locale may lack a message's letters
+        sys.stdout.reconfigure(errors="backslashreplace")
     flags = vars(arguments)
     endpoint = find_endpoint(
         flags.get("docker_host", ""), flags.get("docker_context", ""), os.environ
