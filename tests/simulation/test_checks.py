@@ -32,7 +32,7 @@ SOON = 20
         ("schedule", planted_faults.wait_in_silence, "does not say why", 7),
         ("networks", planted_faults.networks_anywhere, "which a host reaches", 1),
         ("subnets", planted_faults.hosts_anywhere, "which a host reaches", 0),
-        ("volume claims", planted_faults.claim_no_volumes, "but its volume is on", 20),
+        ("volume claims", planted_faults.claim_no_volumes, "but its volume is on", 1),
         ("jobs", planted_faults.too_many_at_once, "at once", 2),
         ("jobs", planted_faults.too_many_completions, "completions of", 3),
     ],

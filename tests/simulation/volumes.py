@@ -1,5 +1,6 @@
 """Checks that a slot does not leave the host on which it has used a local volume."""
 
+from manager.store.keys import object_key
 from shoal.model.ids import NodeID
 from shoal.model.objects import Task
 from shoal.model.shoal_labels import ABANDON_VOLUMES
@@ -16,6 +17,7 @@ class LocalVolumes:
     def __init__(self, truth: Truth) -> None:
         self._truth = truth
         self._homes: dict[Use, tuple[NodeID, float]] = {}
+        self._known_to_leader: set[tuple[Use, NodeID, float]] = set()
 
     def check(self, revision: Revision) -> None:
         for event in revision.events:
@@ -33,12 +35,19 @@ class LocalVolumes:
                 elif task.status.state is TaskState.RUNNING and task.wanted:
                     self._homes.setdefault(use, (task.node_id, revision.at))
                     self._forget_released(revision.at)
+                elif use in self._homes and self._leader_saw_it_run(task):
+                    self._known_to_leader.add((use, task.node_id, self._homes[use][1]))
+
+    def _leader_saw_it_run(self, task: Task) -> bool:
+        """The leader writes a task with the last status that it knows."""
+        part = self._truth.view.part(object_key(task))
+        return part is not None and part.record.status.state is TaskState.RUNNING
 
     def _assigned(self, task: Task, use: Use, now: float) -> None:
         if use not in self._homes or self._homes[use][0] == task.node_id:
             return
         home, since = self._homes.pop(use)
-        if now - since > STALE:
+        if now - since > STALE or (use, home, since) in self._known_to_leader:
             name = self._truth.name(task)
             self._truth.report(f"{name} goes to {task.node_id}, but its volume is on {home}")
 
