@@ -6,6 +6,7 @@ sends an event; the periodic repair sees the others. If the kernel dropped event
 counts as changed.
 """
 
+import socket
 import struct
 from collections.abc import Mapping
 
@@ -74,7 +75,13 @@ class KernelEvents:
         }
         ours = {None, *devices}
         self._routes_changed |= any(routed_link(each) not in ours for each in messages)
-        return any(self._is_relevant(each, known, devices) for each in messages)
+        # A link goes down before it is deleted, as each container's does at its end.
+        deleted = {rt.link_index(each) for each in messages if _deletes_link(each)}
+        return any(
+            self._is_relevant(each, known, devices)
+            for each in messages
+            if each.kind != fmt.NEWLINK or rt.link_index(each) not in deleted
+        )
 
     def routes_changed(self) -> bool:
         """Whether others changed routes or addresses, as far as `links_changed` has read."""
@@ -153,6 +160,11 @@ def routed_link(message: Message) -> int | None:
         case _:
             return None
     return index if subnet and not subnet.startswith(_LINK_ONLY) else None
+
+
+def _deletes_link(message: Message) -> bool:
+    """Whether a link is gone; with the family AF_BRIDGE it has only left its bridge."""
+    return message.kind == fmt.DELLINK and message.body[0] == socket.AF_UNSPEC
 
 
 def _table(message: Message) -> str:
