@@ -312,6 +312,7 @@ HOST = (
     _get("/shoal/images/allow", "/shoal/images/allow?node=a&image=nosuch", query=("image",)),
     _get("/shoal/images/steps", "/shoal/images/steps"),
     _get("/shoal/images/steps/{digest}/allow", "/shoal/images/steps/nosuch/allow"),
+    _get("/shoal/images/relay", "/shoal/images/relay?node=a", query=("node", "holder")),
     _post("/shoal/images/copy", "/shoal/images/copy?image=nosuch", query=("image",)),
     *(
         Entry(route=f"{method} /v2/{{name*}}/{kind}/{{digest}}", path=f"/v2/a/{kind}/nosuch")
