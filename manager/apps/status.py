@@ -11,12 +11,13 @@ from manager.apps.readiness import (
     update_state,
 )
 from manager.apps.versions import current_number
+from manager.control.list_filters import count_tasks
 from manager.ingress.proxy_service import active_settings
 from manager.orchestrator.slots import creation_order, name_of
 from manager.view import View
 from shoal.model.app_api import AppStatus, ServiceStatus
 from shoal.model.apps import short_name
-from shoal.model.defaults import image_of, ingress_ports, job_schedule, protocol_of
+from shoal.model.defaults import image_of, ingress_ports, is_job, job_schedule, protocol_of
 from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service
@@ -43,13 +44,14 @@ def app_status(view: View, app: str, host: NodeID) -> AppStatus:
 def _service_status(view: View, service: Service, host: NodeID) -> ServiceStatus:
     tasks = readiness_of(view, service)
     state, message = _state(service, tasks)
+    of_any_spec = 0 if is_job(service.spec) else count_tasks(view, service).running
     return ServiceStatus(
         name=short_name(service.spec),
         id=service.id,
         image=image_of(service.spec),
         state=state,
         message=message,
-        running=tasks.ready,
+        running=max(tasks.ready, of_any_spec),
         desired=tasks.desired,
         urls=tuple(urls_of(service.spec)) if active_settings(view) is not None else (),
         ports=tuple(dict.fromkeys(_ports(view, service, tasks, host))),

@@ -40,4 +40,8 @@ def _dependencies(
             is_off = check["disable"].flag() or check["test"].texts()[:1] == ("NONE",)
             if is_off and dependency.condition is Condition.HEALTHY:
                 given.refuse("its health check is disabled: enable it, or use service_started")
+            elif not check.is_given and dependency.condition is Condition.HEALTHY:
+                given.notice(
+                    f"unless its image has a HEALTHCHECK, {other} is healthy once it runs"
+                )
             yield dependency

@@ -1,7 +1,8 @@
 """A manager with its control loop in virtual time, and agents that go by an image's name.
 
 `slow` takes 30 s to become healthy, `crash` fails after a second, `job` completes after ten,
-`stuck` is prepared for ever, and `hung` starts for ever. Any other image runs.
+`stuck` is prepared for ever, and `hung` starts for ever. `modern` is rejected as by an agent of
+an earlier version. Any other image runs.
 """
 
 import asyncio
@@ -37,7 +38,12 @@ _LIVES = {
     "crash": ((0, TaskState.RUNNING), (1, TaskState.FAILED)),
     "job": ((0, TaskState.RUNNING), (10, TaskState.COMPLETE)),
     "hung": ((0, TaskState.STARTING),),
+    "modern": ((0, TaskState.REJECTED),),
     "stuck": ((0, TaskState.PREPARING),),
+}
+_ERRORS = {
+    TaskState.FAILED: "task: non-zero exit (1)",
+    TaskState.REJECTED: "there is no shoal.run.publish: blkio-weight, cgroupns",
 }
 EXIT = "exited with status 1"
 
@@ -159,7 +165,7 @@ class AppCluster:
             await asyncio.sleep(seconds)
             if (present := self.memory.task(task.id)) is None or present.ended:
                 return
-            error = "task: non-zero exit (1)" if state is TaskState.FAILED else ""
+            error = _ERRORS.get(state, "")
             status = TaskStatus(state=state, timestamp=self.manager.clock.now(), err=error)
             await self.manager.etcd.client().txn(
                 (), (Put(keys.status_key(task.id).encode(), encode(status)),)

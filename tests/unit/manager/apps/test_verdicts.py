@@ -151,3 +151,18 @@ async def test_a_loopback_port_is_shown_with_its_host(shop: AppCluster) -> None:
     deploy = {"placement": {"constraints": ["node.hostname==w1"]}}
     verdict = await shop.deploy(project(db={"image": "db", "ports": ports, "deploy": deploy}))
     assert verdict.status.services[0].ports == ("127.0.0.1:81/tcp on w1", "[::1]:81/tcp on w1")
+
+
+@simulated
+async def test_old_tasks_that_still_serve_are_counted(shop: AppCluster) -> None:
+    deploy = {"replicas": 2, "update_config": {"order": "start-first"}}
+    await shop.deploy(project(web={"image": "web", "deploy": deploy}))
+    verdict = await shop.deploy(project(web={"image": "stuck", "deploy": deploy}), timeout=5)
+    assert not verdict.succeeded
+    assert verdict.status.services[0].running == 2
+
+
+@simulated
+async def test_a_host_that_is_too_old_for_an_option(shop: AppCluster) -> None:
+    (failure,) = (await shop.deploy(project(web="modern"))).failures
+    assert "too old for shoal.run.publish: upgrade it" in failure.message

@@ -165,3 +165,9 @@ def test_an_anonymous_volume_is_said_to_lose_its_data() -> None:
     service = {"image": "a", "volumes": [{"type": "volume", "target": "/data"}]}
     (notice,) = convert("app", {"services": {"db": service}}, {}, {}).notices
     assert "NAME:/data" in notice
+
+
+def test_waiting_for_health_without_a_check_gets_a_notice() -> None:
+    web = {"image": "a", "depends_on": {"db": {"condition": "service_healthy"}}}
+    (notice,) = convert("app", {"services": {"web": web, "db": {"image": "a"}}}, {}, {}).notices
+    assert "HEALTHCHECK" in notice
