@@ -94,7 +94,7 @@ class _Trial:
             lambda: all(chat.broken_in or chat.answers > n + 1 for chat, n in before),
             "all websockets answer",
         )
-        print(f"{phase}; {self._load.failures.total()} failed so far", file=sys.stderr)
+        print(f"{phase}; failed so far: {dict(self._load.failures)}", file=sys.stderr)
         self._load.phase = phase
 
     def _result(self, chats: list[Chat]) -> dict[str, Any]:
