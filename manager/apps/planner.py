@@ -159,7 +159,8 @@ class Planner:
         try:
             yield
         except ClusterError as error:
-            self._refusals.append(f"{kind} {name}: {plain_sentence(error)}")
+            said = f"{kind} {self._target.app.name}_{name}: "
+            self._refusals.append(f"{kind} {name}: {plain_sentence(error).removeprefix(said)}")
 
     def _plan_objects(self) -> None:
         app, draft, now = self._target.app, self._draft, self._now

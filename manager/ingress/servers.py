@@ -3,6 +3,7 @@
 import msgspec
 from msgspec import field
 
+from manager.orchestrator.slots import comparable_template
 from manager.serving import gets_requests
 from manager.view import View
 from shoal.model.defaults import endpoint_of, image_of, is_on_host_network
@@ -59,13 +60,17 @@ def _as_started(
     service: Service, task: Task, backend: str, server: Options
 ) -> tuple[ServiceSpec, Options]:
     """Return what tells a task's port: one that an update will replace keeps its old port."""
-    if task.spec.container_spec != service.spec.task_template.container_spec:
+    made_from, wanted = (
+        comparable_template(task.service_spec),
+        comparable_template(service.spec),
+    )
+    if made_from.container_spec != wanted.container_spec:
         # The previous spec has labels that were corrected after the task had started.
         for spec in filter(None, (service.previous_spec, task.service_spec)):
             options = routes_of(spec).backends.get(backend)
             if (
                 options is not None
-                and spec.task_template.container_spec == task.spec.container_spec
+                and comparable_template(spec).container_spec == made_from.container_spec
             ):
                 return spec, options.get("server", {})
     return service.spec, server

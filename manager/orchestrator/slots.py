@@ -15,6 +15,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Node, Service, Task
 from shoal.model.run_options import run_options
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import TaskSpec
 from shoal.model.states import Availability, NodeState, RestartCondition, TaskState
 
 SlotKey = tuple[int, str]
@@ -187,7 +188,20 @@ def compare_specs(old: ServiceSpec, new: ServiceSpec) -> tuple[bool, bool]:
         return False, False
     if run_options(old.labels) != run_options(new.labels):
         return False, False
-    before, after = old.task_template, new.task_template
+    before, after = comparable_template(old), comparable_template(new)
     if before == after:
         return True, True
     return False, without_constraints(before) == without_constraints(after)
+
+
+def comparable_template(spec: ServiceSpec) -> TaskSpec:
+    """Return the task template with its mounts sorted.
+
+    Their order means nothing, and each `docker service update` sorts them by source.
+    """
+    template, container = spec.task_template, spec.task_template.container_spec
+    if container is None or len(container.mounts) < 2:
+        return template
+    mounts = tuple(sorted(container.mounts, key=lambda mount: mount.target))
+    container = msgspec.structs.replace(container, mounts=mounts)
+    return msgspec.structs.replace(template, container_spec=container)

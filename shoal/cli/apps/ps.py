@@ -57,7 +57,9 @@ async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
         (
             (each.name, each.host, each.state, ago(each.since, now), each.error)
             for each in replicas
-            if each.is_wanted or each.state == "running" or arguments.all
+            if (each.is_wanted and each.state != "complete")
+            or each.state == "running"
+            or arguments.all
         ),
     )
     return 0

@@ -3,9 +3,11 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from manager.control.credentials import registry_auth_of
 from shoal.model.errors import InvalidArgument, ResourceExhausted
+from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.registry_auth import RegistryAuth, encode_auth
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from tests.builders import make_spec
@@ -218,3 +220,20 @@ async def test_start_first_with_a_volume_gets_a_notice(shop: AppCluster) -> None
     }
     await shop.deploy(project(db=db) | {"volumes": {"data": {}}})
     assert sum("start-first" in line for line in shop.notices.splitlines()) == 1
+
+
+@simulated
+async def test_another_order_of_mounts_replaces_no_task(shop: AppCluster) -> None:
+    mounts = [{"type": "bind", "source": one, "target": one} for one in ("/usr", "/lib")]
+    await shop.deploy(project(web={"image": "web", "volumes": mounts}))
+    before = shop.running("web")
+    assert (await shop.deploy(project(web={"image": "web", "volumes": mounts[::-1]}))).succeeded
+    assert shop.running("web") == before
+
+
+@simulated
+async def test_a_taken_host_name_names_the_service_once(shop: AppCluster) -> None:
+    other = replace(make_spec(name="other"), labels={HOST_LABEL: "a.test:80"})
+    await shop.manager.operations.services.create(other)
+    with pytest.raises(InvalidArgument, match=r"^service web: host name a\.test belongs to"):
+        await shop.deploy(project(web={"image": "web", "x-shoal-host": "a.test:80"}))
