@@ -50,7 +50,11 @@ def flags_with(arguments: Sequence[str]) -> tuple[str, ...]:
 
 
 def configuration_of(
-    routing: Routing, certificates: Sequence[KeyPair], *, stopping: bool = False
+    routing: Routing,
+    certificates: Sequence[KeyPair],
+    default: KeyPair,
+    *,
+    stopping: bool = False,
 ) -> Configuration:
     """Return the file. If `stopping`, each response tells the client to connect anew."""
     routers, services, middlewares = (
@@ -70,12 +74,14 @@ def configuration_of(
     file: Options = {
         "http": {"routers": routers, "services": services, "middlewares": middlewares}
     }
-    if certificates:
-        pairs = [{"certFile": each.chain, "keyFile": each.key} for each in certificates]
-        file["tls"] = {"certificates": pairs}
-        if routing.default_certificate is not None:
-            default = {"defaultCertificate": pairs[routing.default_certificate]}
-            file["tls"]["stores"] = {"default": default}
+    if routing.default_certificate is not None:
+        default = certificates[routing.default_certificate]
+    first, *pairs = (
+        {"certFile": one.chain, "keyFile": one.key} for one in (default, *certificates)
+    )
+    file["tls"] = {"stores": {"default": {"defaultCertificate": first}}}
+    if pairs:
+        file["tls"]["certificates"] = pairs
     probe = f"/loaded/{hashlib.sha256(msgspec.json.encode(file)).hexdigest()}"
     routers["loaded"] = _router(LOCAL_ENTRY_POINT, probe, NO_SERVICE)
     return Configuration(_as_yaml(file), probe)

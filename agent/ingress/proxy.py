@@ -15,6 +15,7 @@ import structlog
 
 from agent.engine.container import Container
 from agent.ingress.configuration import configuration_of
+from agent.ingress.default_certificate import self_signed
 from agent.ingress.loopback import TraefikClient, open_loopback
 from agent.network.desired_state import GWBRIDGE
 from agent.network.host_network import HostNetwork
@@ -33,6 +34,7 @@ MOUNTED = "traefik"
 _ACCESS = "access.json"
 _FOR_TRAEFIK = ReferenceFile(uid=USER, gid=USER, mode=0o400)
 _FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.01, 1.0
+_SLOW_SECONDS = 4.0
 _CLOSE_AFTER_SECONDS = 3.0
 """A backend stays reachable so long after its route is gone, for requests under way."""
 
@@ -148,24 +150,28 @@ class Proxy:
         """Write the file and wait until it is loaded; only a slow one yields to a newer one."""
         await self._update_firewall(container, wanted.routing.backends)
         probe = await asyncio.to_thread(self._write, wanted)
-        pause = _FIRST_POLL_SECONDS
+        now = asyncio.get_running_loop().time
+        pause, slow_at, is_slow = _FIRST_POLL_SECONDS, now() + _SLOW_SECONDS, False
         while not await traefik.has_loaded(probe):
-            if pid != self._pid or (pause == _LAST_POLL_SECONDS and wanted != self.wanted):
+            if pid != self._pid or (is_slow and wanted != self.wanted):
                 return
             await asyncio.sleep(pause)
-            if pause < _LAST_POLL_SECONDS <= pause * 1.25:
+            if not is_slow and now() >= slow_at:
+                is_slow = True
                 _log.warning("Traefik has not loaded its routes yet", container=container)
             pause = min(pause * 1.25, _LAST_POLL_SECONDS)
         if not self.is_ready:
             self.version = await traefik.version()
-        deadline = asyncio.get_running_loop().time() + _CLOSE_AFTER_SECONDS
+        deadline = now() + _CLOSE_AFTER_SECONDS
         for backend in self._open - wanted.routing.backends:
             self._closing.setdefault(backend, deadline)
         self._loaded = (pid, wanted)
         self._notify()
 
     def _write(self, wanted: Wanted) -> str:
-        file = configuration_of(wanted.routing, wanted.certificates, stopping=wanted.stopping)
+        file = configuration_of(
+            wanted.routing, wanted.certificates, self_signed(), stopping=wanted.stopping
+        )
         # Traefik reads everything again for each event in its directory; a move is only one.
         write_file(self._directory / "next", file.content, _FOR_TRAEFIK)
         os.replace(self._directory / "next", self._directory / MOUNTED / "ingress.yml")

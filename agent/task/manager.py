@@ -27,6 +27,8 @@ _log = structlog.get_logger(__name__)
 
 DRAIN_SECONDS = 3.0
 """How long stopping a task waits until load balancers no longer send it requests."""
+ROUTED_DRAIN_SECONDS = 30.0
+"""The same behind Traefik, which a busy host slows down; below the managers' `STOP_MARGIN`."""
 PROGRESS_SECONDS = 60.0
 """Interval of progress reports while a task is prepared; well below the deadline of updates."""
 RETRIES = Backoff(first=0.25, cap=30.0)
@@ -175,13 +177,14 @@ class TaskManager:
         """Wait until no host sends requests to this task any more, if it has received any."""
         if self._status.state is not TaskState.RUNNING:
             return
+        seconds = ROUTED_DRAIN_SECONDS if self._task.routed else DRAIN_SECONDS
         try:
-            async with asyncio.timeout(DRAIN_SECONDS):
+            async with asyncio.timeout(seconds):
                 while not self._task.drained:
                     self._changed.clear()
                     await self._changed.wait()
         except TimeoutError:
-            _log.warning("task not drained in time", task=self._task.id, seconds=DRAIN_SECONDS)
+            _log.warning("task not drained in time", task=self._task.id, seconds=seconds)
 
     async def _call_controller(self, step: Step) -> bool:
         """Do a step; return True if a wait ended because a user restarted the container."""

@@ -24,6 +24,7 @@ from manager.dispatcher.secrets_and_configs import (
     resolve_secrets_and_configs,
 )
 from manager.dispatcher.task_context import context_of
+from manager.ingress.servers import is_routed
 from manager.serving import gets_requests
 from manager.view import View, ingress_of, managers_in
 from shoal.model import shoal_labels
@@ -276,6 +277,7 @@ def _assigned(
         registry_auth=decrypted.credentials.get(task.service_id, ""),
         networks=task_networks(task),
         drained=drained,
+        routed=not task.wanted and is_routed(view, task),
         host_network=is_on_host_network(spec.task_template),
         run_options=run_options(spec.labels),
         attached=task.attached.container_id if task.attached is not None else "",

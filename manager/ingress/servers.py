@@ -3,6 +3,7 @@
 import msgspec
 from msgspec import field
 
+from manager.ingress.proxy_service import proxy_service
 from manager.orchestrator.slots import comparable_template
 from manager.serving import gets_requests
 from manager.view import View
@@ -98,6 +99,15 @@ def _default_port(view: View, spec: ServiceSpec, task: Task) -> int | None:
 def _published(spec: ServiceSpec) -> tuple[int, ...]:
     ports = endpoint_of(spec).ports
     return tuple(port.target_port for port in ports if port.protocol in ("", "tcp"))
+
+
+def is_routed(view: View, task: Task) -> bool:
+    """Whether a task's labels, present or past, make it a backend of the ingress."""
+    if proxy_service(view) is None:
+        return False
+    service = view.service(task.service_id)
+    specs = (task.service_spec, *((service.spec, service.previous_spec) if service else ()))
+    return any(spec is not None and routes_of(spec).backends for spec in specs)
 
 
 def needs_exposed_ports(spec: ServiceSpec) -> bool:

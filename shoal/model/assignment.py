@@ -37,6 +37,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         registry_auth: the base64url JSON that the client sent.
         drained: no host sends new requests to this task any more. A task that is to stop waits
             for this, for a limited time.
+        routed: it is to stop and had a route of the ingress, so it waits longer for `drained`.
         attached: id of a container on this node that a user started with `docker run` on a
             cluster network. The task only represents it; the agent starts nothing.
         host_network: the task shares this node's network namespace.
@@ -60,6 +61,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     attached: str = ""
     host_network: bool = False
     run_options: Mapping[str, str] = field(default_factory=dict)
+    routed: bool = False
 
 
 class Payload(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -147,23 +147,33 @@ def test_a_restarted_agent_keeps_the_routes_and_goes_on(site: Site) -> None:
 
 
 def test_a_task_is_not_drained_while_traefik_has_its_route(site: Site) -> None:
-    """Its agent gives up waiting after some seconds, and says so."""
     cluster = site.cluster
-    form = '{{index .Config.Labels "com.docker.swarm.task.id"}}'
-    task = cluster.docker("m1", "inspect", "-f", form, container_of(cluster, "m1", "site"))
-    log = cluster.run_directory("m1").with_name("state") / "host.log"
-    traefik = container_of(cluster, EDGE, "shoal-ingress")
+
+    def logged(host: str, text: str) -> int:
+        return (
+            (cluster.run_directory(host).with_name("state") / "host.log")
+            .read_text()
+            .count(text)
+        )
+
+    task, traefik = (
+        container_of(cluster, "m1", "site"),
+        container_of(cluster, EDGE, "shoal-ingress"),
+    )
+    warnings = partial(logged, EDGE, "Traefik has not loaded")
+    before = warnings()
     cluster.docker(EDGE, "kill", "-s", "STOP", traefik)
     try:
-        cluster.docker(
-            "m1", "service", "update", "-d", "--force", "--update-parallelism=0", "site"
+        flags = ("--force", "--update-parallelism=0", "--update-order=stop-first")
+        cluster.docker("m1", "service", "update", "-d", *flags, "site")
+        eventually(warnings, lambda count: count > before)
+        gave_up = (
+            '"seconds": 30.0, "event": "task not drained in time"'  # on a very slow machine
         )
-        eventually(
-            lambda: [line for line in log.read_text().splitlines() if task in line],
-            lambda lines: any("task not drained in time" in line for line in lines),
-        )
+        assert task in cluster.containers_on("m1", "site") or logged("m1", gave_up)
     finally:
         cluster.docker(EDGE, "kill", "-s", "CONT", traefik)
+    eventually(lambda: cluster.containers_on("m1", "site"), lambda now: task not in now)
     eventually(site.both_tasks_answer, bool)
 
 

@@ -15,6 +15,7 @@ import pytest
 from aiohttp import web
 
 from agent.ingress.configuration import configuration_of, flags_with
+from agent.ingress.default_certificate import self_signed
 from agent.ingress.loopback import TraefikClient
 from shoal.model.ingress.delivery import LOCAL_PORT
 from shoal.model.ingress.traefik_options import ANY_NAME, LABELS, REQUIRED, Schema, set_option
@@ -45,7 +46,7 @@ class Traefik:
 
     async def load(self, apps: Apps, *, stopping: bool = False) -> None:
         deadline = asyncio.get_running_loop().time() + 90
-        file = configuration_of(apps.table().routing, (), stopping=stopping)
+        file = configuration_of(apps.table().routing, (), self_signed(), stopping=stopping)
         content = file.content.replace(b":%d/" % LOCAL_PORT, b":%d/" % self.ports["local"])
         (self.directory / "next").write_bytes(content)
         (self.directory / "next").replace(self.directory / "watched" / "ingress.yml")

@@ -90,6 +90,14 @@ async def test_it_waits_no_longer_than_that(running: Running) -> None:
     assert DRAIN_SECONDS <= waited < DRAIN_SECONDS + 0.1
 
 
+async def test_a_routed_task_waits_for_a_slow_traefik(running: Running) -> None:
+    begun = await running.reach(TaskState.RUNNING)
+    running.manager.update(replace(STOPPING, routed=True))
+    await asyncio.sleep(20)
+    running.manager.update(replace(STOPPING, routed=True, drained=True))
+    assert await running.reach(TaskState.SHUTDOWN) - begun == pytest.approx(20, abs=0.1)
+
+
 async def test_one_that_does_not_run_is_not_waited_for(running: Running) -> None:
     begun = await running.reach(TaskState.PREPARING)
     running.manager.update(STOPPING)
