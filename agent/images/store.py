@@ -459,11 +459,11 @@ class ImageStore:
 
     def _sweep(self, candidates: set[str]) -> set[str]:
         """Delete those blobs and layers that no image uses and nobody has leased."""
-        needed: set[str] = set()
-        for record in self._catalog.records.values():
-            needed |= self._digests_of(record)
+        records = [*self._catalog.records.values()]
+        while candidates and records:  # from the end: an image that was just added needs all
+            candidates = candidates - self._digests_of(records.pop())
         freed = set()
-        for digest in candidates - needed:
+        for digest in candidates:
             if digest in self._leases:
                 continue
             self._blobs.delete(digest)

@@ -434,7 +434,7 @@ def unpack(source: IO[bytes], limits: dict[str, Any]) -> dict[str, Any]:
         with tarfile.open(
             fileobj=cast("IO[bytes]", stream),
             mode="r|",
-            bufsize=_CHUNK,
+            bufsize=1 << 16,  # small, because tarfile copies all of it for each header
             tarinfo=Member,
             encoding="utf-8",
             errors="surrogateescape",

@@ -28,6 +28,7 @@ import zlib
 from datetime import UTC, datetime
 from typing import Any, Final, NoReturn
 
+_TAR_BUFFER: Final = 1 << 16  # small, because tarfile copies all of it for each header
 _CLONE_NEWNS: Final = 0x00020000
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NO_NEW_PRIVS: Final = 38
@@ -149,7 +150,7 @@ def pack(request: dict[str, Any]) -> dict[str, Any]:
     With an empty `name` the archive has the entries of the directory, not the directory itself.
     """
     os.lstat(request["path"])
-    with tarfile.open(fileobj=sys.stdout.buffer, mode="w|", bufsize=1 << 18) as archive:
+    with _archive_on_stdout() as archive:
         if request["name"] == "/":  # clients expect the slash, which tarfile strips
             archive.add(request["path"], "/", filter=_with_leading_slash)
         elif request["name"]:
@@ -161,6 +162,16 @@ def pack(request: dict[str, Any]) -> dict[str, Any]:
                 )
     sys.stdout.buffer.flush()
     return {}
+
+
+def _archive_on_stdout() -> tarfile.TarFile:
+    return tarfile.open(  # type: ignore[call-overload, no-any-return]  # lacks `copybufsize`
+        fileobj=sys.stdout.buffer,
+        mode="w|",
+        format=tarfile.PAX_FORMAT,
+        bufsize=_TAR_BUFFER,
+        copybufsize=_TAR_BUFFER,
+    )
 
 
 def _without_owner_names(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -184,9 +195,7 @@ def layer(request: dict[str, Any]) -> dict[str, Any]:
     if new_since is not None:
         times = (os.lstat(name).st_mtime_ns for name in names if not _is_deleted(name))
         new_at = max(new_at, *(time // 10**9 for time in times if time < new_since), 0)
-    with tarfile.open(
-        fileobj=sys.stdout.buffer, mode="w|", bufsize=1 << 18, format=tarfile.PAX_FORMAT
-    ) as archive:
+    with _archive_on_stdout() as archive:
         for name in names:
             _add_change(archive, name, new_since, new_at)
             archive.members = []  # type: ignore[attr-defined]  # else all stay in memory
@@ -250,7 +259,7 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
     if not source.peek(1):
         return {}  # empty input, without even the end marker of an archive
     try:
-        with tarfile.open(fileobj=source, mode="r|*", bufsize=1 << 18) as archive:
+        with tarfile.open(fileobj=source, mode="r|*", bufsize=_TAR_BUFFER) as archive:
             # `_extract` does the checks. Python 3.11.2 of Debian 12 has this as an attribute
             # only, not as an argument.
             archive.extraction_filter = _unfiltered
