@@ -192,12 +192,11 @@ class NodeImages:
         """Implement `agent.images.other_hosts.ClusterImages`."""
         if self._current.get().role is not Role.MANAGER:
             return ()
-        request = images_pb2.ListBuiltStepsRequest()
         try:
             async with asyncio.timeout(_STEPS_SECONDS):
-                reply = await self._ask(lambda stub: stub.ListBuiltSteps, request)
-        except (ClusterError, TimeoutError) as error:  # also from an earlier version
-            _log.info("managers do not tell their build caches", reason=repr(error))
+                reply = await self._list_built_steps()
+        except TimeoutError:
+            _log.warning("managers do not tell their build caches in time")
             return ()
         return [
             BuiltStep(
@@ -209,6 +208,19 @@ class NodeImages:
             )
             for each in reply.steps
         ]
+
+    async def _list_built_steps(self) -> images_pb2.ListBuiltStepsResponse:
+        for address in self._managers():
+            try:
+                return await ask_in_turn(
+                    self._current,
+                    (address,),
+                    lambda to: images_pb2_grpc.ImagesStub(to).ListBuiltSteps,
+                    images_pb2.ListBuiltStepsRequest(),
+                )
+            except ClusterError as error:  # it may be the only one of an earlier version
+                _log.info("a manager tells no build caches", at=address, reason=str(error))
+        return images_pb2.ListBuiltStepsResponse()
 
     def endpoint(self, address: str) -> Endpoint:
         """Implement `agent.images.other_hosts.ClusterImages`."""
