@@ -90,9 +90,11 @@ class Puller:
         async with open_repository(
             reference, auth, self._settings, on_wait, peers=peers
         ) as repository:
-            registry: OpenRepository = partial(nullcontext[Repository], repository)
-            if peers.endpoints:
-                registry = partial(open_repository, reference, auth, self._settings)
+            registry: OpenRepository = (
+                partial(open_repository, reference, auth, self._settings)
+                if peers.endpoints
+                else lambda: nullcontext(repository)
+            )
             check = PullCheck(
                 self._trust,
                 reference,
