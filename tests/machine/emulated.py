@@ -30,10 +30,11 @@ class Machine:
         self._control = directory / "ssh"
         self._line: subprocess.Popen[bytes] | None = None
         network = f"user,id=n0,restrict=on,hostfwd=tcp:127.0.0.1:{self._port}-:22"
-        command = ["qemu-system-x86_64", "-accel", "tcg,thread=multi", "-cpu", "max"]
+        # Vector instructions and the kernel's mitigations are slow to emulate.
+        command = ["qemu-system-x86_64", "-accel", "tcg,thread=multi", "-cpu", "Nehalem"]
         command += ["-smp", "2", "-m", str(_MEMORY_MB), "-nographic", "-monitor", "none"]
         command += ["-kernel", str(image.kernel), "-initrd", str(image.initrd)]
-        command += ["-append", "root=/dev/vda rw console=ttyS0 panic=-1"]
+        command += ["-append", "root=/dev/vda rw console=ttyS0 panic=-1 mitigations=off"]
         command += ["-drive", f"file={image.disk},format=raw,if=virtio,snapshot=on"]
         command += ["-netdev", network, "-device", "virtio-net-pci,netdev=n0"]
         with self._console.open("wb") as console:

@@ -24,9 +24,11 @@ _DISK_BYTES = 8 << 30
 _FSTAB = "/dev/vda / ext4 defaults 0 1\n"
 _NETWORK = "[Match]\nName=en* eth*\n[Network]\nDHCP=yes\n"
 # In a mount namespace of its own, so that nothing stays mounted however this ends.
+# Collecting tests compiles pytest's plugins, which takes the emulated machine a long time.
 _INSTALL = f"""
 for each in proc sys dev; do mount --rbind /$each "$1/$each"; done
-exec chroot "$1" sh -ec 'cd {CHECKOUT} && ./scripts/install --dev'
+exec chroot "$1" sh -ec 'cd {CHECKOUT} && ./scripts/install --dev
+    .venv/bin/pytest -qq --collect-only tests/contract tests/integration'
 """
 
 

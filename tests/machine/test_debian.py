@@ -84,7 +84,8 @@ def test_a_container_has_what_it_asked_for_and_no_more(machine: Machine) -> None
     )
     assert seen.splitlines() == ["30000 100000", str(50 << 20)]
     machine.run("docker pause changed && docker unpause changed")
-    used = machine.run("docker stats --no-stream --format '{{.MemUsage}} {{.PIDs}}' changed")
+    # The CLI gives up after 2 s.
+    used = machine.until("docker stats --no-stream --format '{{.MemUsage}} {{.PIDs}}' changed")
     assert re.fullmatch(r"[\d.]+[KM]iB / 50MiB 1", used)
     machine.run("docker rm -f changed greedy")
 
