@@ -13,9 +13,10 @@ from aiohttp import web
 from agent.api.image_relay import READER_HEADER, relay
 from agent.building.step_keys import OwnSteps
 from agent.images import manifest as documents
+from agent.images.image import Origin
 from agent.images.pulls_under_way import GrowingFile, complete_file
 from agent.images.registry.endpoints import HOLDER_HEADER
-from agent.images.sharing import ImageSharing, required_digest
+from agent.images.sharing import ImageSharing, origin_of, required_digest
 from agent.images.store import ImageStore
 from agent.images.trust.attachments import encode_artifact, signed_digest
 from shoal.common.certificates import Role
@@ -24,6 +25,7 @@ from shoal.common.engine_http.router import Router
 from shoal.common.tls import peer_of_transport
 from shoal.model.built_steps import STEPS_PATH
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
+from shoal.model.reference import parse_reference
 
 _log = structlog.get_logger(__name__)
 
@@ -64,11 +66,13 @@ class ImageSharingHandlers:
             if not call.flag("soon"):
                 raise
             return call.json({"Digest": self._sharing.promise(call.text("node"), name)})
+        origin = origin_of(image, parse_reference(name).tagged())
         return call.json(
             {
                 "Digest": digest,
-                "TaggedAt": image.tagged_at,
-                "MadeHere": not image.repo_digests or digest in image.unpublished_manifests,
+                # A name that came with a copy is never newer than where it was given.
+                "TaggedAt": "" if origin is Origin.PEER else image.tagged_at,
+                "MadeHere": origin is not Origin.REGISTRY,
             }
         )
 

@@ -15,7 +15,7 @@ from agent.images.progress import run_with_progress
 from agent.images.pull import check_platform
 from agent.images.push import Pusher
 from agent.images.registry.login import login
-from agent.images.sharing import describe_own
+from agent.images.sharing import describe_in_cluster
 from agent.images.store import ImageStore
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
@@ -112,13 +112,13 @@ class RegistryHandlers:
     async def distribution(self, call: Call) -> web.StreamResponse:
         """Describe an image by the digest that `docker service create` then asks for.
 
-        An image that was made here counts before one of that name at a registry: other hosts
-        get it from this one, unless some have an earlier version, which asks registries only.
+        An image that was made on a manager counts before one of that name at a registry, unless
+        some hosts have an earlier version, which asks registries only.
         """
         auth = parse_auth(call.request.headers.get("X-Registry-Auth", ""))
         name = call.parts["name"]
-        remote = describe_own(self._store, name)
-        if remote is None or not await self._store.other_hosts.get_images_from_here():
+        remote = await describe_in_cluster(self._store, name)
+        if remote is None:
             remote = await self._store.puller.describe(name, auth)
         descriptor = {
             "mediaType": remote.media_type,

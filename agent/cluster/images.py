@@ -15,7 +15,7 @@ from yarl import URL
 
 from agent.cluster.manager_calls import Request, Response, ask_in_turn
 from agent.cluster.reachable_hosts import ReachableHosts
-from agent.images.image import Image, Progress
+from agent.images.image import Image, Origin, Progress, RemoteDescriptor
 from agent.images.other_hosts import LastCopies
 from agent.images.registry.endpoints import NO_PEERS, Endpoint, Peers
 from agent.images.store import ImageStore
@@ -156,8 +156,18 @@ class NodeImages:
         pinned = replace(reference, digest=holders.digest).full
         image = await self._images.pull(pinned, auth, platform, progress, holders.peers)
         if reference.digest is None:
-            await self._images.tag(image.id, reference.full)
+            await self._images.tag(image.id, reference.full, Origin.PEER)
         return image
+
+    async def describe(self, name: str) -> RemoteDescriptor | None:
+        """Implement `agent.images.other_hosts.ClusterImages`."""
+        reference, holders = parse_reference(name), await self._find_holders(name)
+        if not holders.digest or (reference.digest and not holders.peers.made_here):
+            return None
+        if not holders.peers.endpoints:  # a registry's image of this name would be another one
+            raise Unavailable(f"{reference.familiar} is not on this host{holders.hint}")
+        pinned = replace(reference, digest=holders.digest).full
+        return await self._images.puller.describe(pinned, peers=holders.peers)
 
     async def last_copies(self, digests: Collection[str]) -> LastCopies:
         """Implement `agent.images.other_hosts.ClusterImages`."""

@@ -21,6 +21,7 @@ import msgspec
 
 from agent.images import manifest as documents
 from agent.images import zstd
+from agent.images.image import Origin
 from agent.images.manifest import Descriptor, Index, Manifest
 from agent.images.platforms import Platform, fits
 from shoal.common.uninterrupted import open_in_thread
@@ -58,6 +59,7 @@ class IncomingImage(msgspec.Struct, frozen=True, kw_only=True):
     indexes: tuple[str, ...] = ()
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
+    origin: Origin = Origin.LOCAL
     parent: str = ""
     is_step: bool = False
     is_cache: bool = False

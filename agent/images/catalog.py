@@ -4,10 +4,11 @@ A `Catalog` is immutable: a change returns a new one, and the store uses it afte
 disk. It holds full references (`docker.io/library/x:latest`); users see familiar ones (`x`).
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
+from agent.images.image import Origin
 from shoal.model.errors import Internal, InvalidArgument, NotFound
 from shoal.model.reference import Reference, parse_reference
 
@@ -26,6 +27,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         indexes: digests of the indexes that it was pulled through.
         tags: full references with a tag.
         digests: full references with a digest.
+        origins: of each of its tags and manifests.
         parent: id of the image that it was made from, if it was made here.
         stages: ids of the images of other build stages that it was made with.
         built_at: when a step of a build last made it here, RFC 3339.
@@ -40,6 +42,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     indexes: tuple[str, ...] = ()
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
+    origins: dict[str, Origin] = {}
     parent: str = ""
     stages: tuple[str, ...] = ()
     tagged_at: str = ""
@@ -178,7 +181,42 @@ def without_names(record: ImageRecord, taken: set[str]) -> ImageRecord:
         record,
         tags=tuple(tag for tag in record.tags if tag not in taken),
         digests=tuple(digest for digest in record.digests if digest not in taken),
+        origins={key: origin for key, origin in record.origins.items() if key not in taken},
     )
+
+
+def with_origin(
+    record: ImageRecord, origin: Origin, tags: Collection[str], manifests: Iterable[str]
+) -> ImageRecord:
+    """Return the record with these tags, and with their origin and that of these manifests.
+
+    A manifest is not left to a registry while the image has a tag that no registry knows: a
+    service with that name could not get it from there.
+    """
+    origins = record.origins | dict.fromkeys(tags, origin)
+    every_tag = tuple(sorted({*record.tags, *tags}))
+    has_own_tag = any(origins.get(tag) is not Origin.REGISTRY for tag in every_tag)
+    of_manifests = Origin.LOCAL if origin is Origin.REGISTRY and has_own_tag else origin
+    origins |= {each: of_manifests for each in manifests if each in record.manifests}
+    return msgspec.structs.replace(record, tags=every_tag, origins=origins)
+
+
+def with_inferred_origins(record: ImageRecord) -> ImageRecord:
+    """Give origins to a record of an earlier version, by its names with a digest."""
+    if record.origins:
+        return record
+    repositories = {name.partition("@")[0] for name in record.digests}
+    published = {name.partition("@")[2] for name in record.digests}
+    if published.intersection(record.indexes) and not record.earlier_manifests:
+        published.add(record.manifest)
+    published.update(tag for tag in record.tags if tag.rpartition(":")[0] in repositories)
+    origins = {
+        each: Origin.REGISTRY if each in published else Origin.LOCAL
+        for each in (*record.tags, *record.manifests)
+    }
+    if any(tag not in published for tag in record.tags):
+        origins[record.manifest] = Origin.LOCAL
+    return msgspec.structs.replace(record, origins=origins)
 
 
 def _has_manifest(record: ImageRecord, digest: str) -> bool:

@@ -6,7 +6,7 @@ from pathlib import Path
 import structlog
 
 from agent.images.blobs import replace_synced
-from agent.images.catalog import Catalog, decode_catalog, encode_catalog
+from agent.images.catalog import Catalog, decode_catalog, encode_catalog, with_inferred_origins
 from agent.state_files import StateFiles
 
 _log = structlog.get_logger(__name__)
@@ -32,7 +32,9 @@ class CatalogFile:
             if not (has(record.id) and has(record.manifest)):
                 _log.warning("image without manifest or configuration dropped", image=record.id)
                 catalog = catalog.without(record.id)
-        return catalog
+        return Catalog(
+            {key: with_inferred_origins(one) for key, one in catalog.records.items()}
+        )
 
     def write(self, catalog: Catalog, *, frees: bool) -> None:
         """Replace the file.

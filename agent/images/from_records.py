@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from agent.images.archive_reader import IncomingImage
-from agent.images.catalog import Catalog, ImageRecord, familiar
-from agent.images.image import HistoryRow, Image, ImageConfig, ImageDocument
+from agent.images.catalog import Catalog, ImageRecord, familiar, with_origin
+from agent.images.image import HistoryRow, Image, ImageConfig, ImageDocument, Origin
 
 
 class LoadResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -41,20 +41,16 @@ def with_names(image: Image, record: ImageRecord) -> Image:
         image,
         repo_tags=tuple(sorted(familiar(tag) for tag in record.tags)),
         repo_digests=tuple(sorted(familiar(digest) for digest in record.digests)),
-        unpublished_manifests=_unpublished_manifests(record),
+        unpublished_manifests=tuple(
+            each for each in record.manifests if record.origins.get(each) is not Origin.REGISTRY
+        ),
+        origins=record.origins,
         tagged_at=record.tagged_at,
         built_at=record.built_at,
         parent=record.parent,
         stages=record.stages,
         is_cache=record.is_cache and not record.tagged_at,
     )
-
-
-def _unpublished_manifests(record: ImageRecord) -> tuple[str, ...]:
-    published = {name.partition("@")[2] for name in record.digests}
-    if published.intersection(record.indexes) and not record.earlier_manifests:
-        return ()
-    return tuple(each for each in record.manifests if each not in published)
 
 
 def history_rows(images: Sequence[Image]) -> tuple[HistoryRow, ...]:
@@ -90,18 +86,33 @@ def merge_record(former: ImageRecord | None, incoming: IncomingImage, now: str) 
     Names are added to the former ones; its tags mean the new manifest.
     """
     base = former or ImageRecord(id=incoming.manifest.config.digest, manifest="")
-    return ImageRecord(
+    merged = ImageRecord(
         id=base.id,
         manifest=incoming.manifest_digest,
         earlier_manifests=tuple(sorted(set(base.manifests) - {"", incoming.manifest_digest})),
         indexes=tuple(sorted({*base.indexes, *incoming.indexes})),
-        tags=tuple(sorted({*base.tags, *incoming.tags})),
+        tags=base.tags,
+        origins=base.origins,
         digests=tuple(sorted({*base.digests, *incoming.digests})),
         parent=incoming.parent or base.parent,
         stages=base.stages,
         built_at=now if incoming.is_step else base.built_at,
         is_cache=incoming.is_cache and (former is None or former.is_cache),
         tagged_at=now if set(incoming.tags) - set(base.tags) else base.tagged_at,
+    )
+    return with_origin(merged, incoming.origin, incoming.tags, (incoming.manifest_digest,))
+
+
+def with_registry_names(
+    record: ImageRecord, tags: Sequence[str], digests: Sequence[str], now: str
+) -> ImageRecord:
+    """Return the record with the full names that it was pulled or pushed by."""
+    manifests = [name.partition("@")[2] for name in digests]
+    return msgspec.structs.replace(
+        with_origin(record, Origin.REGISTRY, tags, manifests),
+        digests=tuple(sorted({*record.digests, *digests})),
+        doomed=False,
+        tagged_at=record.tagged_at if set(tags) <= set(record.tags) else now,
     )
 
 

@@ -7,6 +7,7 @@ the engine, the API and the runtime read them.
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
+from enum import StrEnum
 from typing import Any
 
 import msgspec
@@ -78,6 +79,17 @@ class ImageDocument(msgspec.Struct, frozen=True, kw_only=True):
         return Platform(os=self.os, architecture=self.architecture, variant=self.variant or "")
 
 
+class Origin(StrEnum):
+    """How this host got a tag or a manifest."""
+
+    LOCAL = "local"
+    """Built, loaded or tagged here."""
+    REGISTRY = "registry"
+    """Pulled from a registry, also through other hosts, or pushed to one."""
+    PEER = "peer"
+    """Made on another host of the cluster."""
+
+
 class Image(msgspec.Struct, frozen=True, kw_only=True):
     """An image of the store.
 
@@ -85,7 +97,8 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         id: `sha256:` and the digest of the configuration.
         repo_tags: familiar names with a tag, sorted.
         repo_digests: familiar names with the digest that was pulled, sorted.
-        unpublished_manifests: those of its manifests that were neither pulled nor pushed.
+        unpublished_manifests: those of its manifests that are not left to a registry.
+        origins: as in `catalog.ImageRecord`.
         layers: diff ids, lowest first.
         size: bytes of all layers, unpacked.
         tagged_at: when it last got a name, RFC 3339.
@@ -100,6 +113,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     repo_digests: tuple[str, ...] = ()
     manifest_digest: str
     unpublished_manifests: tuple[str, ...] = ()
+    origins: Mapping[str, Origin] = {}
     config: ImageConfig
     architecture: str
     os: str

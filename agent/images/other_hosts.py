@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequen
 from contextlib import asynccontextmanager
 from typing import Protocol
 
-from agent.images.image import Image
+from agent.images.image import Image, RemoteDescriptor
 from agent.images.registry.endpoints import Endpoint
 from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import FailedPrecondition
@@ -32,6 +32,10 @@ class ClusterImages(Protocol):
 
     async def is_elsewhere(self, digest: str) -> bool:
         """Whether another host has an image."""
+        ...
+
+    async def describe(self, name: str) -> RemoteDescriptor | None:
+        """Describe the newest image that got this name on another manager's host, if any."""
         ...
 
     async def are_shared(self) -> bool:
@@ -79,6 +83,11 @@ class OtherHosts:
         """Whether another host has an image."""
         cluster = self.find_cluster()
         return cluster is not None and await cluster.is_elsewhere(digest)
+
+    async def describe(self, name: str) -> RemoteDescriptor | None:
+        """Describe the newest image that got this name on another manager's host, if any."""
+        cluster = self.find_cluster()
+        return await cluster.describe(name) if cluster is not None else None
 
     async def get_images_from_here(self) -> bool:
         """Whether every other host can get an image that only this one has."""

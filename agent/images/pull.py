@@ -18,7 +18,7 @@ from agent.images import manifest as documents
 from agent.images.archive_reader import IncomingImage
 from agent.images.blobs import BlobStore
 from agent.images.downloads import Downloads, OnProgress
-from agent.images.image import Image, Progress, RemoteDescriptor, platform_of
+from agent.images.image import Image, Origin, Progress, RemoteDescriptor, platform_of
 from agent.images.manifest import Descriptor
 from agent.images.platforms import Platform, fits
 from agent.images.progress import run_concurrently, wait_reporter
@@ -124,9 +124,11 @@ class Puller:
             raise NotFound(f"{reference.familiar} has no tags at its registry")
         return [f"{reference.name}:{tag}" for tag in found]
 
-    async def describe(self, name: str, auth: RegistryAuth | None = None) -> RemoteDescriptor:
+    async def describe(
+        self, name: str, auth: RegistryAuth | None = None, peers: Peers = NO_PEERS
+    ) -> RemoteDescriptor:
         """Return digest, media type and platforms of an image without pulling it."""
-        async with self.open(parse_reference(name).tagged(), auth) as pull:
+        async with self.open(parse_reference(name).tagged(), auth, peers=peers) as pull:
             return await pull.describe()
 
 
@@ -235,6 +237,7 @@ class Pull:
             indexes=tuple(d for d in target.contents if d != target.manifest_digest),
             tags=target.tags,
             digests=target.digests,
+            origin=Origin.PEER if self.is_made_here else Origin.REGISTRY,
         )
 
     def report_unpacked(self, layer: Descriptor) -> None:

@@ -77,7 +77,8 @@ class Pusher:
         """Push one tag. Afterwards the image is also known by the digest of its manifest."""
         image = self._store.find(reference.full)
         pushed = await self.push_images(reference, [image], auth, progress)
-        await self._store.add_names(image.id, (), (f"{reference.name}@{pushed.digest}",))
+        digests = (f"{reference.name}@{pushed.digest}",)
+        await self._store.add_names(image.id, (reference.full,), digests, moves_tags=False)
         return pushed
 
     async def push_images(

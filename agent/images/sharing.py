@@ -1,7 +1,7 @@
 """Which nodes of the cluster may read which of this host's images.
 
 A manager names this host to a node that lacks an image, and allows the node to read it. The
-node can then read the documents and layers of that image, for some minutes.
+node can then read the documents and layers of one manifest, for some minutes.
 """
 
 import contextlib
@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from datetime import datetime, timedelta
 
 from agent.images import manifest as documents
-from agent.images.image import Image, RemoteDescriptor, platform_of
+from agent.images.image import Image, Origin, RemoteDescriptor, platform_of
 from agent.images.store import ImageStore
 from shoal.common.clock import Clock
 from shoal.model.errors import InvalidArgument, NotFound
@@ -37,7 +37,7 @@ class ImageSharing:
         """
         reference = parse_reference(name).tagged()
         image = self._images.find(name)
-        if reference.digest is None and is_from_registry(image, reference):
+        if reference.digest is None and origin_of(image, reference) is Origin.REGISTRY:
             raise NotFound(f"{reference.familiar} comes from a registry")
         digest = reference.digest or image.manifest_digest
         if self._images.other_hosts.is_leaving(digest):
@@ -46,11 +46,19 @@ class ImageSharing:
             raise NotFound(f"this host has {reference.familiar} in another compression")
         if not node:
             return digest
-        readable = self._images.digests_of(image.id)
+        readable = self._blobs_of(digest, image)
         self._forget_outdated()
         until = self._clock.now() + _ALLOWED_FOR
         self._allowed[node].update(dict.fromkeys(readable, until))
         return digest
+
+    def _blobs_of(self, digest: str, image: Image) -> set[str]:
+        """Return a manifest with its blobs; for an index, also the image's manifest in it."""
+        parsed = documents.parse_manifest(self._images.blob_path(digest).read_bytes())
+        if not isinstance(parsed, documents.Index):
+            return {digest, parsed.config.digest, *(layer.digest for layer in parsed.layers)}
+        own = [each.digest for each in parsed.manifests if each.digest in image.origins]
+        return {digest}.union(*(self._blobs_of(each, image) for each in own))
 
     def promise(self, node: str, name: str) -> str:
         """Let a node read an image that this host is about to pull; return its digest."""
@@ -107,24 +115,38 @@ def required_digest(name: str) -> str:
     return digest
 
 
-def is_from_registry(image: Image, reference: Reference) -> bool:
-    """Whether the image was pulled from, or pushed to, the repository of this name."""
-    return any(each.startswith(f"{reference.familiar_name}@") for each in image.repo_digests)
+def origin_of(image: Image, reference: Reference) -> Origin:
+    """Return how this host got the image by this name."""
+    if reference.digest is None:
+        return image.origins.get(reference.full, Origin.LOCAL)  # the name may be an id
+    if f"{reference.familiar_name}@{reference.digest}" in image.repo_digests:
+        return Origin.REGISTRY
+    return image.origins.get(reference.digest) or image.origins[image.manifest_digest]
 
 
-def describe_own(images: ImageStore, name: str) -> RemoteDescriptor | None:
-    """Describe an image as a registry would, if this host decides what the name means."""
+async def describe_in_cluster(images: ImageStore, name: str) -> RemoteDescriptor | None:
+    """Describe an image as a registry would; None if its registry decides what the name means.
+
+    A name that was given here counts first, then the newest on other managers' hosts.
+    """
     reference = parse_reference(name).tagged()
-    try:
+    own, origin = None, None
+    with contextlib.suppress(NotFound):
         image = images.find(name)
-    except NotFound:
+        origin = origin_of(image, reference)
+        own = _describe(images, image, reference.digest or image.manifest_digest)
+    if origin is Origin.REGISTRY or not await images.other_hosts.get_images_from_here():
         return None
-    if is_from_registry(image, reference):
-        return None
-    content = images.blob_path(image.manifest_digest).read_bytes()
+    if origin is Origin.LOCAL:
+        return own
+    return await images.other_hosts.describe(name) or own
+
+
+def _describe(images: ImageStore, image: Image, digest: str) -> RemoteDescriptor:
+    content = images.blob_path(digest).read_bytes()
     return RemoteDescriptor(
         media_type=documents.media_type_of(content),
-        digest=image.manifest_digest,
+        digest=digest,
         size=len(content),
         platforms=(platform_of(image),),
     )

@@ -23,7 +23,14 @@ from agent.images import archive_writer
 from agent.images import manifest as documents
 from agent.images.archive_reader import DecompressingWriter, IncomingImage, read_archive
 from agent.images.blobs import BlobStore
-from agent.images.catalog import Catalog, ImageRecord, familiar, new_tag, without_names
+from agent.images.catalog import (
+    Catalog,
+    ImageRecord,
+    familiar,
+    new_tag,
+    with_origin,
+    without_names,
+)
 from agent.images.catalog_file import CatalogFile
 from agent.images.downloads import Downloads
 from agent.images.from_records import (
@@ -34,8 +41,9 @@ from agent.images.from_records import (
     merge_record,
     with_names,
     with_parents,
+    with_registry_names,
 )
-from agent.images.image import HistoryRow, Image, Progress
+from agent.images.image import HistoryRow, Image, Origin, Progress
 from agent.images.in_use import ImagesInUse, Leases
 from agent.images.layers import LayerStore
 from agent.images.other_hosts import OtherHosts
@@ -136,10 +144,6 @@ class ImageStore:
         record, _ = self._catalog.find(image_id)
         return self._manifest(record.manifest), self._blobs.read(record.id)
 
-    def digests_of(self, image_id: str) -> set[str]:
-        """Return the digests of all documents and layers of an image."""
-        return self._digests_of(self._catalog.find(image_id)[0])
-
     def has_blob(self, digest: str) -> bool:
         return self._blobs.has(digest)
 
@@ -176,17 +180,14 @@ class ImageStore:
 
     # -- names -------------------------------------------------------------------------------
 
-    async def tag(self, source: str, target: str) -> None:
+    async def tag(self, source: str, target: str, origin: Origin = Origin.LOCAL) -> None:
         """Give an image another name. An image that had the name loses it."""
         reference = new_tag(target)
         async with self._lock:
             record, _ = self._catalog.find(source)
-            tags = tuple(sorted({*record.tags, reference.full}))
-            await self._write_catalog(
-                self._catalog.with_record(
-                    msgspec.structs.replace(record, tags=tags, tagged_at=self._now())
-                )
-            )
+            record = with_origin(record, origin, (reference.full,), (record.manifest,))
+            record = msgspec.structs.replace(record, tagged_at=self._now())
+            await self._write_catalog(self._catalog.with_record(record))
 
     async def keep_stages(self, image_id: str, stages: Iterable[str]) -> None:
         """Keep the images of build stages as long as the image that was made with them."""
@@ -439,20 +440,20 @@ class ImageStore:
         return deleted
 
     async def add_names(
-        self, image_id: str, tags: tuple[str, ...], digests: tuple[str, ...]
+        self,
+        image_id: str,
+        tags: Sequence[str],
+        digests: Sequence[str],
+        *,
+        moves_tags: bool = True,
     ) -> Image | None:
-        """Give an image more full names. Return None if it does not exist any more."""
+        """Give an image the full names that it has in a registry; None if it is gone."""
         async with self._lock:
             current = self._catalog.records.get(image_id)
             if current is None:
                 return None
-            updated = msgspec.structs.replace(
-                current,
-                tags=tuple(sorted({*current.tags, *tags})),
-                digests=tuple(sorted({*current.digests, *digests})),
-                doomed=False,
-                tagged_at=current.tagged_at if set(tags) <= set(current.tags) else self._now(),
-            )
+            tags = [tag for tag in tags if moves_tags or tag in current.tags]
+            updated = with_registry_names(current, tags, digests, self._now())
             if updated != current:
                 await self._write_catalog(self._catalog.with_record(updated))
             return self._images[image_id]

@@ -7,6 +7,7 @@ Managers have neither images nor registry settings, so the agent of this host is
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TypeVar
+from urllib.parse import urlencode
 
 import msgspec
 from msgspec.structs import replace
@@ -119,7 +120,7 @@ class ImagePinner:
         if image_of(service.spec) in self._built:
             self._check_sharing()
             if not self._request.unbuilt:
-                return await self._describe(self._me, reference)
+                return await self._describe(reference)
             if running is not None:
                 self._notices.append(f"service {name} restarts if its build gives a new image")
             return running or as_named
@@ -130,7 +131,7 @@ class ImagePinner:
             if found is not None or policy == "never":
                 return found or as_named
         try:
-            return await self._describe(self._me, reference)
+            return await self._describe(reference)
         except ClusterError as error:
             found = await self._on_hosts(reference, running) or running
             if found is None or policy == "always":
@@ -159,26 +160,38 @@ class ImagePinner:
 
     async def _on_hosts(self, reference: Reference, running: _Pin | None) -> _Pin | None:
         """Look on managers' hosts. A copy that was pulled once may be older than what runs."""
+        pulled: list[Reference] = []
         for host in dict.fromkeys((self._me, *managers_in(self._view))):
             node = self._view.node(host)
             if node is None or node.state is not NodeState.READY:
                 continue
             try:
                 image = await self._ask(host, f"/images/{reference.familiar}/json", {}, _Image)
-                for pulled in map(parse_reference, image.repo_digests or ()):
-                    if pulled.name == reference.name:
-                        return running or _Pin(
-                            replace(reference, digest=pulled.digest).familiar
-                        )
-                return await self._describe(host, reference)
+                if await self._is_own_name(host, reference):  # this agent finds the newest
+                    return await self._describe(reference)
             except ClusterError:
                 continue  # the next host may have it
-        return None
+            names = map(parse_reference, image.repo_digests or ())
+            pulled += [each for each in names if each.name == reference.name]
+            if pulled and host == self._me:
+                break
+        if not pulled:
+            return None
+        return running or _Pin(replace(reference, digest=pulled[0].digest).familiar)
 
-    async def _describe(self, host: NodeID, reference: Reference) -> _Pin:
+    async def _is_own_name(self, host: NodeID, reference: Reference) -> bool:
+        """Whether a host offers others an image by this name: it does not if it was pulled."""
+        path = f"/shoal/images/allow?{urlencode({'image': reference.full})}"
+        try:
+            await self._ask(host, path, {}, dict)
+        except NotFound:
+            return False
+        return True
+
+    async def _describe(self, reference: Reference) -> _Pin:
         path = f"/distribution/{reference.familiar}/json"
         headers = {"X-Registry-Auth": _header(reference.domain, self._request.credentials)}
-        found = await self._ask(host, path, headers, _Distribution)
+        found = await self._ask(self._me, path, headers, _Distribution)
         platforms = tuple(  # as Docker's client: nodes call 32-bit ARM by many names
             Platform(
                 architecture="" if one.architecture == "arm" else one.architecture, os=one.os

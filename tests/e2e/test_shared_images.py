@@ -1,5 +1,6 @@
 """Images that only one host has, on a cluster without any registry."""
 
+import json
 from pathlib import Path
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.firewall import firewall
 from tests.e2e.host_registry import registry_on
+from tests.e2e.test_app_versions import shoal
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
@@ -102,3 +104,36 @@ def test_a_manager_relays_between_workers(cluster: Cluster, tmp_path: Path) -> N
     ]
     assert having == ["w1", "w2"]
     cluster.docker("m1", "service", "rm", "relayed", "behind")
+
+
+def test_a_name_is_looked_up_here_and_then_on_the_other_managers(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    name = "127.0.0.1:1/named:1"
+    path = f"/distribution/{name}/json"
+    build(cluster, "m2", tmp_path, name, "older\n")
+    older = cluster.call("m2", path)
+    assert cluster.call("m1", path) == older
+
+    # A task leaves the name on m1, which must not hide later builds.
+    cluster.docker("m1", "service", "create", "-d", "--name=named", "--no-resolve-image",
+                   "--constraint", "node.hostname==m1", name)  # fmt: skip
+    cluster.await_running("m1", "named", 1)
+    cluster.docker("m1", "service", "rm", "named")
+    build(cluster, "m3", tmp_path, name, "newer\n")
+    assert cluster.call("m1", path) == cluster.call("m3", path) != older
+    assert cluster.call("m2", path) == older
+
+    services = {
+        policy: {"image": name, "pull_policy": policy, "deploy": {"replicas": 0}}
+        for policy in ("always", "missing")
+    }
+    file = tmp_path / "compose.yaml"
+    file.write_text(json.dumps({"name": "named", "services": services}))
+    shoal(cluster, "m1", "deploy", "-f", str(file))
+    form = "{{.Spec.TaskTemplate.ContainerSpec.Image}}"
+    pins = cluster.docker(
+        "m1", "service", "inspect", "-f", form, "named_always", "named_missing"
+    )
+    cluster.docker("m1", "stack", "rm", "named")
+    assert pins.split() == [f"{name}@{cluster.call('m3', path)['Descriptor']['digest']}"] * 2

@@ -39,6 +39,9 @@ class Cluster:
     async def is_elsewhere(self, digest: str) -> bool:
         return digest in self.elsewhere
 
+    async def describe(self, name: str) -> None:
+        raise NotImplementedError(name)
+
     async def are_shared(self) -> bool:
         return True
 

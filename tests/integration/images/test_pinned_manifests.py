@@ -60,4 +60,24 @@ async def test_a_push_publishes_only_the_manifest_that_it_has_sent(tmp_path: Pat
     with pytest.raises(NotFound, match="another compression"):
         ImageSharing(store, SystemClock()).allow("me", pushed)
     await store.add_names(image.id, (), (f"registry.example/made@{image.manifest_digest}",))
+    assert store.find(image.id).unpublished_manifests  # no registry has it as `made:1`
+    made = "docker.io/library/made"
+    await store.add_names(image.id, (f"{made}:1",), (f"{made}@{image.manifest_digest}",))
     assert store.find(image.id).unpublished_manifests == ()
+
+
+async def test_a_node_may_read_one_manifest_of_an_image(tmp_path: Path) -> None:
+    store, image = await with_image(tmp_path)
+
+    def present_blobs() -> set[str]:
+        layers = store.manifest_and_config(image.id)[0].layers
+        return {store.find(image.id).manifest_digest, image.id, *(one.digest for one in layers)}
+
+    first = present_blobs()
+    await store.load(pieces(compressed(store)))
+    second = present_blobs()
+    sharing = ImageSharing(store, SystemClock())
+    sharing.allow("one", f"made@{image.manifest_digest}")
+    sharing.allow("two", "made:1")
+    assert {each for each in first | second if sharing.may_read("one", each)} == first
+    assert {each for each in first | second if sharing.may_read("two", each)} == second

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.images.image import Progress
+from agent.images.image import Origin, Progress
 from agent.images.push import Pusher
 from agent.images.registry.login import login
 from agent.images.store import ImageStore
@@ -80,6 +80,7 @@ async def test_push_and_pull_again(store: ImageStore, registry: str) -> None:
     pushed = await pusher.push(reference, AUTH, steps.append)
     assert (reference.tag, pushed.tag) == ("1", "1")
     assert store.find(f"{name}@{pushed.digest}").id == loaded.image.id
+    assert store.find(reference.full).origins[reference.full] is Origin.REGISTRY
     shown = [layer[7:19] for layer in loaded.image.layers]
     for layer in shown:
         told = [step.status for step in steps if step.layer == layer]

@@ -1,0 +1,75 @@
+"""Who decides what a name means follows from how the host got the name."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from agent.images.sharing import ImageSharing
+from agent.images.store import ImageStore
+from shoal.common.clock import SystemClock
+from shoal.model.errors import NotFound
+from tests.integration.images.small_registry import Registry
+from tests.integration.images.test_store import BASE, TOP, opened
+from tests.unit.agent.images.crafting import docker_archive, oci_image, pieces
+
+pytestmark = pytest.mark.root
+
+
+def decides(store: ImageStore, name: str) -> bool:
+    store.find(name)
+    try:
+        ImageSharing(store, SystemClock()).allow("", name)
+    except NotFound:
+        return False
+    return True
+
+
+def registry_with_image() -> Registry:
+    registry = Registry()
+    manifest, registry.blobs = oci_image(BASE)
+    registry.put("1", manifest)
+    return registry
+
+
+async def test_each_name_of_an_image_has_its_own_origin(tmp_path: Path) -> None:
+    store = await opened(tmp_path)
+    async with registry_with_image().serving() as host:
+        image = await store.pull(f"{host}/x:1")
+        assert image.unpublished_manifests == ()
+        await store.tag(image.id, f"{host}/x:mine")
+        await store.pull(f"{host}/x:1")
+    store = await opened(tmp_path)
+    assert decides(store, f"{host}/x:mine")
+    assert store.find(image.id).unpublished_manifests == (image.manifest_digest,)
+    await store.remove(image.repo_digests[0])
+    assert not decides(store, f"{host}/x:1")
+
+
+async def test_the_latest_load_or_pull_of_a_name_counts(tmp_path: Path) -> None:
+    store = await opened(tmp_path)
+    async with registry_with_image().serving() as host:
+        name = f"{host}/x:1"
+        image = await store.pull(name)
+        await store.load(pieces(docker_archive(BASE, tags=(name,))))
+        assert store.find(name).id == image.id
+        assert decides(store, name)
+        await store.pull(name)
+    assert not decides(store, name)
+
+
+async def test_a_catalog_without_origins_gets_them_from_its_names(tmp_path: Path) -> None:
+    store = await opened(tmp_path)
+    async with registry_with_image().serving() as host:
+        await store.pull(f"{host}/x:1")
+    await store.load(pieces(docker_archive(TOP, tags=("made:1",))))
+    file = tmp_path / "catalog.json"
+    catalog = json.loads(file.read_text())
+    for record in catalog["images"]:
+        del record["origins"]
+    file.write_text(json.dumps(catalog))
+    store = await opened(tmp_path)
+    assert decides(store, "made:1")
+    assert store.find("made:1").unpublished_manifests
+    assert not decides(store, f"{host}/x:1")
+    assert not store.find(f"{host}/x:1").unpublished_manifests
