@@ -28,6 +28,7 @@ _MS_NOSUID, _MS_NODEV, _MS_NOEXEC = 2, 4, 8
 _MS_BIND, _MS_REC = 4096, 16384
 _PAGE = 4096  # maximum length of mount(2)'s options, with the final 0
 _OPENAT2 = 437
+_OPEN_ATTEMPTS = 100_000  # a few microseconds each
 _RESOLVE_IN_ROOT = 0x10
 _RESOLVE_BENEATH = 0x08
 _RESOLVE_NO_MAGICLINKS = 0x02
@@ -234,13 +235,17 @@ def _open_at(directory: Path, path: str, how: _OpenHow) -> int:
     at = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         name = os.fsencode(path)
-        fd = _libc.syscall(_OPENAT2, at, name, ctypes.byref(how), ctypes.sizeof(how))
+        # The kernel gives up on `..` if anything on the host is renamed or mounted meanwhile.
+        for _ in range(_OPEN_ATTEMPTS):
+            fd = _libc.syscall(_OPENAT2, at, name, ctypes.byref(how), ctypes.sizeof(how))
+            if fd >= 0:
+                return int(fd)
+            if ctypes.get_errno() != errno.EAGAIN:
+                break
     finally:
         os.close(at)
-    if fd < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), path)
-    return int(fd)
+    number = ctypes.get_errno()
+    raise OSError(number, os.strerror(number), path)
 
 
 def resolve_devices(

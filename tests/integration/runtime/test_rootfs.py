@@ -2,6 +2,8 @@
 
 import os
 import stat
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -115,3 +117,14 @@ def test_device_nodes_of_an_image_are_not_opened_here(tmp_path: Path) -> None:
         assert content.read() == "x"
     with pytest.raises(OSError, match="symbolic links"):
         open_inside(tmp_path, "/link", os.O_RDONLY | os.O_NOFOLLOW)
+
+
+def test_a_link_upwards_opens_while_other_files_are_renamed(tmp_path: Path) -> None:
+    (tmp_path / "data").mkdir()
+    (tmp_path / "link").symlink_to("data/../" * 20 + "data")
+    (tmp_path / "a").touch()
+    renames = "import os\nfor _ in range(10_000): os.rename('a', 'b'); os.rename('b', 'a')"
+    with subprocess.Popen([sys.executable, "-c", renames], cwd=tmp_path) as renaming:
+        while renaming.poll() is None:
+            os.close(open_inside(tmp_path, "/link", os.O_RDONLY))
+    assert renaming.returncode == 0
