@@ -26,9 +26,13 @@ BAD_FILTERS = (
 
 def refusal_fault(status: int, answer: Any) -> str:
     """What is wrong with a refusal; nothing where it is a sentence for a person."""
-    if not isinstance(answer, dict) or set(answer) != {"message"}:
+    if not isinstance(answer, dict) or set(answer) - {"refusals"} != {"message"}:
         return f"{status} without a message: {answer!r:.200}"
-    sentence = answer["message"]
+    sentences = (answer["message"], *answer.get("refusals", ()))
+    return next(filter(None, (_sentence_fault(status, each) for each in sentences)), "")
+
+
+def _sentence_fault(status: int, sentence: object) -> str:
     if not isinstance(sentence, str) or not sentence.isprintable() or not sentence.strip():
         return f"{status} is not a line: {sentence!r:.200}"
     if len(sentence) > LONGEST_SENTENCE:

@@ -114,12 +114,13 @@ configs:
     eventually(shown, lambda said: said == "one")
     deploy("three")
     deploy("four")
+    assert cluster.docker("m1", "config", "inspect", first)  # the app's history names it
+    cluster.docker("m1", "stack", "rm", "shop")
     gone = f"config {first} not found"
     eventually(
         lambda: cluster.docker("m1", "config", "inspect", first, check=False),
         lambda said: gone in said,
     )
-    cluster.docker("m1", "stack", "rm", "shop")
 
 
 def test_in_use_they_stay_and_then_nothing_of_them_does(cluster: Cluster) -> None:
