@@ -14,7 +14,12 @@ from msgspec.structs import replace
 from manager.apps import versions
 from manager.apps.differences import differing_services
 from manager.apps.readiness import PAUSED, readiness_of, update_state
-from manager.apps.service_specs import resolved, with_force_update, with_update_defaults
+from manager.apps.service_specs import (
+    resolved,
+    with_force_update,
+    with_shared_volumes,
+    with_update_defaults,
+)
 from manager.apps.shared_objects import network_changes, payload_changes
 from manager.apps.target import Target
 from manager.compose.app_spec import AppService, Dependency
@@ -212,7 +217,7 @@ class Planner:
             if action is Action.RECREATE:
                 self._apply(Delete(before))
         if not self._target.restores:
-            spec = with_update_defaults(self._view, spec, before)
+            spec = with_update_defaults(self._view, with_shared_volumes(spec), before)
         after = service_change(self._draft, spec, self._now, self._ids)
         if after is not None:
             self._apply(Update(after) if action is Action.UPDATE else Create(after))

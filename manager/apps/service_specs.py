@@ -18,8 +18,10 @@ from shoal.model.defaults import (
     restart_rule,
 )
 from shoal.model.errors import InvalidArgument
+from shoal.model.local_volumes import local_volumes
 from shoal.model.objects import Service
 from shoal.model.run_options import run_options
+from shoal.model.shoal_labels import SHARE_VOLUMES
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec, UpdateConfig
 from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
@@ -75,6 +77,13 @@ def _id(ids: Mapping[str, str], kind: str, name: str) -> str:
 def with_force_update(spec: ServiceSpec, count: int) -> ServiceSpec:
     """Return the spec with the counter whose change replaces all tasks."""
     return replace(spec, task_template=replace(spec.task_template, force_update=count))
+
+
+def with_shared_volumes(spec: ServiceSpec) -> ServiceSpec:
+    """Unless the project says otherwise, replicas see the same files, as under Compose."""
+    if not local_volumes(spec):
+        return spec
+    return replace(spec, labels={SHARE_VOLUMES: "true", **spec.labels})
 
 
 def with_update_defaults(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:

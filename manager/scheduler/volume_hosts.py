@@ -3,6 +3,9 @@
 A slot that has used a volume returns to that host, or waits. One that is new to a volume goes
 where the other slots of its service use it, else where other services do, else to a host that
 reports it. Only if its spec rules all of those out does it get a new volume elsewhere.
+
+A host with another replica attracts it only under the label `shoal.volumes.share`: stacks for
+Swarm count on replicas being spread, each with its host's volume.
 """
 
 from collections import defaultdict
@@ -18,7 +21,7 @@ from manager.view import View
 from shoal.model.ids import NodeID
 from shoal.model.local_volumes import is_named_by_node, local_volumes, volumes_of_task
 from shoal.model.objects import Node, Task
-from shoal.model.shoal_labels import ABANDON_VOLUMES, abandoned_hosts
+from shoal.model.shoal_labels import ABANDON_VOLUMES, SHARE_VOLUMES, abandoned_hosts, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.volume_locations import VolumeClaim, claim_name
@@ -110,7 +113,8 @@ class VolumeHosts:
             return frozenset({claimed})
         if is_named_by_node(volume):
             return frozenset()
-        occupied = self._occupied[volume, spec.name] if spreads else set()
+        shares = is_on(spec.labels, SHARE_VOLUMES) and not spreads
+        occupied = set() if shares else self._occupied[volume, spec.name]
         for hosts in (
             self._used[volume][spec.name],
             self._in_use(volume),

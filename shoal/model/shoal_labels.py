@@ -25,6 +25,7 @@ REBALANCE = "shoal.rebalance"
 REPLACE = "shoal.replace"
 ABANDON_VOLUMES = "shoal.volumes.abandon"
 PIN_VOLUMES = "shoal.volumes.pin"
+SHARE_VOLUMES = "shoal.volumes.share"
 
 
 def update_deadline(labels: Mapping[str, str]) -> timedelta | None:
@@ -111,6 +112,7 @@ OF_SERVICES: Mapping[str, Check] = {
     UPDATE_DEADLINE: _deadline_correction,
     ABANDON_VOLUMES: _hosts_correction,
     PIN_VOLUMES: _bool_correction,
+    SHARE_VOLUMES: _bool_correction,
 }
 """Labels of services. A name that ends with a dot stands for all labels that start with it."""
 OF_PAYLOADS: Mapping[str, Check] = {REPLACE: _bool_correction}

@@ -237,3 +237,13 @@ async def test_a_taken_host_name_names_the_service_once(shop: AppCluster) -> Non
     await shop.manager.operations.services.create(other)
     with pytest.raises(InvalidArgument, match=r"^service web: host name a\.test belongs to"):
         await shop.deploy(project(web={"image": "web", "x-shoal-host": "a.test:80"}))
+
+
+@simulated
+async def test_replicas_share_their_volume_as_under_compose(shop: AppCluster) -> None:
+    mount = {"type": "volume", "source": "uploads", "target": "/uploads"}
+    web = {"image": "web", "volumes": [mount], "deploy": {"replicas": 3}}
+    await shop.deploy(project(web=web) | {"volumes": {"uploads": {}}})
+    tasks = shop.memory.tasks_of_service(shop.service("web").id)
+    assert len(shop.running("web")) == 3
+    assert len({task.node_id for task in tasks}) == 1

@@ -9,7 +9,7 @@ from shoal.model.container import DriverConfig, Mount, VolumeOptions
 from shoal.model.ids import NodeID
 from shoal.model.local_volumes import local_volumes, volume_warnings
 from shoal.model.objects import Task
-from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES, REBALANCE
+from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES, REBALANCE, SHARE_VOLUMES
 from shoal.model.spec.service import Global, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement
 from shoal.model.states import NodeState, TaskState
@@ -131,9 +131,9 @@ def test_without_the_pin_it_moves(hosts: Hosts) -> None:
 
 
 def test_replicas_and_other_services_share_it_and_are_not_rebalanced(hosts: Hosts) -> None:
-    hosts.deploy(replicas=3, labels={REBALANCE: "true"})
+    hosts.deploy(replicas=3, labels={REBALANCE: "true", SHARE_VOLUMES: "true"})
     hosts.deploy("backup")
-    hosts.deploy("new", "other", replicas=2)
+    hosts.deploy("new", "other", replicas=2, labels={SHARE_VOLUMES: "true"})
     hosts.deploy("twin", "other")
     assert hosts.places() + hosts.places("backup") == ["n2"] * 4
     assert hosts.places("new") + hosts.places("twin") == ["n1"] * 3
@@ -149,6 +149,7 @@ def test_a_service_that_is_bound_to_another_host_gets_its_own(hosts: Hosts) -> N
     [
         ("v-{{.Task.Slot}}", None),
         ("v-{{.Node.Hostname}}", None),
+        ("v", None),
         ("v", Placement(max_replicas=1)),
     ],
 )
