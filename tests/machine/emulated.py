@@ -29,16 +29,24 @@ class Machine:
         # One connection for all commands: to agree on keys takes the machine a second.
         self._control = directory / "ssh"
         self._line: subprocess.Popen[bytes] | None = None
+        self._disk = directory / "disk"
+        subprocess.run(["cp", "--sparse=always", image.disk, self._disk], check=True)
+        self._process = self._switch_on()
+
+    def _switch_on(self) -> "subprocess.Popen[bytes]":
+        """Start an emulator for one boot; after a reset it would be several times slower."""
+        image = self._image
         network = f"user,id=n0,restrict=on,hostfwd=tcp:127.0.0.1:{self._port}-:22"
         # Vector instructions and the kernel's mitigations are slow to emulate.
         command = ["qemu-system-x86_64", "-accel", "tcg,thread=multi", "-cpu", "Nehalem"]
         command += ["-smp", "2", "-m", str(_MEMORY_MB), "-nographic", "-monitor", "none"]
+        command += ["-no-reboot", "-vga", "none"]
         command += ["-kernel", str(image.kernel), "-initrd", str(image.initrd)]
         command += ["-append", "root=/dev/vda rw console=ttyS0 panic=-1 mitigations=off"]
-        command += ["-drive", f"file={image.disk},format=raw,if=virtio,snapshot=on"]
+        command += ["-drive", f"file={self._disk},format=raw,if=virtio,cache=unsafe"]
         command += ["-netdev", network, "-device", "virtio-net-pci,netdev=n0"]
-        with self._console.open("wb") as console:
-            self._process = subprocess.Popen(
+        with self._console.open("ab") as console:
+            return subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=console, stderr=console
             )
 
@@ -55,10 +63,10 @@ class Machine:
         )
         return done.stdout.strip()
 
-    def await_boot(self, after: str = "") -> None:
-        """Until one can log in; `after` is the id of the boot before."""
+    def await_boot(self) -> None:
+        """Until one can log in."""
         deadline = time.monotonic() + _BOOT_SECONDS
-        while self._boot_id() in ("", after):
+        while not self._answers():
             alive = self._process.poll() is None and time.monotonic() < deadline
             assert alive, self._console.read_text(errors="replace")[-3000:]
             time.sleep(1)
@@ -75,19 +83,17 @@ class Machine:
         self._boot_anew("systemctl reboot")
 
     def _boot_anew(self, order: str) -> None:
-        before = self._boot_id()
         self._hang_up()
-        # A moment later: the shell that asks for it must end, however slow the machine is.
-        self.run(f"{{ sleep 0.2; {order}; }} > /dev/null 2>&1 &")
-        self.await_boot(before)
+        self._shell(order, _BOOT_SECONDS)  # its connection may end with the machine
+        self._process.wait(_BOOT_SECONDS)
+        self._process = self._switch_on()
+        self.await_boot()
 
-    def _boot_id(self) -> str:
-        """Empty while the machine does not answer, or is too busy to."""
+    def _answers(self) -> bool:
         try:
-            done = self._ssh("cat /proc/sys/kernel/random/boot_id", 10)
+            return self._ssh("true", 10).returncode == 0
         except subprocess.TimeoutExpired:
-            return ""
-        return done.stdout.strip() if done.returncode == 0 else ""
+            return False
 
     def bring_sources(self) -> None:
         """Have this checkout there as it is now, with the images that tests load."""
@@ -112,6 +118,7 @@ class Machine:
         self._hang_up()
         self._process.kill()
         self._process.wait()
+        self._disk.unlink(missing_ok=True)
 
     def _hang_up(self) -> None:
         """End the connection that all commands share."""
