@@ -171,8 +171,10 @@ def test_a_refused_container_leaves_no_volume(sock: Path) -> None:
 def test_a_cluster_is_as_before(cluster: Cluster) -> None:
     path = Path(cluster.hosts["m2"]["docker_host"].removeprefix("unix://"))
     before = cluster.docker("m2", "service", "ls", "-q"), cluster.daemons("m2")
+    # What these accept would stay for other tests; the manager's unit tests send it.
+    lasting = ("/swarm/", "/networks/", "/internal", "/shoal/v1/ingress")
     for entry in CLUSTER:
-        if entry.model is None or entry.path.startswith(("/swarm/", "/networks/", "/internal")):
+        if entry.model is None or entry.path.startswith(lasting):
             continue
         for place, body in sample(entry):
             answer = ask(path, "POST", entry.path, body)
