@@ -10,7 +10,7 @@ from pathlib import Path
 from agent.network.link_plan import LinkPlan
 
 _NET = Path("/proc/sys/net")
-_KERNEL_DEFAULT = "120"
+_DEFAULT_TIMEOUTS = {"syn_sent": "120", "close": "10"}
 
 
 def has_bridge_netfilter() -> bool:
@@ -33,15 +33,16 @@ def loosen_reverse_path_filter(device: str) -> None:
     _set(_NET / "ipv4/conf" / device / "rp_filter", "2")
 
 
-def shorten_syn_timeout() -> None:
-    """Forget a connection that is not answered within a second, when its client tries again.
+def shorten_conntrack_timeouts() -> None:
+    """Forget a connection that is not answered, or was reset, after a second.
 
-    The virtual IP then leads the client to another backend. The kernel's default would keep it
-    for two minutes at a backend whose host may be lost. A value that the user set is kept.
+    The virtual IP then leads the next try from that port to another backend. The kernel's
+    defaults would keep it at one whose host may be lost. A value that the user set is kept.
     """
-    seconds = _NET / "netfilter/nf_conntrack_tcp_timeout_syn_sent"
-    if seconds.read_text().strip() == _KERNEL_DEFAULT:
-        seconds.write_text("1")
+    for state, default in _DEFAULT_TIMEOUTS.items():
+        seconds = _NET / f"netfilter/nf_conntrack_tcp_timeout_{state}"
+        if seconds.read_text().strip() == default:
+            seconds.write_text("1")
 
 
 def set_sysctls(plan: LinkPlan, links: Collection[str]) -> None:

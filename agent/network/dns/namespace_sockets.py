@@ -14,7 +14,7 @@ from agent.network.dns.messages import RESOLVER
 from agent.network.dns.server import Sockets
 from agent.network.netlink.channel import NETLINK_NETFILTER, NFTABLES_GROUP, Channel, Events
 from agent.network.netns import in_namespace
-from agent.network.sysctls import shorten_syn_timeout
+from agent.network.sysctls import shorten_conntrack_timeouts
 
 _PORT = 53
 _BACKLOG = 64
@@ -29,7 +29,7 @@ def open_rules_channel(descriptor: int) -> Channel:
 
 
 def _prepare_rules() -> Channel:
-    shorten_syn_timeout()
+    shorten_conntrack_timeouts()
     return Channel(NETLINK_NETFILTER)
 
 

@@ -8,7 +8,8 @@
 The backend is random, because a counter would start again at the first backend with every
 change. A connection that the backend does not answer is forgotten before the client tries
 again, so that another one is picked. The kernel's default would keep it for two minutes,
-although the host may be lost.
+although the host may be lost. So is one that was reset: for ten seconds its entry would lead
+the next connection from that client port to the same backend.
 
 The chains are netlink messages, since nftables before 1.1 has no text for such a map key.
 `port_publisher` sends them when the table's sets exist, and before any element leads to them.
@@ -34,11 +35,11 @@ def timeout_name(family: int) -> str:
 
 
 def declare_timeouts(table: str) -> str:
-    """Return text that creates the timeouts: one second for connections without an answer."""
+    """Return text that creates the timeouts: a second for unanswered and reset connections."""
     words = ((4, "ip"), (6, "ip6"))
     declared = (
         f"ct timeout {timeout_name(family)}"
-        f" {{ protocol tcp; l3proto {word}; policy = {{ syn_sent : 1 }}; }}"
+        f" {{ protocol tcp; l3proto {word}; policy = {{ syn_sent : 1, close : 1 }}; }}"
         for family, word in words
     )
     return "\n".join((f"table inet {table} {{", *declared, "}")) + "\n"

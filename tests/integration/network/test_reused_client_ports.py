@@ -1,0 +1,52 @@
+"""A client that uses a port again is not led to the backend that reset its last connection."""
+
+import asyncio
+import os
+import socket
+import struct
+
+import pytest
+
+from tests.integration.network.lab import (
+    ADDRESSES,
+    ON_GWBRIDGE,
+    OUTSIDE,
+    Networks,
+    cut_off,
+    ingress,
+    inside,
+    namespace,
+    serving,
+)
+
+pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+
+PUBLISHED = (ADDRESSES["c"], 8080)
+
+
+def client_socket() -> socket.socket:
+    """Always with the same port; it gives up before the kernel's default ten seconds."""
+    made = inside(namespace(OUTSIDE), socket.socket)
+    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 8000)
+    made.bind(("", 20000))
+    return made
+
+
+async def test_after_a_reset_by_a_host_that_is_lost_then(networks: Networks) -> None:
+    loop = asyncio.get_running_loop()
+    lost = await networks["a"].attach("lost", ON_GWBRIDGE)
+    one = await networks["b"].attach("one", ON_GWBRIDGE)
+    await networks["c"].set_ingress([ingress(8080, lost)])
+    listener = inside(lost.netns_path, lambda: socket.create_server(("", 80)))
+    with listener, client_socket() as client:
+        await loop.sock_connect(client, PUBLISHED)
+        accepted, _ = await loop.sock_accept(listener)
+        accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        accepted.close()
+        with pytest.raises(ConnectionResetError):
+            await loop.sock_recv(client, 100)
+    await networks["c"].set_ingress([ingress(8080, one)])
+    async with serving(one.netns_path, "one"):
+        with cut_off("a"), client_socket() as client:
+            await loop.sock_connect(client, PUBLISHED)
+            assert (await loop.sock_recv(client, 100)).startswith(b"one ")
