@@ -22,6 +22,7 @@ from agent.images.trust.attachments import encode_artifact, signed_digest
 from shoal.common.certificates import Role
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
+from shoal.common.process_memory import bulk_transfer
 from shoal.common.tls import peer_of_transport
 from shoal.model.built_steps import STEPS_PATH
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
@@ -163,8 +164,9 @@ class ImageSharingHandlers:
         if call.request.method == "HEAD":
             return response
         try:
-            async for chunk in file.chunks(begin, end):
-                await response.write(chunk)
+            with bulk_transfer():
+                async for chunk in file.chunks(begin, end):
+                    await response.write(chunk)
         except Unavailable as error:
             _log.info("others must get a layer elsewhere", reason=str(error))
             if call.request.transport is not None:

@@ -24,6 +24,7 @@ from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository
 from shoal.common.clock import Clock
 from shoal.common.engine_http.error_responses import disk_full_error
+from shoal.common.process_memory import bulk_transfer
 from shoal.common.uninterrupted import open_in_thread, uninterrupted
 from shoal.model.errors import InvalidArgument, Unavailable
 
@@ -162,7 +163,8 @@ class _Download:
         """
         offset = await asyncio.to_thread(self._present_size)
         try:
-            digest = await self._download(offset)
+            with bulk_transfer():
+                digest = await self._download(offset)
         except RegistryError as error:
             if error.status == _RANGE_NOT_SATISFIABLE:
                 self._file.unlink(missing_ok=True)

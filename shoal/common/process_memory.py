@@ -8,6 +8,7 @@ none of the libraries' pages later, and forked children map those they use for t
 import ctypes
 import gc
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 _MADV_DONTNEED = 4
@@ -15,10 +16,12 @@ _M_ARENA_MAX = -8
 _M_TRIM_THRESHOLD = -1
 _M_MMAP_THRESHOLD = -3
 _LARGE = 128 << 10
+_LARGE_IN_TRANSFERS = 16 << 20
 STARTUP_SECONDS = 2.0
 """After this time a program has loaded what it needs."""
 
 _libc = ctypes.CDLL(None, use_errno=True)
+_transfers = 0  # of the whole process, like the heap
 
 
 def limit_heap() -> None:
@@ -30,8 +33,30 @@ def limit_heap() -> None:
     ever.
     """
     _libc.mallopt(_M_ARENA_MAX, 1)
-    _libc.mallopt(_M_MMAP_THRESHOLD, _LARGE)
-    _libc.mallopt(_M_TRIM_THRESHOLD, _LARGE)
+    _return_blocks_from(_LARGE)
+
+
+@contextmanager
+def bulk_transfer() -> Iterator[None]:
+    """Reuse large buffers until the last transfer has ended. For the event loop's thread.
+
+    Under `limit_heap` the kernel maps and clears new pages for each copy of each chunk.
+    """
+    global _transfers
+    _transfers += 1
+    _return_blocks_from(_LARGE_IN_TRANSFERS)
+    try:
+        yield
+    finally:
+        _transfers -= 1
+        if not _transfers:
+            _return_blocks_from(_LARGE)
+            _libc.malloc_trim(0)
+
+
+def _return_blocks_from(size: int) -> None:
+    _libc.mallopt(_M_MMAP_THRESHOLD, size)
+    _libc.mallopt(_M_TRIM_THRESHOLD, size)
 
 
 def limit_read_size(transport: object) -> None:
