@@ -30,8 +30,9 @@ def test_a_service_goes_to_its_volume_and_leaves_it_only_when_told(cluster: Clus
         "m1", "service", "update", "-d", "--constraint-add=node.hostname==w1", "ledger"
     )
     errors = ("service", "ps", "ledger", "--no-trunc", "--format={{.Error}}")
-    message = eventually(lambda: cluster.docker("m1", *errors), bool).strip('"')
-    assert message.startswith("waits for volume ledger on w2 (constraint node.hostname==w1)")
+    reason = "waits for volume ledger on w2 (constraint node.hostname==w1)"
+    rows = eventually(lambda: cluster.docker("m1", *errors), lambda rows: reason in rows)
+    [message] = [row.strip('"') for row in rows.splitlines() if reason in row]
     cluster.docker("m1", *shlex.split(message.partition(": docker ")[2]), "-d")
     eventually(
         lambda: cluster.tasks("m1", "ledger"), lambda tasks: tasks == [("w1", "Running")]
