@@ -2,9 +2,9 @@
 
 First go caches of `RUN --mount=type=cache` that no build has used for some days. Then go images
 that no container uses and that can be had again, the oldest first, until disk usage is `MARGIN`
-percent below the threshold in the host's settings. Images that were loaded or built here stay,
-because no registry has them; copies of other hosts' images go if one of those still has them.
-No event tells that a disk fills up, so the usage is checked every minute.
+percent below the threshold in the host's settings. Images that were loaded, built or tagged here
+stay, because no registry has them so; copies of other hosts' images go if one of those still
+has them. No event tells that a disk fills up, so the usage is checked every minute.
 """
 
 import asyncio
@@ -49,7 +49,7 @@ def removable_images(
     removable = [
         image
         for image in images
-        if (image.repo_digests or not image.repo_tags)
+        if (image.is_in_registry or not image.repo_tags)
         and not is_used(image)
         and pulled_at[image.id] <= now - MIN_AGE
     ]
@@ -100,7 +100,7 @@ class ImageGarbageCollector:
             _log.info("build cache removed to free disk space", cache=cache.description)
         images = self._store.list()
         for image in removable_images(images, self._store.is_used, self._clock.now()):
-            if not image.repo_digests and not await self._is_elsewhere(image):
+            if not image.is_in_registry and not await self._is_elsewhere(image):
                 continue
             await self._removal.remove_unused(image)
             _log.info("image removed to free disk space", image=image.id, names=image.names)

@@ -49,7 +49,7 @@ class BaseImages:
 
         A build for another platform may have pulled it, and moved the name to it.
         """
-        return self.platform if self._request.is_buildkit and image.repo_digests else None
+        return self.platform if self._request.is_buildkit and image.is_in_registry else None
 
     def keep(self, image: Image) -> None:
         """Protect an image from removal until the build ends."""

@@ -141,6 +141,14 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         """Return all names, with tags and with digests."""
         return (*self.repo_tags, *self.repo_digests)
 
+    @property
+    def is_in_registry(self) -> bool:
+        """Whether a registry has it, under each of its tags."""
+        of_tags = {one for key, one in self.origins.items() if not key.startswith("sha256:")}
+        if of_tags:
+            return of_tags == {Origin.REGISTRY}
+        return Origin.REGISTRY in self.origins.values()
+
 
 class HistoryRow(msgspec.Struct, frozen=True, kw_only=True):
     """One row of `docker history`."""

@@ -47,7 +47,8 @@ class Host:
         [loaded] = await self.store.load(pieces(archive))
         if pulled:
             digest = f"docker.io/library/{name}@{sha(name.encode())}"
-            await self.store.add_names(loaded.image.id, (), (digest,))
+            tag = f"docker.io/library/{name}:1"
+            await self.store.add_names(loaded.image.id, (tag,), (digest,))
         self.clock.time += timedelta(seconds=1)
         return loaded.image.id
 
@@ -88,6 +89,15 @@ async def test_what_is_needed_young_or_nowhere_else_stays(host: Host) -> None:
     await host.have("young")
     await host.collector.check()
     assert host.names() == {"own:1", "used:1", "young:1"}
+
+
+async def test_a_pulled_image_stays_while_it_has_a_name_that_no_registry_knows(
+    host: Host,
+) -> None:
+    await host.store.tag(await host.have("pulled"), "pulled:last-good")
+    host.clock.time += MIN_AGE
+    await host.collector.check()
+    assert host.names() == {"pulled:1", "pulled:last-good"}
 
 
 async def test_caches_go_that_no_build_has_used_lately(host: Host) -> None:
