@@ -46,7 +46,7 @@ def test_a_port_that_a_host_has_taken_is_told_where_users_look(cluster: Cluster)
             words = ("service", "ps", "shop", "--no-trunc", "--format", "{{.Error}}")
             return cluster.docker("m1", *words)
 
-        said = eventually(errors, lambda text: text != "")
+        said = eventually(errors, lambda text: "not published on w2" in text)
         assert "not published on w2: port 8099/tcp is taken" in said
         assert f"(pid {pid})" in said
 

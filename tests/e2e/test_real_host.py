@@ -166,7 +166,7 @@ def test_what_a_host_says_of_itself_is_where_tasks_are_placed_by(machine: Machin
                        "demo/sleep:1")  # fmt: skip
     form = ("service", "ps", "--no-trunc", "--format", "{{.CurrentState}} {{.Error}}")
     eventually(lambda: machine.docker(*form, "fits"), lambda s: s.startswith("Running"))
-    assert "not enough" in machine.docker(*form, "waits")
+    eventually(lambda: machine.docker(*form, "waits"), lambda said: "not enough" in said)
     found = machine.docker("ps", "-q", "--filter", "name=fits.1").strip()
     environment = machine.docker("inspect", "-f", "{{.Config.Env}}", found)
     assert "DOCKER_RESOURCE_GPU=uuid-1" in environment
