@@ -52,6 +52,11 @@ def test_sizes(path: Path) -> None:
             )
 
 
+def test_tests_and_scripts_keep_to_the_length_of_modules() -> None:
+    files = [*(ROOT / "tests").rglob("*.py"), *(ROOT / "scripts").rglob("*.py")]
+    assert [p for p in files if p.read_text().count("\n") > MOST_LINES_OF_MODULE] == []
+
+
 def test_the_counting_sees_code_only() -> None:
     text = (
         'def f():\n    """Doc.\n\n    More."""\n    # why\n\n    x = """a\nb"""\n    return x\n'
