@@ -72,6 +72,10 @@ class SwarmJSON(
     """
 
 
+class FullJSON(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
+    """Base class of JSON objects whose readers can rely on every field being written."""
+
+
 T = TypeVar("T")
 
 
