@@ -26,6 +26,7 @@ from agent.api import app
 from agent.api.cluster import ClusterGateway
 from agent.api.read_only_socket import ReadOnlyApi
 from agent.api.system import HostInfo
+from agent.audit.socket_peers import SocketPeers
 from agent.building.builder import Builder
 from agent.building.cache_mounts import CacheMounts
 from agent.buildkit.server import BuildKitServer
@@ -59,6 +60,7 @@ from shoal.common import oci_runtimes
 from shoal.common.clock import SystemClock
 from shoal.common.config import HostConfig, load_config
 from shoal.common.dedicated_thread import resolve_names_in_dedicated_threads
+from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.mountinfo import filesystem_at, mounts
 from shoal.common.process_memory import STARTUP_SECONDS, StartupMemory
@@ -166,7 +168,7 @@ async def _serve(
     gateway = ClusterGateway(config.manager_socket, membership)
     builds = await _builds(config, engine, images, stack)
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
-    server = await stack.enter_async_context(EngineServer(router))
+    server = await _api_server(config, engine, router, stack)
     coroutines = {
         "membership": membership.run(),
         "state files": files.run(),
@@ -181,6 +183,17 @@ async def _serve(
     if supervisor is not None:
         await supervisor.ready()
     return partial(_stop_containers, engine, running["membership"])
+
+
+async def _api_server(
+    config: AgentConfig, engine: Engine, router: Router, stack: AsyncExitStack
+) -> EngineServer:
+    peers = SocketPeers(config.host.hostname, config.manager_socket, engine.registry.name_of)
+    server = await stack.enter_async_context(EngineServer(router, identify=peers.identify))
+    await stack.enter_async_context(
+        TcpAccess(config.host, config.socket, peers.on_tcp, SystemClock())
+    )
+    return server
 
 
 def _connect(
@@ -263,7 +276,6 @@ async def _open_sockets(
     stack: AsyncExitStack,
 ) -> None:
     """Accept clients. `docker.sock` opens last: once it exists, the agent is ready."""
-    await stack.enter_async_context(TcpAccess(config.host, config.socket, SystemClock()))
     read_only_api = ReadOnlyApi(config.socket)
     stack.push_async_callback(read_only_api.aclose)
     read_only_server = await stack.enter_async_context(EngineServer(read_only_api.router()))

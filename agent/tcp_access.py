@@ -6,6 +6,7 @@ connection on. Started by `agent.__main__`.
 """
 
 import asyncio
+import socket
 import ssl
 from pathlib import Path
 from typing import Self
@@ -22,6 +23,7 @@ from shoal.common.keep_alive import enable_keep_alive
 from shoal.common.tcp_hosts import TcpHost, parse_host
 from shoal.common.tls_files import read_tls_files
 from shoal.common.tls_stream import TlsStream
+from shoal.model.audit import Caller, CallerKind
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _log = structlog.get_logger(__name__)
@@ -68,13 +70,20 @@ class Certificates:
 
 
 class TcpAccess(TaskOwner):
-    """Listens on all configured `hosts` while it is open."""
+    """Listens on all configured `hosts` while it is open.
 
-    def __init__(self, config: HostConfig, path: Path, clock: Clock) -> None:
+    It keeps `callers` up to date: the client of each of its connections to `docker.sock`, by
+    the address of that connection's near end.
+    """
+
+    def __init__(
+        self, config: HostConfig, path: Path, callers: dict[bytes, Caller], clock: Clock
+    ) -> None:
         super().__init__()
         self._hosts = [parse_host(each) for each in config.hosts]
         self._certificates = Certificates(config, clock)
         self._path = path
+        self._callers = callers
 
     @override
     async def __aenter__(self) -> Self:
@@ -115,7 +124,7 @@ class TcpAccess(TaskOwner):
             enable_keep_alive(writer.get_extra_info("socket"))
             async with asyncio.timeout(_HANDSHAKE_SECONDS):
                 await client.handshake()
-            await self._forward(client)
+            await self._forward(client, writer.get_extra_info("peername")[0])
         except (OSError, TimeoutError, Unavailable) as error:  # ssl.SSLError is an OSError
             peer = writer.get_extra_info("peername")
             _log.info("TCP client refused", peer=peer, reason=str(error))
@@ -124,17 +133,26 @@ class TcpAccess(TaskOwner):
         finally:
             await client.end()
 
-    async def _forward(self, client: TlsStream) -> None:
+    async def _forward(self, client: TlsStream, origin: str) -> None:
         """Forward data in both directions between the client and `docker.sock`."""
-        reader, writer = await connect_with_retries(
-            lambda: asyncio.open_unix_connection(self._path)
+        reader, writer = await connect_with_retries(self._connect)
+        address = writer.get_extra_info("sockname")
+        self._callers[address] = Caller(
+            kind=CallerKind.PERSON, name=client.peer_name, via="tcp", origin=origin
         )
         try:
             await reverse_proxy.copy_both_ways(
                 client, reverse_proxy.PlainUpstream(reader, writer), upgraded=True
             )
         finally:
+            del self._callers[address]
             writer.close()
+
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as near:
+            near.bind("")  # the kernel picks an address that no other socket has
+            near.connect(str(self._path))
+            return await asyncio.open_unix_connection(sock=near.dup())
 
 
 def _file_version(file: Path) -> object:

@@ -37,6 +37,7 @@ from shoal.common.advertise import with_advertised_addresses
 from shoal.common.clock import SystemClock
 from shoal.common.config import HostConfig
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.force_new_cluster_request import (
@@ -207,7 +208,8 @@ class Manager:
         async with asyncio.TaskGroup() as group:
             group.create_task(manager.run(serving), name="manager")
             await serving.wait()
-            async with EngineServer(cluster_api(self._backend(manager, identity))) as server:
+            router = cluster_api(self._backend(manager, identity))
+            async with EngineServer(router, identify=forwarded_caller) as server:
                 await server.serve_unix(private_socket(self._config), mode=0o600)
                 self._ready.set()
                 _log.info("manager ready", node=identity.node_id)

@@ -22,6 +22,7 @@ from agent.cluster.join_and_leave import JoinRequest
 from shoal.common.data_key_files import LOCKED_MESSAGE
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_line
 from shoal.common.engine_http.connection_pool import (
     NO_ANSWER,
     CollectedResponse,
@@ -230,6 +231,7 @@ class ClusterGateway:
             Unavailable: the manager does not answer.
         """
         lines = [f"{method} {target} HTTP/1.1", "Host: manager", f"Content-Length: {len(body)}"]
+        lines.append(caller_line())
         if body:
             lines.append("Content-Type: application/json")
         request = "\r\n".join(lines).encode() + b"\r\n\r\n" + body

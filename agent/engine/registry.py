@@ -34,6 +34,11 @@ class Registry:
         """Return the container with this full id."""
         return self._containers.get(container_id)
 
+    def name_of(self, container_id: str) -> str:
+        """Return the name of the container with this full id; empty if there is none."""
+        found = self.get(container_id)
+        return found.record.name if found is not None else ""
+
     def find_by_name(self, name: str) -> Container | None:
         """Return the container with this name."""
         return self._containers.get(self._names.get(name.removeprefix("/"), ""))

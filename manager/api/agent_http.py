@@ -8,6 +8,7 @@ response may be a hijacked connection (`attach`, `exec`) whose bytes belong to t
 from collections.abc import AsyncIterator, Mapping
 
 from manager.api.backend import AgentConnection, AgentConnector
+from shoal.common.engine_http.callers import CALLER, caller_line
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.response_framing import ResponseHead, parse_head
 from shoal.model.errors import Unavailable
@@ -20,6 +21,8 @@ def request_head(method: str, target: str, headers: Mapping[str, str]) -> bytes:
     """Return the head of an HTTP request, marked as forwarded by a manager."""
     lines = [f"{method} {target} HTTP/1.1", "Host: docker", f"{HOP}: manager"]
     lines += [f"{name}: {value}" for name, value in headers.items()]
+    if CALLER not in headers:
+        lines.append(caller_line())
     return ("\r\n".join(lines) + "\r\n\r\n").encode("latin-1")
 
 

@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import ssl
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import structlog
 
@@ -65,6 +65,13 @@ class TlsStream:
             raise
         if not shaken:
             raise ConnectionResetError("the peer left before it had said who it is")
+
+    @property
+    def peer_name(self) -> str:
+        """The common name in the peer's certificate, or else its serial number."""
+        certificate: dict[str, Any] = self._tls.getpeercert() or {}
+        subject = dict(pair for part in certificate.get("subject", ()) for pair in part)
+        return subject.get("commonName") or f"certificate {certificate.get('serialNumber')}"
 
     async def read(self) -> bytes:
         """Return the next bytes; b"" when the peer has ended its input or disconnected."""

@@ -51,7 +51,7 @@ async def docker(host: Cluster, authority: TlsAuthority) -> AsyncIterator[Docker
         return process.returncode or 0, output.decode().strip()
 
     socket = Path(host.hosts["m1"]["docker_host"].removeprefix("unix://"))
-    async with TcpAccess(config, socket, SystemClock()):
+    async with TcpAccess(config, socket, {}, SystemClock()):
         yield run
 
 

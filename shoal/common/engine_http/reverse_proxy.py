@@ -14,6 +14,7 @@ from multidict import CIMultiDict
 from typing_extensions import override
 
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import CALLER, caller_line, current_caller, encode_caller
 from shoal.common.engine_http.connection_pool import ConnectionPool
 from shoal.common.engine_http.hop import HOP, length_prefixed
 from shoal.common.engine_http.response_framing import ResponseFraming, ResponseHead
@@ -21,7 +22,12 @@ from shoal.common.engine_http.response_framing import ResponseFraming, ResponseH
 log = structlog.get_logger(__name__)
 
 _CHUNK = 1 << 16
-_FRAMING_HEADERS = {b"content-length", b"transfer-encoding", b"expect"}
+_REPLACED_HEADERS = {
+    b"content-length",
+    b"transfer-encoding",
+    b"expect",
+    CALLER.lower().encode(),
+}
 _CONNECTION_HEADERS = {
     "host",
     "connection",
@@ -49,11 +55,11 @@ def _encode_request(call: Call, body: bytes) -> bytes:
     request = call.request
     version = b"1.1" if request.version >= HttpVersion11 else b"1.0"
     request_line = f"{request.method} {request.raw_path}".encode("utf-8", "surrogateescape")
-    lines = [request_line + b" HTTP/" + version]
+    lines = [request_line + b" HTTP/" + version, caller_line().encode()]
     lines += [
         b"%s: %s" % field
         for field in request.raw_headers
-        if field[0].lower() not in _FRAMING_HEADERS
+        if field[0].lower() not in _REPLACED_HEADERS
     ]
     if body or request.method in ("POST", "PUT"):
         lines.append(b"Content-Length: %d" % len(body))
@@ -185,13 +191,14 @@ class LengthPrefixedUpstream(PlainUpstream):
 
 
 def forwarded_headers(call: Call) -> CIMultiDict[str]:
-    """Return the client's headers, with new ones for the connection itself."""
+    """Return the client's headers, with new ones for the connection and the caller."""
     kept: CIMultiDict[str] = CIMultiDict(
         (name, value)
         for name, value in call.request.headers.items()
         if name.lower() not in _CONNECTION_HEADERS
         and (call.wants_upgrade or name.lower() != "upgrade")
     )
+    kept[CALLER] = encode_caller(current_caller())
     if not can_reuse_connection(call):
         kept["Connection"] = "Upgrade" if call.wants_upgrade else "close"
     if "Content-Length" in call.request.headers:

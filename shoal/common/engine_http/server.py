@@ -8,7 +8,7 @@ import asyncio
 import os
 import socket
 import ssl
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 from types import TracebackType
@@ -21,6 +21,7 @@ from typing_extensions import override
 
 from shoal.common.engine_http import versions
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import acting_as
 from shoal.common.engine_http.error_responses import (
     disk_full_error,
     error_response,
@@ -28,10 +29,12 @@ from shoal.common.engine_http.error_responses import (
 )
 from shoal.common.engine_http.router import Route, Router
 from shoal.common.process_memory import limit_read_size
+from shoal.model.audit import SHOAL, Caller
 from shoal.model.errors import ClusterError
 
 Guard = Callable[[Call], None]
 """Raises `PermissionDenied` if this listener must not serve the request."""
+Identify = Callable[[Call], Awaitable[Caller]]
 
 _SHUTDOWN_SECONDS = 2.0
 _STREAM_END_SECONDS = 0.2  # for lists to be sent completely; who follows events asks again
@@ -100,9 +103,17 @@ class EngineServer:
     Args:
         router: the API's routes.
         headers: additional headers for each response (such as `Swarm` on a ping).
+        identify: names a request's caller, whom guard and handler get by `current_caller`.
     """
 
-    def __init__(self, router: Router, headers: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        router: Router,
+        headers: Mapping[str, str] | None = None,
+        *,
+        identify: Identify | None = None,
+    ) -> None:
+        self._identify = identify
         self._router = router
         self._headers = {
             "Api-Version": versions.text_of(versions.MAXIMUM),
@@ -207,10 +218,11 @@ class EngineServer:
         route, parts = found
         call = Call(request, version, path, parts, self._headers)
         try:
-            if guard is not None:
-                guard(call)
-            _send_continue(call)
-            return await self._run(route, call)
+            with acting_as(await self._identify(call) if self._identify else SHOAL):
+                if guard is not None:
+                    guard(call)
+                _send_continue(call)
+                return await self._run(route, call)
         except ClusterError as error:
             log.debug("request refused", path=request.path, reason=str(error))
             return _error_unless_started(call, response_to(error))

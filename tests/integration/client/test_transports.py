@@ -128,7 +128,7 @@ async def test_tls(api: Path, tmp_path: Path) -> None:
     config = HostConfig(
         hosts=(url,), tlscacert=str(ours.file), tlscert=str(certificate), tlskey=str(key)
     )
-    async with TcpAccess(config, api, SystemClock()):
+    async with TcpAccess(config, api, {}, SystemClock()):
         await asyncio.to_thread(eventually, lambda: is_listening(port), bool)
         with pytest.raises(ClusterError, match=r"needs ca\.pem, cert\.pem and key\.pem"):
             await use(url, tmp_path)

@@ -43,7 +43,7 @@ async def connection(tmp_path: Path, follower: Follower) -> AsyncIterator[Connec
     router = Router()
     router.add("GET", "/events", follower, stream=True)
     path = tmp_path / "docker.sock"
-    async with EngineServer(router) as server, TcpAccess(config, path, SystemClock()):
+    async with EngineServer(router) as server, TcpAccess(config, path, {}, SystemClock()):
         await server.serve_unix(path)
         reader, writer = await connect_with_retries(
             lambda: asyncio.open_connection("127.0.0.1", port, ssl=context)

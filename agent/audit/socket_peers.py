@@ -1,0 +1,107 @@
+"""Names the caller of a request by the other end of its connection.
+
+The kernel says which process has connected to `docker.sock`; its control group says whether it
+is in a container. Only managers may name somebody else in a header: that of this host at the
+socket, and the others on the port that is for them alone.
+"""
+
+import asyncio
+import os
+import pwd
+import re
+import socket
+import struct
+from collections.abc import Callable
+from pathlib import Path
+from weakref import WeakKeyDictionary
+
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import CALLER, forwarded_caller
+from shoal.model.audit import Caller, CallerKind
+
+_CREDENTIALS = struct.Struct("iII")
+_CONTAINER_ID = re.compile(rb"[0-9a-f]{64}")
+_NO_LOGIN = 0xFFFFFFFF
+
+
+class SocketPeers:
+    """Names callers. `container_name` takes a full id, and returns "" for an unknown one.
+
+    Attributes:
+        on_tcp: the clients whose bytes `agent.tcp_access` copies to the socket.
+    """
+
+    def __init__(
+        self, hostname: str, manager_socket: Path, container_name: Callable[[str], str]
+    ) -> None:
+        self._hostname = hostname
+        self._manager_socket = manager_socket
+        self._container_name = container_name
+        self._peers: WeakKeyDictionary[asyncio.BaseTransport, Caller] = WeakKeyDictionary()
+        self.on_tcp: dict[bytes, Caller] = {}
+        self._users = {0: "root"}
+
+    async def identify(self, call: Call) -> Caller:
+        """Return who sent the request."""
+        transport = call.request.transport
+        if transport is None:
+            raise ConnectionResetError("the client has closed the connection")
+        connection = transport.get_extra_info("socket")
+        if connection.family != socket.AF_UNIX:
+            return await forwarded_caller(call)
+        pid, uid = _peer_of(connection)
+        if pid == os.getpid() and (address := transport.get_extra_info("peername")):
+            if address not in self.on_tcp:
+                raise ConnectionResetError("the client has closed the connection")
+            return self.on_tcp[address]
+        if CALLER in call.request.headers and self._is_manager(pid):
+            return await forwarded_caller(call)
+        if transport not in self._peers:
+            kind, name = await self._name(pid, uid)
+            self._peers[transport] = Caller(
+                kind=kind, name=name, via="socket", origin=self._hostname
+            )
+        return self._peers[transport]
+
+    def _is_manager(self, pid: int) -> bool:
+        """Whether the process is the one that listens on the manager's socket."""
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as probe:
+            is_listening = probe.connect_ex(str(self._manager_socket)) == 0
+            return is_listening and _peer_of(probe)[0] == pid
+
+    async def _name(self, pid: int, uid: int) -> tuple[CallerKind, str]:
+        if not pid:  # the process is outside of this agent's PID namespace
+            return CallerKind.USER, await self._user(uid)
+        groups = _process_file(pid, "cgroup")
+        if not groups:  # it may have been in a container, so it must not pass for the user
+            return CallerKind.USER, f"ended process of uid {uid}"
+        for found in _CONTAINER_ID.findall(groups):
+            if name := self._container_name(found.decode()):
+                return CallerKind.CONTAINER, name
+        user, login = await self._user(uid), int(_process_file(pid, "loginuid") or uid)
+        if login in (uid, _NO_LOGIN):
+            return CallerKind.USER, user
+        return CallerKind.USER, f"{await self._user(login)} as {user}"
+
+    async def _user(self, uid: int) -> str:
+        if uid not in self._users:
+            try:
+                # In a thread, because the names may come from a directory server.
+                self._users[uid] = (await asyncio.to_thread(pwd.getpwuid, uid)).pw_name
+            except KeyError:
+                return f"uid {uid}"
+        return self._users[uid]
+
+
+def _peer_of(connection: socket.socket) -> tuple[int, int]:
+    """Return process id and user id of the other end."""
+    packed = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    pid, uid, _ = _CREDENTIALS.unpack(packed)
+    return pid, uid
+
+
+def _process_file(pid: int, name: str) -> bytes:
+    try:
+        return Path(f"/proc/{pid}/{name}").read_bytes()
+    except OSError:
+        return b""

@@ -1,0 +1,61 @@
+"""The caller of the request that is being served, and how it travels between Shoal's daemons.
+
+The agent that a client connects to names the caller (`agent.audit.socket_peers`). Every daemon
+that forwards the request removes the header that came with it, and writes its own.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import lru_cache
+from urllib.parse import quote, unquote_to_bytes
+
+import msgspec
+
+from shoal.common.engine_http.call import Call
+from shoal.model.audit import SHOAL, Caller
+from shoal.model.errors import InvalidArgument
+
+CALLER = "X-Shoal-Caller"
+
+_current: ContextVar[Caller] = ContextVar("caller", default=SHOAL)
+
+
+def current_caller() -> Caller:
+    """Return for whom this task works; `SHOAL` unless a request started it."""
+    return _current.get()
+
+
+@contextmanager
+def acting_as(caller: Caller) -> Iterator[None]:
+    """Attribute what the block does, and the tasks that it starts, to this caller."""
+    token = _current.set(caller)
+    try:
+        yield
+    finally:
+        _current.reset(token)
+
+
+@lru_cache(maxsize=64)
+def encode_caller(caller: Caller) -> str:
+    """Return the value of the header `CALLER`: ASCII, whatever the caller's name has in it."""
+    return quote(msgspec.json.encode(caller), safe='{}":,')
+
+
+def caller_line() -> str:
+    """Return the header line that names the current caller, without a line break."""
+    return f"{CALLER}: {encode_caller(current_caller())}"
+
+
+async def forwarded_caller(call: Call) -> Caller:
+    """Return the caller in the header; only for requests that come from a daemon of Shoal."""
+    value = call.request.headers.get(CALLER)
+    return SHOAL if value is None else _decode(value)
+
+
+@lru_cache(maxsize=64)
+def _decode(value: str) -> Caller:
+    try:
+        return msgspec.json.decode(unquote_to_bytes(value), type=Caller)
+    except (msgspec.DecodeError, UnicodeError) as error:
+        raise InvalidArgument(f"the header {CALLER} names no caller: {error}") from error
