@@ -2,7 +2,7 @@
 
 First go caches of `RUN --mount=type=cache` that no build has used for some days. Then go images
 that no container uses and that can be had again, the oldest first, until disk usage is `MARGIN`
-percent below the threshold in the host's settings. Images that were loaded, built or tagged here
+percent below the threshold in the host's settings. Images loaded, built or tagged here
 stay, because no registry has them so; copies of other hosts' images go if one of those still
 has them. No event tells that a disk fills up, so the usage is checked every minute.
 """
