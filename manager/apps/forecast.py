@@ -8,7 +8,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.differences import differing_fields
 from manager.apps.planner import Action, DeployPlan, ServiceStep
 from manager.apps.readiness import NO_NODE, readiness_of
 from manager.loops.table import TABLE
@@ -24,6 +23,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.ids import IdSource, TaskID
 from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.spec.service import UpdateConfig
+from shoal.model.spec_differences import differing_fields
 from shoal.model.states import TaskState
 
 MAX_TASKS = 5000

@@ -12,7 +12,6 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps import versions
-from manager.apps.differences import differing_services
 from manager.apps.readiness import PAUSED, readiness_of, update_state
 from manager.apps.service_specs import (
     resolved,
@@ -38,6 +37,7 @@ from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec_differences import differing_services
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES, check_spec
 from shoal.model.validate.spec_errors import plain_sentence
 

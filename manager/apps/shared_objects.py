@@ -9,7 +9,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.differences import differing_fields
 from manager.control.lookup import visible_networks
 from manager.control.networks import canonical_network, check_subnets
 from manager.control.secrets_and_configs import secret_bytes
@@ -21,6 +20,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.ids import IdSource, NetworkID
 from shoal.model.objects import Config, Network, Secret
 from shoal.model.spec.network import NetworkSpec, with_ipv6_option
+from shoal.model.spec_differences import differing_fields
 from shoal.model.validate.network import check_network
 
 

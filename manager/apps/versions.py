@@ -9,7 +9,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.differences import differing_fields, differing_services
 from manager.store.codec import encode_object
 from manager.view import View
 from shoal.model.app_api import HistoryEntry
@@ -19,6 +18,7 @@ from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.ids import NetworkID
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec_differences import differing_fields, differing_services
 
 KEPT_VERSIONS = 10
 VERSION_BYTES = 1 << 20
