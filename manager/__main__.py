@@ -9,6 +9,7 @@ manager. `shoal.supervisor` starts and restarts it.
 import asyncio
 import random
 import signal
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -19,6 +20,7 @@ from manager.agent_connections import AgentConnections, AgentLeaves
 from manager.api.app import cluster_api
 from manager.api.backend import Backend
 from manager.control.operations import Operations, RandomSources
+from manager.dashboard.listener import listen_when_wanted
 from manager.membership.autolock import wait_for_unlock
 from manager.membership.cluster_init import ClusterInitializer
 from manager.membership.etcd_join import (
@@ -34,6 +36,7 @@ from manager.store.etcd import connect, unix_target
 from manager.store.kv import KV
 from shoal.common import log
 from shoal.common.advertise import with_advertised_addresses
+from shoal.common.background_loops import LoopSupervisor
 from shoal.common.clock import SystemClock
 from shoal.common.config import HostConfig
 from shoal.common.engine_http.call import Call
@@ -208,12 +211,15 @@ class Manager:
         async with asyncio.TaskGroup() as group:
             group.create_task(manager.run(serving), name="manager")
             await serving.wait()
-            router = cluster_api(self._backend(manager, identity))
+            backend = self._backend(manager, identity)
+            router = cluster_api(backend)
             async with EngineServer(router, identify=forwarded_caller) as server:
                 await server.serve_unix(private_socket(self._config), mode=0o600)
                 self._ready.set()
                 _log.info("manager ready", node=identity.node_id)
-                await asyncio.Event().wait()
+                await LoopSupervisor(self._clock, self._rng).keep_running(
+                    "dashboard", partial(listen_when_wanted, backend.access, self._config)
+                )
 
     def _backend(self, manager: ActiveManager, identity: Identity) -> Backend:
         random_sources = RandomSources(self._ids, random_bytes, self._rng)

@@ -4,6 +4,7 @@ Serve them with `shoal.common.engine_http.server.EngineServer`, which adds API v
 error responses, on a socket that only processes of this host can open.
 """
 
+from manager.api.access import AccessHandlers
 from manager.api.apps import AppHandlers
 from manager.api.backend import Backend
 from manager.api.certificates import CertificateHandlers
@@ -32,6 +33,7 @@ def cluster_api(backend: Backend) -> Router:
         ServiceHandlers(backend),
         ProbeHandlers(backend),
         TaskHandlers(backend),
+        AccessHandlers(backend),
         NodeHandlers(backend),
         SwarmHandlers(backend),
         PayloadHandlers(backend),

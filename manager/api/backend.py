@@ -9,6 +9,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from manager.access.control import AccessControl
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
@@ -69,6 +70,7 @@ class Backend:
         clock: Clock,
     ) -> None:
         self.operations = operations
+        self.access = AccessControl(operations, clock)
         self.leader = leader
         self.agents = agents
         self.membership = membership

@@ -1,4 +1,4 @@
-"""Signs certificates with the cluster's CAs: for nodes, for etcd peers, and for the ingress.
+"""Signs certificates with the cluster's CAs: for nodes, etcd peers, the ingress and people.
 
 etcd has its own because 3.4 accepts every certificate that its trusted CA has signed. Only
 managers get certificates of the etcd CA, so a worker's certificate never opens a peer port.
@@ -36,6 +36,7 @@ DEFAULT_LIFETIME = timedelta(days=90)
 MINIMUM_LIFETIME = timedelta(hours=1)
 ROOT_LIFETIME = timedelta(days=20 * 365)
 
+_SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
 _CURVES = ("secp256r1", "secp384r1", "secp521r1")
 
 
@@ -97,8 +98,9 @@ class _Root:
         names: Sequence[x509.GeneralName],
         now: datetime,
         lifetime: timedelta,
+        purposes: Sequence[x509.ObjectIdentifier] = (_SERVER, _CLIENT),
     ) -> bytes:
-        """Sign a certificate for servers and clients; it never outlives the root."""
+        """Sign a certificate; it never outlives the root."""
         if lifetime < MINIMUM_LIFETIME:
             raise InvalidArgument(
                 f"certificates must be valid for at least {MINIMUM_LIFETIME}, not {lifetime}",
@@ -116,12 +118,7 @@ class _Root:
             .not_valid_after(min(now + lifetime, self.certificate.not_valid_after_utc))
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_usage(signs_certificates=False), critical=True)
-            .add_extension(
-                x509.ExtendedKeyUsage(
-                    [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-                ),
-                critical=False,
-            )
+            .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
             .add_extension(
@@ -231,6 +228,31 @@ class IngressAuthority(_Authority):
             now,
             DEFAULT_LIFETIME,
         )
+
+
+class AccessAuthority(_Authority):
+    """The CA for people and for the port that they use; nodes do not trust it."""
+
+    NAME = "Shoal access CA"
+
+    def sign_server(
+        self,
+        key_pem: bytes,
+        names: Sequence[str],
+        addresses: Sequence[str],
+        now: datetime,
+        lifetime: timedelta,
+    ) -> bytes:
+        subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "Shoal dashboard")])
+        key, hosts = load_key(key_pem).public_key(), _alternative_names(names, addresses)
+        return self._root.issue(key, subject, hosts, now, lifetime, [_SERVER])
+
+    def sign_user(self, csr: str, name: str, now: datetime, lifetime: timedelta) -> bytes:
+        """Return a certificate for clients only, so that no user can pose as a manager."""
+        subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+        uri = x509.UniformResourceIdentifier(f"urn:shoal:user:{name}")
+        key = requested_key(csr.encode())
+        return self._root.issue(key, subject, [uri], now, lifetime, [_CLIENT])
 
 
 def requested_key(csr_pem: bytes) -> ec.EllipticCurvePublicKey:

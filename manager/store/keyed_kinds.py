@@ -1,5 +1,6 @@
 """The kinds of `KeyedObject` that managers store. A new kind needs only its line here."""
 
+from shoal.model.access.records import AccessSettings, EndedSession, OidcProvider, User
 from shoal.model.apps import AppVersion
 from shoal.model.ingress.certificates import (
     AcmeAccount,
@@ -13,6 +14,10 @@ from shoal.model.volume_locations import NodeVolumes, VolumeClaim
 
 KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AppVersion,  # app-version/<app>/<number>
+    AccessSettings,  # access/settings
+    User,  # user/<name>
+    OidcProvider,  # oidc/settings
+    EndedSession,  # ended-session/<id>
     NodeVolumes,  # node-volumes/<node>
     VolumeClaim,  # volume-claim/<service name>/<slot>.<volume>
     ExposedPorts,  # exposed-ports/<service>

@@ -29,6 +29,7 @@ VERBS = (
     Verb("exec", "shoal.cli.apps.execute", "run a command in a task of a service"),
     Verb("history", "shoal.cli.apps.history", "list the last versions of an app"),
     Verb("rollback", "shoal.cli.apps.rollback", "return an app to an earlier version"),
+    Verb("dashboard", "shoal.cli.access.dashboard", "switch the dashboard on, and open it"),
     Verb("host", "shoal.supervisor.command", "run this machine as a host; what systemd starts"),
     Verb(
         "doctor", "shoal.cli.doctor.command", "say what is wrong with this host, and what helps"

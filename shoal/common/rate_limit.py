@@ -35,3 +35,9 @@ class RateLimit:
         if len(self._tokens) > rate.max_callers:
             self._tokens.popitem(last=False)
         return wait
+
+    def give_back(self, caller: str) -> None:
+        """Undo a `take`, for limits that count only failures."""
+        if caller in self._tokens:
+            tokens, seen = self._tokens[caller]
+            self._tokens[caller] = (tokens + 1, seen)

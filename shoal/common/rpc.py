@@ -35,6 +35,7 @@ from shoal.model.errors import (
     OutOfSequence,
     PermissionDenied,
     ResourceExhausted,
+    Throttled,
     Unauthenticated,
     Unavailable,
     Unimplemented,
@@ -68,6 +69,7 @@ CODE_OF_ERROR: Mapping[type[ClusterError], grpc.StatusCode] = {
     Unauthenticated: grpc.StatusCode.UNAUTHENTICATED,
     ResourceExhausted: grpc.StatusCode.RESOURCE_EXHAUSTED,
     Unavailable: grpc.StatusCode.UNAVAILABLE,
+    Throttled: grpc.StatusCode.UNAVAILABLE,
     Unimplemented: grpc.StatusCode.UNIMPLEMENTED,
     Internal: grpc.StatusCode.INTERNAL,
 }

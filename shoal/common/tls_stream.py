@@ -73,6 +73,11 @@ class TlsStream:
         subject = dict(pair for part in certificate.get("subject", ()) for pair in part)
         return subject.get("commonName") or f"certificate {certificate.get('serialNumber')}"
 
+    @property
+    def peer_certificate(self) -> bytes | None:
+        """The verified certificate of the peer in DER, if it showed one."""
+        return self._tls.getpeercert(binary_form=True)
+
     async def read(self) -> bytes:
         """Return the next bytes; b"" when the peer has ended its input or disconnected."""
         try:

@@ -11,6 +11,7 @@
       Unauthenticated            the caller is unknown: bad token, certificate or key
       ResourceExhausted          a limit or pool is used up
       Unavailable(retry_after)   try again: no quorum, no leader, not part of a cluster
+        Throttled                the caller has tried too often
       Unimplemented              not supported (yet); says so in a sentence
       Internal                   a fault of Shoal; logged with its trace, users see one sentence
 
@@ -87,6 +88,10 @@ class Unavailable(ClusterError):
     def __init__(self, sentence: str, *, retry_after: float | None = None) -> None:
         super().__init__(sentence)
         self.retry_after = retry_after
+
+
+class Throttled(Unavailable):
+    """The caller has tried too often."""
 
 
 class Unimplemented(ClusterError):

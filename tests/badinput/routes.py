@@ -14,6 +14,7 @@ from agent.api.volumes import VolumeCreate
 from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.execs import ExecCreate
+from shoal.model.access import api as access
 from shoal.model.app_api import DeployRequest, RollbackRequest
 from shoal.model.container import ContainerConfig, ContainerCreate
 from shoal.model.ingress.api import IngressSpec
@@ -155,6 +156,16 @@ CLUSTER = (
     ),
     _delete("/shoal/v1/ingress", "/shoal/v1/ingress"),
     _post("/swarm/unlock", model=UnlockRequest, body={"UnlockKey": "x"}),
+    _get(access.ACCESS_PATH),
+    # The examples are refused in the end, so that no port opens and no provider is asked.
+    _post(access.USERS_PATH, model=access.UserRequest, body={"role": "viewer"}),
+    _post(access.USERS_PATH + "/{name}", access.USERS_PATH + "/nosuch"),
+    _delete(access.USERS_PATH + "/{name}", access.USERS_PATH + "/nosuch"),
+    _post(access.OIDC_PATH, model=access.OidcSpec, body={"issuer": "none"}),
+    _delete(access.OIDC_PATH, access.OIDC_PATH),
+    _post(access.DASHBOARD_PATH, body={"user": "nosuch"}),
+    _delete(access.DASHBOARD_PATH, access.DASHBOARD_PATH),
+    _post(access.TUNNEL_PATH),
     _get("/nodes", filters=True),
     _get("/nodes/{id}", "/nodes/nosuch"),
     _delete("/nodes/{id}", "/nodes/nosuch"),

@@ -1,9 +1,10 @@
-"""A local unix socket whose connections lead to a remote host, with half-close."""
+"""A local socket whose connections lead to a remote host, with half-close."""
 
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,6 +20,16 @@ class RemoteConnection(NamedTuple):
     write: Callable[[bytes], Awaitable[None]]
     write_eof: Callable[[], None]
 
+    @classmethod
+    def of(
+        cls, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> "RemoteConnection":
+        async def write(data: bytes) -> None:
+            writer.write(data)
+            await writer.drain()
+
+        return cls(partial(reader.read, CHUNK), write, writer.write_eof)
+
 
 Dial = Callable[[], AbstractAsyncContextManager[RemoteConnection]]
 
@@ -30,6 +41,18 @@ async def relay(path: Path, dial: Dial) -> AsyncIterator[None]:
         server = await asyncio.start_unix_server(connections.accept, path)
         with contextlib.closing(server):
             yield
+
+
+@asynccontextmanager
+async def tcp_relay(port: int, dial: Dial) -> AsyncIterator[int]:
+    """Listen on loopback and dial for each client. Yield `port`, or another if it is taken."""
+    async with _Connections(dial) as connections:
+        try:
+            server = await asyncio.start_server(connections.accept, "127.0.0.1", port)
+        except OSError:
+            server = await asyncio.start_server(connections.accept, "127.0.0.1", 0)
+        with contextlib.closing(server):
+            yield server.sockets[0].getsockname()[1]
 
 
 class _Connections(TaskOwner):

@@ -17,7 +17,7 @@ from shutil import which
 from tempfile import TemporaryFile
 
 from shoal.cli.client.endpoint import SshEndpoint
-from shoal.cli.client.relay import CHUNK, Dial, RemoteConnection
+from shoal.cli.client.relay import Dial, RemoteConnection
 from shoal.common.child_processes import child_process
 from shoal.model.errors import FailedPrecondition, Unavailable
 
@@ -88,10 +88,5 @@ async def _dial(command: Sequence[str]) -> AsyncIterator[RemoteConnection]:
         async with child_process(*command, stdin=theirs, stdout=theirs, stderr=DEVNULL):
             theirs.close()
             reader, writer = await asyncio.open_unix_connection(sock=ours.dup())
-
-            async def write(data: bytes) -> None:
-                writer.write(data)
-                await writer.drain()
-
             with contextlib.closing(writer):
-                yield RemoteConnection(partial(reader.read, CHUNK), write, writer.write_eof)
+                yield RemoteConnection.of(reader, writer)

@@ -21,6 +21,7 @@ from shoal.model.errors import (
     OutOfSequence,
     PermissionDenied,
     ResourceExhausted,
+    Throttled,
     Unauthenticated,
     Unavailable,
     Unimplemented,
@@ -34,6 +35,7 @@ STATUS: dict[type[ClusterError], int] = {
     NotFound: 404,
     AlreadyExists: 409,
     Conflict: 409,
+    Throttled: 429,
     OutOfSequence: 500,  # as in Swarm; clients look for its message
     ResourceExhausted: 500,  # gRPC's code has no status of its own in Docker's map
     Internal: 500,

@@ -157,6 +157,12 @@ class EngineServer:
         """Listen on a socket that is already bound."""
         await web.SockSite(await self._runner(guard), bound, backlog=_BACKLOG).start()
 
+    async def protocol_factory(self) -> web.Server:
+        """Return what serves connections that the caller accepts itself."""
+        server = (await self._runner(None)).server
+        assert server is not None  # noqa: S101 - the runner is set up
+        return server
+
     @asynccontextmanager
     async def listening(
         self, host: str, port: int, context: ssl.SSLContext, guard: Guard | None = None

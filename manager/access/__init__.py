@@ -1,0 +1,1 @@
+"""Users, their credentials and their sessions (docs/design/access.md)."""

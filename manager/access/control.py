@@ -1,0 +1,96 @@
+"""Everything about access that a manager's API and its port for people share."""
+
+import asyncio
+import contextlib
+
+from msgspec.structs import replace
+
+from manager.access.sessions import Principal, Sessions
+from manager.access.settings import Settings, fingerprint
+from manager.access.users import Users
+from manager.control.operations import Operations
+from shoal.common.clock import Clock
+from shoal.model.access.api import AccessStatus, DashboardRequest, Invitation
+from shoal.model.access.records import SETTINGS_NAME, OidcProvider
+from shoal.model.errors import InvalidArgument, Unavailable
+
+_LISTEN_SECONDS = 10.0
+
+
+class ListenerState:
+    """Where this manager listens, or why it cannot; `manager.dashboard.listener` reports it."""
+
+    def __init__(self) -> None:
+        self.host = ""
+        self.port: int | None = None
+        self.error = ""
+        self._reported = asyncio.Event()
+
+    def report(self, host: str, port: int | None, error: str = "") -> None:
+        self.host, self.port, self.error = host, port, error
+        self._reported.set()
+
+    async def wait_for(self, port: int) -> None:
+        """Return once the port is open; raise if the next try to open it fails."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_LISTEN_SECONDS):
+                while self.port != port:
+                    self._reported.clear()
+                    await self._reported.wait()
+                    if self.error:
+                        break
+        if self.port != port:
+            raise Unavailable(self.error or f"port {port} is not open yet: try again")
+
+
+class AccessControl:
+    """Settings, users and sessions of one manager."""
+
+    def __init__(self, operations: Operations, clock: Clock) -> None:
+        self.operations = operations
+        self.clock = clock
+        self.settings = Settings(operations, clock)
+        self.users = Users(operations, self.settings, clock)
+        self.sessions = Sessions(operations, self.settings, clock)
+        self.listener = ListenerState()
+
+    def provider(self) -> OidcProvider | None:
+        return self.operations.memory.keyed(OidcProvider, SETTINGS_NAME)
+
+    def status(self) -> AccessStatus:
+        settings, provider = self.settings.get(), self.provider()
+        return AccessStatus(
+            dashboard=settings.dashboard,
+            listening=self.listener.port is not None,
+            error=self.listener.error,
+            port=settings.port,
+            addresses=self.settings.addresses(),
+            ca=settings.ca,
+            users=self.users.statuses(),
+            oidc=None if provider is None else provider.spec,
+        )
+
+    async def invite(self, request: DashboardRequest, caller: Principal) -> Invitation:
+        """Switch the dashboard on, and return a code once this manager serves it."""
+        if request.port is not None and not 0 < request.port < 65536:
+            raise InvalidArgument(f"{request.port} is not a port from 1 to 65535", field="port")
+        invited = Principal.of(self.users.named(request.user)) if request.user else caller
+        await self.settings.change(
+            lambda old: replace(old, dashboard=True, port=request.port or old.port),
+            request.address,
+        )
+        await self.listener.wait_for(self.settings.get().port)
+        settings = self.settings.get()
+        return Invitation(
+            code=self.sessions.new_code(invited),
+            fingerprint=fingerprint(settings.certificate),
+            addresses=self.settings.addresses(),
+            port=settings.port,
+        )
+
+    async def switch_off(self) -> None:
+        """Switch the dashboard off, which ends all sessions."""
+        await self.operations.barrier.wait()
+        if self.settings.get().dashboard:
+            stamp = self.operations.ids.new()
+            await self.settings.change(lambda old: replace(old, dashboard=False, stamp=stamp))

@@ -1,0 +1,132 @@
+"""Sessions of the dashboard, and the one-time codes that start them.
+
+A token is the session itself, sealed with the cluster's data key. So every manager accepts it,
+and logging in writes nothing and works without a quorum. What ends a session is in the store.
+"""
+
+import base64
+from datetime import datetime, timedelta
+from typing import TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.access.settings import Settings
+from manager.control.operations import Operations
+from shoal.common.clock import Clock
+from shoal.common.random_values import random_bytes
+from shoal.model.access.api import CODE_MINUTES, Role
+from shoal.model.access.records import EndedSession, OidcProvider, User
+from shoal.model.changes import Create, Delete, Group
+from shoal.model.errors import Internal, Unauthenticated
+
+T = TypeVar("T", bound=msgspec.Struct)
+
+LIFETIME = timedelta(hours=12)
+_ENDED = "the session has ended: log in again"
+
+
+class Principal(msgspec.Struct, frozen=True):
+    """Somebody who has proved who they are.
+
+    Attributes:
+        source: the id of the user or provider that vouches for them while it has `stamp`.
+            Empty for somebody at a manager's socket.
+    """
+
+    name: str
+    role: Role
+    source: str = ""
+    stamp: str = ""
+
+    @classmethod
+    def of(cls, user: User) -> "Principal":
+        return cls(user.name, user.role, user.id, user.stamp)
+
+
+class Session(msgspec.Struct, frozen=True):
+    """What a token holds; `stamp` is that of the settings."""
+
+    id: str
+    principal: Principal
+    stamp: str
+    expires: datetime
+
+
+class Sessions:
+    """Starts, checks and ends sessions. A code is known only to the manager that made it."""
+
+    def __init__(self, operations: Operations, settings: Settings, clock: Clock) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._settings = settings
+        self._clock = clock
+        self._codes: dict[str, Session] = {}
+
+    def new_code(self, principal: Principal) -> str:
+        now, code = self._clock.now(), random_bytes(16).hex()
+        self._codes = {key: one for key, one in self._codes.items() if now < one.expires}
+        self._codes[code] = self._new(principal, timedelta(minutes=CODE_MINUTES))
+        return code
+
+    def redeem(self, code: str) -> Principal:
+        invited = self._codes.pop(code, None)
+        if invited is None or invited.expires <= self._clock.now():
+            raise Unauthenticated(
+                "this address was used already, has expired or is for another manager:"
+                " `shoal dashboard` prints a new one"
+            )
+        return self._current(invited).principal
+
+    def start(self, principal: Principal) -> str:
+        return self.seal(self._new(principal, LIFETIME))
+
+    def check(self, token: str) -> Session:
+        """Return the session of a token, with the role that its user has now."""
+        return self._current(self.unseal(token, Session))
+
+    async def end(self, session: Session) -> None:
+        def decide() -> tuple[Group, None]:
+            if self._memory.keyed(EndedSession, session.id) is not None:
+                return Group(()), None
+            now = self._clock.now()
+            old = [one for one in self._memory.all_keyed(EndedSession) if one.expires < now]
+            ended = EndedSession(id=EndedSession.id_for(session.id), expires=session.expires)
+            return Group((Create(ended), *map(Delete, old[:20])), "logged out"), None
+
+        await self._operations.writer.write(decide)
+
+    def seal(self, value: msgspec.Struct) -> str:
+        """Return text that a browser can keep, but neither read nor change."""
+        sealed = self._operations.sealer.seal(msgspec.json.encode(value), type(value).__name__)
+        return base64.urlsafe_b64encode(sealed).decode()
+
+    def unseal(self, text: str, kind: type[T]) -> T:
+        try:
+            sealed = base64.b64decode(text, b"-_", validate=True)
+            plain = self._operations.sealer.open(sealed, kind.__name__)
+        except (ValueError, Internal) as error:
+            raise Unauthenticated("there is no valid session: log in") from error
+        return msgspec.json.decode(plain, type=kind)
+
+    def _new(self, principal: Principal, lifetime: timedelta) -> Session:
+        stamp, expires = self._settings.get().stamp, self._clock.now() + lifetime
+        return Session(self._operations.ids.new(), principal, stamp, expires)
+
+    def _current(self, session: Session) -> Session:
+        if (
+            session.expires <= self._clock.now()
+            or session.stamp != self._settings.get().stamp
+            or self._memory.keyed(EndedSession, session.id) is not None
+        ):
+            raise Unauthenticated(_ENDED)
+        principal = session.principal
+        if not principal.source:
+            return session
+        match self._memory.find(principal.source):
+            case User(stamp=principal.stamp) as user:
+                return replace(session, principal=Principal.of(user))
+            case OidcProvider(stamp=principal.stamp):
+                return session
+            case _:
+                raise Unauthenticated(_ENDED)

@@ -1,0 +1,128 @@
+"""The settings of the managers' port for people, with its CA and its certificate."""
+
+from collections.abc import Callable
+from datetime import timedelta
+
+from cryptography.hazmat.primitives import hashes
+from msgspec.structs import replace
+
+from manager.ca.authority import AccessAuthority
+from manager.certificates.names import is_address
+from manager.control.operations import Operations
+from manager.view import managers_in
+from shoal.common.certificates import load_chain, new_key_pem
+from shoal.common.clock import Clock
+from shoal.model.access.records import SETTINGS_NAME, AccessSettings, User
+from shoal.model.changes import Change, Create, Group, Update
+from shoal.model.errors import InvalidArgument
+from shoal.model.ingress.host_label import host_name
+
+_LIFETIME = timedelta(days=820)  # Apple's systems refuse more than 825, whoever signed
+_RENEW_AFTER = timedelta(days=730)
+_TUNNEL_NAMES = ("localhost", "127.0.0.1")
+_MAX_EXTRA_NAMES = 100
+
+
+def fingerprint(certificate: str) -> str:
+    """Return a certificate's SHA-256 as `openssl x509 -fingerprint` prints it."""
+    return load_chain(certificate.encode())[0].fingerprint(hashes.SHA256()).hex(":").upper()
+
+
+class Settings:
+    """Reads and changes `AccessSettings`, which exist from their first use on."""
+
+    def __init__(self, operations: Operations, clock: Clock) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._sealer = operations.sealer
+        self._clock = clock
+
+    def get(self) -> AccessSettings:
+        found = self._memory.keyed(AccessSettings, SETTINGS_NAME)
+        return found or AccessSettings(id=AccessSettings.id_for(SETTINGS_NAME))
+
+    def has_client_certificates(self) -> bool:
+        return any(user.fingerprint for user in self._memory.all_keyed(User))
+
+    def wanted_port(self) -> int | None:
+        """Return the port to listen on; None while nobody could use it."""
+        settings = self.get()
+        return settings.port if settings.dashboard or self.has_client_certificates() else None
+
+    def addresses(self) -> tuple[str, ...]:
+        """Return the managers' IP addresses, this one's first."""
+        managers = managers_in(self._memory)
+        ordered = sorted(managers, key=lambda node: (node != self._operations.me, node))
+        return tuple(managers[node].rpartition(":")[0].strip("[]") for node in ordered)
+
+    def authority(self, settings: AccessSettings) -> AccessAuthority:
+        key = self._sealer.open(settings.sealed_ca_key, settings.id)
+        return AccessAuthority(settings.ca.encode(), key)
+
+    def server_key(self, settings: AccessSettings) -> bytes:
+        return self._sealer.open(settings.sealed_key, settings.id)
+
+    async def change(
+        self,
+        edit: Callable[[AccessSettings], AccessSettings] = lambda same: same,
+        address: str = "",
+    ) -> None:
+        """Write the edited settings. If nothing changes, no quorum is needed."""
+
+        def decide() -> tuple[Group, None]:
+            return Group(self.changes(edit(self.completed(address))), "access changed"), None
+
+        if decide()[0].changes:
+            await self._operations.writer.write(decide)
+
+    def changes(self, settings: AccessSettings) -> tuple[Change, ...]:
+        if settings == self.get():
+            return ()
+        return (Update(settings) if settings.guard else Create(settings),)
+
+    def completed(self, address: str = "") -> AccessSettings:
+        """Return the settings with a CA, and a certificate for all managers and `address`."""
+        settings, now = _with_name(self.get(), address), self._clock.now()
+        if not settings.ca:
+            authority = AccessAuthority.create(now, f" {now:%Y-%m-%d %H:%M:%S}")
+            settings = replace(
+                settings,
+                stamp=self._operations.ids.new(),
+                ca=authority.roots_pem.decode(),
+                sealed_ca_key=self._sealer.seal(authority.key_pem, settings.id),
+            )
+        names = {*_TUNNEL_NAMES, *self.addresses(), *self._hostnames(), *settings.extra_names}
+        if names.issubset(settings.names) and now < settings.renew_at:
+            return settings
+        addresses = set(filter(is_address, names))
+        key = new_key_pem()
+        certificate = self.authority(settings).sign_server(
+            key, sorted(names - addresses), sorted(addresses), now, _LIFETIME
+        )
+        return replace(
+            settings,
+            names=tuple(sorted(names)),
+            certificate=certificate.decode(),
+            sealed_key=self._sealer.seal(key, settings.id),
+            renew_at=now + _RENEW_AFTER,
+        )
+
+    def _hostnames(self) -> list[str]:
+        names = (node.hostname for node in self._memory.nodes() if node.manager is not None)
+        return [name.lower() for name in names if name and name.isascii()]
+
+
+def _with_name(settings: AccessSettings, address: str) -> AccessSettings:
+    if not address:
+        return settings
+    try:
+        name = address if is_address(address) else host_name(address)
+    except ValueError as error:
+        raise InvalidArgument(
+            f"the address {address!r} must be a host name or an IP address, without a port"
+        ) from error
+    if name in settings.extra_names:
+        return settings
+    if len(settings.extra_names) >= _MAX_EXTRA_NAMES:
+        raise InvalidArgument(f"the managers have {_MAX_EXTRA_NAMES} names: use one of them")
+    return replace(settings, extra_names=(*settings.extra_names, name))

@@ -1,0 +1,79 @@
+"""Users, OIDC and the dashboard's switch: HTTP handlers over `manager.access`."""
+
+import asyncio
+from contextlib import closing
+
+from aiohttp import web
+
+from manager.access.sessions import Principal
+from manager.api.backend import Backend
+from shoal.common.engine_http import reverse_proxy
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.model.access import api
+from shoal.model.errors import FailedPrecondition
+
+
+class AccessHandlers:
+    """No answer has a password, a hash or a private key."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._access = backend.access
+
+    def add_to(self, router: Router) -> None:
+        router.add("GET", api.ACCESS_PATH, self.status)
+        router.add("POST", api.USERS_PATH, self.add_user)
+        router.add("POST", api.USERS_PATH + "/{name}", self.update_user)
+        router.add("DELETE", api.USERS_PATH + "/{name}", self.remove_user)
+        router.add("POST", api.OIDC_PATH, self.configure_oidc)
+        router.add("DELETE", api.OIDC_PATH, self.remove_oidc)
+        router.add("POST", api.DASHBOARD_PATH, self.invite)
+        router.add("DELETE", api.DASHBOARD_PATH, self.switch_off)
+        router.add("POST", api.TUNNEL_PATH, self.tunnel, stream=True)
+
+    async def status(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        return call.json(self._access.status())
+
+    async def add_user(self, call: Call) -> web.StreamResponse:
+        return call.json(await self._access.users.add(await call.body(api.UserRequest)), 201)
+
+    async def update_user(self, call: Call) -> web.StreamResponse:
+        request = await call.body(api.UserRequest)
+        return call.json(await self._access.users.update(call.parts["name"], request))
+
+    async def remove_user(self, call: Call) -> web.StreamResponse:
+        await self._access.users.remove(call.parts["name"])
+        return call.empty()
+
+    async def configure_oidc(self, call: Call) -> web.StreamResponse:
+        from manager.access.oidc import Oidc
+
+        await Oidc(self._access).configure(await call.body(api.OidcSpec))
+        return call.empty()
+
+    async def remove_oidc(self, call: Call) -> web.StreamResponse:
+        from manager.access.oidc import Oidc
+
+        await Oidc(self._access).remove()
+        return call.empty()
+
+    async def invite(self, call: Call) -> web.StreamResponse:
+        request = await call.optional_body(api.DashboardRequest) or api.DashboardRequest()
+        return call.json(await self._access.invite(request, Principal("root", api.Role.ADMIN)))
+
+    async def switch_off(self, call: Call) -> web.StreamResponse:
+        await self._access.switch_off()
+        return call.empty()
+
+    async def tunnel(self, call: Call) -> web.StreamResponse:
+        listener = self._access.listener
+        if listener.port is None:
+            raise FailedPrecondition("the dashboard is off: `shoal dashboard` switches it on")
+        host = {"": "127.0.0.1", "::": "::1"}.get(listener.host, listener.host)
+        reader, writer = await asyncio.open_connection(host, listener.port)
+        with closing(writer):
+            client, port = call.upgrade("tcp"), reverse_proxy.PlainUpstream(reader, writer)
+            await reverse_proxy.copy_both_ways(client, port, upgraded=True)
+            return client.close()

@@ -1,0 +1,114 @@
+"""The TLS connections of the port for people.
+
+asyncio's own TLS cannot half-close, which `docker run` and `docker exec` need. So `TlsStream`
+decrypts, and the HTTP server gets one end of a socket pair.
+"""
+
+import asyncio
+import socket
+import ssl
+from collections import Counter
+from collections.abc import Callable
+from contextlib import closing
+from typing import NamedTuple
+
+import structlog
+
+from manager.access.settings import Settings
+from shoal.common.engine_http import reverse_proxy
+from shoal.common.engine_http.call import Call
+from shoal.common.keep_alive import enable_keep_alive
+from shoal.common.tls import server_context_of
+from shoal.common.tls_stream import TlsStream
+
+_log = structlog.get_logger(__name__)
+
+MAX_CONNECTIONS = 1024
+MAX_PER_ADDRESS = 256
+_HANDSHAKE_SECONDS = 10.0
+
+
+class Peer(NamedTuple):
+    """A client's IP address, and its verified certificate in DER if it showed one."""
+
+    address: str
+    certificate: bytes | None
+
+
+class _Credentials(NamedTuple):
+    key_pem: bytes
+    certificate_pem: bytes
+    roots_pem: bytes
+
+
+class Connections:
+    """Leads connections to the HTTP server, and knows who is at their other end."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._peers: dict[asyncio.BaseTransport | None, Peer] = {}
+        self._open: Counter[str] = Counter()
+        self._contexts: dict[tuple[str, bool], ssl.SSLContext] = {}
+
+    def peer(self, call: Call) -> Peer:
+        return self._peers.get(call.request.transport, Peer("", None))
+
+    async def serve(
+        self,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        http: Callable[[], asyncio.BaseProtocol],
+    ) -> None:
+        address = (writer.get_extra_info("peername") or ("",))[0]
+        if self._open[address] >= MAX_PER_ADDRESS or self._open.total() >= MAX_CONNECTIONS:
+            writer.close()
+            return
+        self._open[address] += 1
+        try:
+            enable_keep_alive(writer.get_extra_info("socket"))
+            client = TlsStream(self._context(), reader, writer)
+            try:
+                async with asyncio.timeout(_HANDSHAKE_SECONDS):
+                    await client.handshake()
+                await self._relay(client, Peer(address, client.peer_certificate), http)
+            except OSError as error:  # so are ssl.SSLError and TimeoutError
+                _log.debug("TLS client refused", peer=address, reason=str(error))
+            await client.end()
+        except Exception:  # noqa: BLE001 - an error in one connection must not end the others
+            _log.exception("TLS connection failed")
+        finally:
+            self._open -= Counter([address])
+            writer.close()
+
+    async def _relay(
+        self, client: TlsStream, peer: Peer, http: Callable[[], asyncio.BaseProtocol]
+    ) -> None:
+        ours, theirs = socket.socketpair()
+        try:
+            reader, writer = await asyncio.open_unix_connection(sock=ours)
+        except BaseException:
+            theirs.close()
+            raise
+        with closing(writer):
+            served, _ = await asyncio.get_running_loop().connect_accepted_socket(http, theirs)
+            self._peers[served] = peer
+            try:
+                server = reverse_proxy.PlainUpstream(reader, writer)
+                await reverse_proxy.copy_both_ways(client, server, upgraded=True)
+            finally:
+                del self._peers[served]
+                served.close()
+
+    def _context(self) -> ssl.SSLContext:
+        """Ask for certificates only if somebody has one: browsers pass the question on."""
+        settings, asks = self._settings.get(), self._settings.has_client_certificates()
+        key = (settings.certificate, asks)
+        if key not in self._contexts:
+            credentials = _Credentials(
+                self._settings.server_key(settings),
+                settings.certificate.encode(),
+                settings.ca.encode(),
+            )
+            mode = ssl.CERT_OPTIONAL if asks else ssl.CERT_NONE
+            self._contexts = {key: server_context_of(credentials, mode)}
+        return self._contexts[key]

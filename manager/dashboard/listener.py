@@ -1,0 +1,82 @@
+"""Keeps the port for people open while the dashboard is on or somebody has a certificate.
+
+Until then nothing else of this package is imported.
+"""
+
+import asyncio
+import contextlib
+import errno
+from pathlib import Path
+
+import structlog
+
+from manager.access.control import AccessControl
+from shoal.common.config import HostConfig
+from shoal.common.ports import port_owner
+from shoal.model.access.records import AccessSettings, User
+from shoal.model.errors import ClusterError
+from shoal.model.objects import Node
+
+_log = structlog.get_logger(__name__)
+
+_RETRY_SECONDS = 2.0
+_RENEWAL_CHECK_SECONDS = 86400.0
+
+
+async def listen_when_wanted(access: AccessControl, config: HostConfig) -> None:
+    """Run until cancelled."""
+    with access.operations.memory.woken_by(AccessSettings, User) as changed:
+        while True:
+            changed.clear()
+            if (port := access.settings.wanted_port()) is None:
+                access.listener.report("", None)
+                await changed.wait()
+            else:
+                await _listen(access, config, port)
+
+
+async def _listen(access: AccessControl, config: HostConfig, port: int) -> None:
+    from manager.dashboard.server import DashboardServer
+
+    host = config.listen_address
+    async with DashboardServer(access, Path(config.run) / "docker.sock") as server:
+        try:
+            listening = await asyncio.start_server(server.accept, host, port, backlog=1024)
+        except OSError as error:
+            reason = access.listener.error
+            if f" {port}/" not in reason:  # looking for the port's owner is slow
+                reason = await asyncio.to_thread(_describe, error, port)
+                _log.warning("dashboard does not listen", reason=reason)
+            access.listener.report(host, None, reason)
+            await asyncio.sleep(_RETRY_SECONDS)
+            return
+        with contextlib.closing(listening):
+            _log.info("dashboard listens", port=port)
+            access.listener.report(host, port)
+            await _keep_certificate_current(access, port)
+        access.listener.report(host, None)
+
+
+async def _keep_certificate_current(access: AccessControl, port: int) -> None:
+    """Return when the port is no longer wanted."""
+    with access.operations.memory.woken_by(AccessSettings, User, Node) as changed:
+        while access.settings.wanted_port() == port:
+            changed.clear()
+            pause = _RENEWAL_CHECK_SECONDS
+            try:
+                await access.settings.change()
+            except ClusterError as error:
+                _log.info("dashboard's certificate not renewed yet", reason=str(error))
+                pause = _RETRY_SECONDS
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause):
+                    await changed.wait()
+
+
+def _describe(error: OSError, port: int) -> str:
+    if error.errno != errno.EADDRINUSE:
+        return f"port {port}/tcp cannot be opened: {error.strerror}"
+    return (
+        f"port {port}/tcp is taken by {port_owner(port)}: end that, or choose another with"
+        " `shoal dashboard --port`"
+    )

@@ -1,0 +1,1 @@
+"""`shoal dashboard` and `shoal access`."""

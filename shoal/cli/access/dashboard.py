@@ -1,0 +1,86 @@
+"""`shoal dashboard`: switches the dashboard on, and prints an address for one login."""
+
+import argparse
+import asyncio
+import contextlib
+import os
+import sys
+import threading
+import webbrowser
+from collections.abc import AsyncIterator
+from functools import partial
+
+import msgspec
+from yarl import URL
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.relay import RemoteConnection, tcp_relay
+from shoal.model.access import api
+from shoal.model.errors import ClusterError
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the verb's flags."""
+    add_connection_arguments(parser)
+    add = parser.add_argument
+    add("switch", nargs="?", choices=("on", "off"), help="off also ends all sessions")
+    add("--user", metavar="NAME", default="", help="log in as this user of `shoal access`")
+    add("--address", metavar="HOST", default="", help="this manager's name from outside")
+    add("--port", type=int, help=f"move it to this port of the managers ({api.DEFAULT_PORT})")
+    add("--no-open", action="store_true", help="start no browser")
+    add("--no-tunnel", action="store_true", help="with ssh://, print the manager's own address")
+    add("--json", action="store_true", help="print JSON, and start no browser")
+
+
+def run(arguments: argparse.Namespace) -> int:
+    """Run the verb; with a tunnel, until Ctrl-C."""
+    return run_with_client(arguments, _off if arguments.switch == "off" else _on)
+
+
+async def _off(client: Client, _: argparse.Namespace) -> int:
+    await client.send("DELETE", api.DASHBOARD_PATH)
+    print("The dashboard is off, and all sessions have ended.")
+    return 0
+
+
+async def _on(client: Client, arguments: argparse.Namespace) -> int:
+    request = api.DashboardRequest(
+        user=arguments.user, port=arguments.port, address=arguments.address
+    )
+    invitation = await client.call("POST", api.DASHBOARD_PATH, api.Invitation, body=request)
+    if not client.url.startswith("ssh://") or arguments.no_tunnel or arguments.address:
+        dialled = URL(client.url).host if client.url.startswith("tcp://") else ""
+        host = arguments.address or dialled or invitation.addresses[0]
+        _show(invitation, host, invitation.port, arguments)
+        return 0
+    async with tcp_relay(invitation.port, partial(_dial, client)) as port:
+        _show(invitation, "127.0.0.1", port, arguments)
+        print(f"Tunnelling through {client.url}; Ctrl-C ends it.", file=sys.stderr)
+        await asyncio.Event().wait()
+    return 0
+
+
+@contextlib.asynccontextmanager
+async def _dial(client: Client) -> AsyncIterator[RemoteConnection]:
+    try:
+        async with client.hijack(api.TUNNEL_PATH) as (reader, writer):
+            yield RemoteConnection.of(reader, writer)
+    except ClusterError as error:  # the tunnel outlives a restart of the manager
+        print(f"shoal: {error}", file=sys.stderr)
+        raise ConnectionError(str(error)) from error
+
+
+def _show(invitation: api.Invitation, host: str, port: int, flags: argparse.Namespace) -> None:
+    url = f"{URL.build(scheme='https', host=host, port=port)}/#/login?code={invitation.code}"
+    if flags.json:
+        shown = {"url": url, **msgspec.structs.asdict(invitation)}
+        print(msgspec.json.encode(shown).decode(), flush=True)
+        return
+    print(f"This address logs you in once, within {api.CODE_MINUTES} minutes:\n\n  {url}\n")
+    print("The browser will warn of the certificate. Go on if its SHA-256 fingerprint is\n")
+    print(f"  {invitation.fingerprint}", flush=True)
+    # Without a desktop Python would start a text browser, which cannot run the page.
+    has_desktop = any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
+    if not flags.no_open and (has_desktop or sys.platform != "linux"):
+        threading.Thread(target=webbrowser.open, args=(url,)).start()  # it may wait for the end

@@ -1,0 +1,1 @@
+"""Who may use a cluster from outside, and for what (docs/design/access.md)."""

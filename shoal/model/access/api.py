@@ -1,0 +1,126 @@
+"""Requests and answers about users and the dashboard.
+
+GET    /shoal/v1/access               AccessStatus
+POST   /shoal/v1/access/users         UserRequest -> AddedUser
+POST   /shoal/v1/access/users/NAME    UserRequest -> AddedUser; what is empty stays
+DELETE /shoal/v1/access/users/NAME
+POST   /shoal/v1/access/oidc          OidcSpec
+DELETE /shoal/v1/access/oidc
+POST   /shoal/v1/dashboard            DashboardRequest or nothing -> Invitation
+DELETE /shoal/v1/dashboard
+POST   /shoal/v1/dashboard/tunnel     upgrades to a connection to this manager's port
+"""
+
+from datetime import datetime
+from enum import StrEnum
+
+from msgspec import Struct
+
+ACCESS_PATH = "/shoal/v1/access"
+USERS_PATH = f"{ACCESS_PATH}/users"
+OIDC_PATH = f"{ACCESS_PATH}/oidc"
+DASHBOARD_PATH = "/shoal/v1/dashboard"
+TUNNEL_PATH = f"{DASHBOARD_PATH}/tunnel"
+OIDC_CALLBACK_PATH = "/auth/oidc/callback"
+
+DEFAULT_PORT = 2385
+CERTIFICATE_DAYS = 365
+CODE_MINUTES = 10
+
+
+class Role(StrEnum):
+    """Each role may do all that those before it may."""
+
+    VIEWER = "viewer"
+    DEPLOYER = "deployer"
+    ADMIN = "admin"
+
+    def includes(self, other: "Role") -> bool:
+        order = list(Role)
+        return order.index(self) >= order.index(other)
+
+
+class UserRequest(Struct, frozen=True, kw_only=True):
+    """A new user, or changes to one.
+
+    Attributes:
+        csr: a signing request in PEM. Its certificate lasts `days` and replaces the last one.
+        address: a name or address of the managers that their certificate must have, too.
+    """
+
+    name: str = ""
+    role: Role | None = None
+    password: str = ""
+    csr: str = ""
+    days: int = CERTIFICATE_DAYS
+    address: str = ""
+
+
+class AddedUser(Struct, frozen=True, kw_only=True):
+    """What a client needs to connect. The first address is that of the manager that answers."""
+
+    name: str
+    role: Role
+    certificate: str
+    ca: str
+    addresses: tuple[str, ...]
+    port: int
+
+
+class UserStatus(Struct, frozen=True, kw_only=True, rename="camel"):
+    """A user, without credentials."""
+
+    name: str
+    role: Role
+    has_password: bool
+    certificate_expires: datetime | None
+    created: datetime
+
+
+class OidcSpec(Struct, frozen=True, kw_only=True, rename="camel"):
+    """An OpenID Connect provider, and who of its people gets which role.
+
+    Attributes:
+        ca: PEM of authorities to trust for the provider, besides the system's.
+        admins: groups, verified mail addresses, or `*`; so are `deployers` and `viewers`.
+    """
+
+    issuer: str = ""
+    client_id: str = ""
+    client_secret: str = ""
+    ca: str = ""
+    scopes: tuple[str, ...] = ()
+    groups_claim: str = "groups"
+    admins: tuple[str, ...] = ()
+    deployers: tuple[str, ...] = ()
+    viewers: tuple[str, ...] = ()
+
+
+class AccessStatus(Struct, frozen=True, kw_only=True):
+    """Who may in. `error` says why this manager does not listen although it should."""
+
+    dashboard: bool
+    listening: bool
+    error: str
+    port: int
+    addresses: tuple[str, ...]
+    ca: str
+    users: tuple[UserStatus, ...]
+    oidc: OidcSpec | None
+
+
+class DashboardRequest(Struct, frozen=True, kw_only=True):
+    """Switch the dashboard on. The code logs in as `user`, or else as the caller."""
+
+    user: str = ""
+    port: int | None = None
+    address: str = ""
+
+
+class Invitation(Struct, frozen=True, kw_only=True):
+    """A code for one login at the first of `addresses`, and the certificate's SHA-256."""
+
+    code: str
+    fingerprint: str
+    addresses: tuple[str, ...]
+    port: int
