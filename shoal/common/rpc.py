@@ -143,8 +143,8 @@ def from_status(failure: grpc.aio.AioRpcError) -> ClusterError:
     message = failure.details() or f"the call failed with {failure.code().name}"
     if kind is InvalidArgument:
         return InvalidArgument(message, field=unquote(details.get(_FIELD, "")))
-    if kind is Unavailable:
-        return Unavailable(message, retry_after=_seconds(details.get(_RETRY_AFTER)))
+    if issubclass(kind, Unavailable):
+        return kind(message, retry_after=_seconds(details.get(_RETRY_AFTER)))
     return kind(message)
 
 
