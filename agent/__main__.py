@@ -26,6 +26,8 @@ from agent.api import app
 from agent.api.cluster import ClusterGateway
 from agent.api.read_only_socket import ReadOnlyApi
 from agent.api.system import HostInfo
+from agent.audit.host_log import HostLog
+from agent.audit.recorder import Recorder
 from agent.audit.socket_peers import SocketPeers
 from agent.building.builder import Builder
 from agent.building.cache_mounts import CacheMounts
@@ -67,6 +69,7 @@ from shoal.common.process_memory import STARTUP_SECONDS, StartupMemory
 from shoal.common.random_values import new_hex_id
 from shoal.common.supervisor_client import SupervisorClient
 from shoal.common.supervisor_messages import MACHINE_SHUTDOWN_SIGNAL, STOP_CONTAINERS_SECONDS
+from shoal.model.audit import HOST_AUDIT_PATH
 from shoal.model.resources import parse_generic_resources
 
 log = structlog.get_logger(__name__)
@@ -189,7 +192,15 @@ async def _api_server(
     config: AgentConfig, engine: Engine, router: Router, stack: AsyncExitStack
 ) -> EngineServer:
     peers = SocketPeers(config.host.hostname, config.manager_socket, engine.registry.name_of)
-    server = await stack.enter_async_context(EngineServer(router, identify=peers.identify))
+    recorder = Recorder(
+        HostLog(config.state / "audit"),
+        config.host.hostname,
+        lambda name_or_id: engine.find(name_or_id).record.name,
+        SystemClock(),
+    )
+    router.add("GET", HOST_AUDIT_PATH, recorder.list_entries, stream=True)
+    server = EngineServer(router, identify=peers.identify, run_handler=recorder.run)
+    await stack.enter_async_context(server)
     await stack.enter_async_context(
         TcpAccess(config.host, config.socket, peers.on_tcp, SystemClock())
     )

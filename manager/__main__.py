@@ -212,6 +212,9 @@ class Manager:
             group.create_task(manager.run(serving), name="manager")
             await serving.wait()
             backend = self._backend(manager, identity)
+            keep = LoopSupervisor(self._clock, self._rng).keep_running
+            tidy = partial(backend.operations.audit.run, manager.memory)
+            group.create_task(keep("audit log", tidy), name="audit log")
             router = cluster_api(backend)
             async with EngineServer(router, identify=forwarded_caller) as server:
                 await server.serve_unix(private_socket(self._config), mode=0o600)

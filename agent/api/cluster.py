@@ -195,6 +195,7 @@ class ClusterGateway:
                 return await self._forward_to_manager(call)
 
     async def _forward_to_manager(self, call: Call) -> web.StreamResponse:
+        call.is_forwarded = True
         self._check_is_manager()
         if call.wants_upgrade:
             return await pipe(call, self._socket)
@@ -249,6 +250,7 @@ class ClusterGateway:
     async def forward(self, call: Call, not_found: ClusterError) -> web.StreamResponse:
         if not self.is_manager or HOP in call.request.headers:
             raise not_found
+        call.is_forwarded = True
         if reverse_proxy.can_reuse_connection(call):
             return await reverse_proxy.forward(call, self._manager)
         return await pipe(call, self._socket)

@@ -54,6 +54,7 @@ class NetworkHandlers:
         body = await call.json_body()
         spec = decode(body, NetworkSpec)
         if _for_cluster(spec):
+            call.is_forwarded = True
             self._local.check_free(spec.name)
             if spec.config_from.network:
                 body = msgspec.json.encode(self._local.configured(spec))
@@ -71,6 +72,7 @@ class NetworkHandlers:
         if found["Scope"] == "local":
             await self._local.remove(found["Id"])
         else:
+            call.is_forwarded = True
             await self._cluster.remove(found["Id"])
         return call.empty()
 

@@ -19,6 +19,7 @@ from shoal.common.advertise import DEFAULT_LISTEN
 from shoal.common.certificates import Role
 from shoal.common.config import HostConfig
 from shoal.common.data_key_files import LOCKED_MESSAGE, is_locked, remove_unlocked_key
+from shoal.common.engine_http.callers import CALLER, current_caller, encode_caller
 from shoal.common.engine_http.error_responses import error_from_status
 from shoal.common.force_new_cluster_request import (
     clear_force_new_cluster_request,
@@ -147,7 +148,7 @@ class LocalManager:
         self, socket: str, method: str, path: str, body: bytes = b""
     ) -> tuple[int, bytes]:
         """Send a request to the starting manager; wait until it listens."""
-        headers = {"Content-Type": "application/json"}
+        headers = {"Content-Type": "application/json", CALLER: encode_caller(current_caller())}
         while True:
             connector = aiohttp.UnixConnector(str(Path(self._config.run) / socket))
             try:

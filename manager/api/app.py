@@ -6,6 +6,7 @@ error responses, on a socket that only processes of this host can open.
 
 from manager.api.access import AccessHandlers
 from manager.api.apps import AppHandlers
+from manager.api.audit import AuditHandlers
 from manager.api.backend import Backend
 from manager.api.certificates import CertificateHandlers
 from manager.api.containers import ContainerHandlers
@@ -41,6 +42,7 @@ def cluster_api(backend: Backend) -> Router:
         AppHandlers(backend),
         CertificateHandlers(backend),
         IngressHandlers(backend),
+        AuditHandlers(backend),
         EventHandlers(backend),
         ContainerHandlers(backend),
     ):

@@ -2,6 +2,7 @@
 
 import random
 
+from manager.audit.stored_log import StoredLog
 from manager.ca.tokens import RandomBytes
 from manager.control.certificates import Certificates
 from manager.control.cluster import ClusterSettings
@@ -54,7 +55,8 @@ class Operations:
         self.barrier = barrier
         self.sealer = sealer
         self.ids = random_sources.ids
-        self.writer = writer = StoreWriter(store, memory, barrier, random_sources.ids)
+        self.audit = StoredLog(store, me, clock)
+        self.writer = writer = StoreWriter(store, memory, barrier, self.ids, self.audit)
         self.services = Services(
             writer, memory, sealer, clock, random_sources.ids, random_sources.rng
         )

@@ -12,14 +12,17 @@ from collections.abc import Callable
 from typing import TypeVar
 
 import structlog
+from msgspec.structs import replace
 
+from manager.audit.descriptions import Description, describe
+from manager.audit.stored_log import StoredLog
 from manager.control.store_quota import StoreQuota
-from manager.store.commit import Commit
+from manager.store.commit import Commit, Outcome
 from manager.store.group_commit import GroupCommit
 from manager.store.kv import KV, NoSpace, OutcomeUnknown
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from shoal.model.changes import Group
+from shoal.model.changes import Delete, Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import IdSource
 from shoal.model.store_usage import STORE_FULL_ADVICE
@@ -45,9 +48,17 @@ NOT_KNOWN = (
 
 
 class StoreWriter:
-    """Writes the changes that functions like `Decide` return."""
+    """Writes the changes that functions like `Decide` return, with their `audit` entries."""
 
-    def __init__(self, store: KV, memory: Memory, barrier: ReadBarrier, ids: IdSource) -> None:
+    def __init__(
+        self,
+        store: KV,
+        memory: Memory,
+        barrier: ReadBarrier,
+        ids: IdSource,
+        audit: StoredLog | None = None,
+    ) -> None:
+        self._audit = audit
         self._memory = memory
         self._barrier = barrier
         self._commit = GroupCommit(Commit(store, memory, ids))
@@ -68,7 +79,7 @@ class StoreWriter:
                 return answer
             async with self._quota.room_for(group):
                 try:
-                    outcome = await self._commit.commit(group)
+                    outcome = await self._commit_audited(group)
                 except OutcomeUnknown as error:
                     raise Unavailable(NOT_KNOWN) from error
                 except NoSpace as error:
@@ -85,6 +96,28 @@ class StoreWriter:
                 return answer
             _log.debug("write conflict, retrying", reason=group.reason)
         raise last_error
+
+    async def record(self, kind: str, action: str, name: str, detail: str = "") -> None:
+        """Add an entry to the audit log for something that changes no stored object."""
+        if self._audit is not None:
+            await self._audit.write(
+                self._audit.records([Description(kind, action, name, detail)])
+            )
+
+    async def _commit_audited(self, group: Group) -> Outcome:
+        if self._audit is None:
+            return await self._commit.commit(group)
+        records = self._audit.records(describe(self._memory, group))
+        try:
+            return await self._commit.commit(replace(group, records=records))
+        except NoSpace:
+            if not all(isinstance(change, Delete) for change in group.changes):
+                raise
+        # A full store takes only deletions, and they are the way out.
+        outcome = await self._commit.commit(group)
+        if not outcome.conflicts:
+            self._audit.postpone(records)
+        return outcome
 
     async def check_room(self, group: Group) -> None:
         """Raise as `write` would if the store has no room for these changes; write nothing."""

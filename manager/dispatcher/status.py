@@ -13,6 +13,7 @@ from functools import partial
 import msgspec
 import structlog
 
+from manager.store import timeline
 from manager.store.codec import encode
 from manager.store.commit import Prepared, write
 from manager.store.keys import object_key, session_key, status_key
@@ -112,5 +113,8 @@ class StatusWriter:
                 # A write that was given up may still happen; it must not replace newer reports.
                 ModRevisionIs(key.encode(), stored.revision if stored is not None else 0),
             ],
-            [Put(key.encode(), encode(report.status))],
+            [
+                Put(key.encode(), encode(report.status)),
+                *timeline.of_status(task, report.status, node),
+            ],
         )

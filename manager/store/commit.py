@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 import msgspec
 
-from manager.store import keys
+from manager.store import keys, timeline
 from manager.store.codec import encode, encode_object
 from manager.store.kv import (
     KV,
@@ -114,6 +114,9 @@ class Commit:
         prepared = [self._prepare(where, changes) for where, changes in merge(groups)]
         for one in prepared:
             one.compares.extend(self._unchanged([groups[where] for where in one.origins]))
+            one.ops.extend(
+                Put(*each) for where in one.origins for each in groups[where].records
+            )
         try:
             async with asyncio.timeout(None if self._fence else OUTCOME_SECONDS):
                 return await write(self._mutations.txn, self._fence, prepared)
@@ -156,6 +159,8 @@ class Commit:
             into.ops.append(Put(key, encode_object(obj)))
             wanted = keys.guard_keys(obj)
             into.ops.extend(_new_spec(obj, before))
+            if self._fence:  # what users do is in the audit log
+                into.ops.extend(timeline.of_change(before, obj))
             into.compares.extend(self._references_exist(obj, before))
         for guard in sorted(wanted - held):
             into.compares.append(CreateRevisionIs(guard.encode(), 0))

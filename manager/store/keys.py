@@ -19,8 +19,15 @@
     mutation/<id>                  whether a write happened; kept for 10 to 20 minutes
 
 All of them begin with `shoal/`. Two keys do not: `leader` for the election, and `defragmenting`
-for the member that is being defragmented.
+for the member that is being defragmented. Nor do the logs, which managers do not read into
+memory:
+
+    audit/<time>-<manager>         who changed what
+    timeline/events/<time>-<id>    a node or a rollout has another state
+    timeline/deaths/<time>-<task>  apart, so that a crash loop pushes out nothing else
 """
+
+from datetime import UTC, datetime, timedelta
 
 from shoal.model.defaults import ingress_ports
 from shoal.model.objects import (
@@ -42,6 +49,8 @@ ROOT = "shoal/"
 LEADER_KEY = b"leader"
 DEFRAGMENTING_KEY = b"defragmenting"
 CLUSTER = ROOT + "cluster"
+AUDIT, EVENTS, DEATHS = "audit/", "timeline/events/", "timeline/deaths/"
+_END_OF_TIME = datetime.max.replace(tzinfo=UTC)
 
 TABLES: dict[type, str] = {
     Node: "node",
@@ -100,6 +109,11 @@ def usage_key(manager: str) -> str:
 
 def mutation_key(mutation: str) -> str:
     return f"{ROOT}mutation/{mutation}"
+
+
+def entry_key(log: str, time: datetime, unique: str) -> bytes:
+    """Return the key of a log's entry. Time counts down, so that the newest is read first."""
+    return f"{log}{(_END_OF_TIME - time) // timedelta(microseconds=1):015x}-{unique}".encode()
 
 
 def reference_prefix(kind: str, identity: str) -> str:

@@ -30,6 +30,7 @@ VERBS = (
     Verb("history", "shoal.cli.apps.history", "list the last versions of an app"),
     Verb("rollback", "shoal.cli.apps.rollback", "return an app to an earlier version"),
     Verb("dashboard", "shoal.cli.access.dashboard", "switch the dashboard on, and open it"),
+    Verb("audit", "shoal.cli.audit.command", "show who did what, in the cluster and on hosts"),
     Verb("host", "shoal.supervisor.command", "run this machine as a host; what systemd starts"),
     Verb(
         "doctor", "shoal.cli.doctor.command", "say what is wrong with this host, and what helps"

@@ -1,8 +1,13 @@
 """Prints tables as the docker CLI does: one line a row, for people and for `awk`."""
 
 from collections.abc import Iterable, Sequence
+from datetime import datetime
 
 from shoal.common.error_text import printable
+
+
+def local_time(time: datetime) -> str:
+    return f"{time.astimezone():%Y-%m-%dT%H:%M:%S}"
 
 
 def print_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> None:

@@ -1,8 +1,12 @@
 """Who did what: callers, and the entries of the audit log and of the time line. Pure."""
 
+from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
+from typing import Annotated
 
+from msgspec import Meta, Struct
+from msgspec.structs import replace
 from typing_extensions import override
 
 from shoal.model.json_names import SwarmJSON, always
@@ -10,6 +14,9 @@ from shoal.model.json_names import SwarmJSON, always
 AUDIT_PATH = "/shoal/v1/audit"
 TIMELINE_PATH = "/shoal/v1/timeline"
 HOST_AUDIT_PATH = "/shoal/v1/host/audit"
+
+KEPT_ENTRIES = 10_000
+_MAX_TEXT_BYTES = 300
 
 
 class CallerKind(StrEnum):
@@ -67,7 +74,7 @@ class Entry(SwarmJSON, frozen=True, kw_only=True):
         error: why a host did not carry the request out.
     """
 
-    time: datetime
+    time: Annotated[datetime, Meta(tz=True)]
     caller: Caller
     kind: str
     action: str
@@ -82,3 +89,49 @@ class Entries(SwarmJSON, frozen=True, kw_only=True):
 
     entries: tuple[Entry, ...]
     warnings: tuple[str, ...] = ()
+
+
+def bounded(entry: Entry) -> Entry:
+    """Return the entry with texts of limited length, so that a log has a limited size."""
+    return replace(
+        entry, action=_cut(entry.action), name=_cut(entry.name), detail=_cut(entry.detail)
+    )
+
+
+def _cut(text: str) -> str:
+    encoded = text[: _MAX_TEXT_BYTES + 1].encode(errors="replace")
+    ending = "..." if len(encoded) > _MAX_TEXT_BYTES else ""
+    return encoded[:_MAX_TEXT_BYTES].decode(errors="ignore") + ending
+
+
+class Selection(Struct, frozen=True, kw_only=True):
+    """The entries that a reader wants: from `since` on, and before `until`.
+
+    Attributes:
+        kinds: empty for all.
+        caller: a part of the caller's description, in any letter case.
+        search: words that must all be somewhere in the entry, in any letter case.
+    """
+
+    limit: int = 100
+    since: datetime | None = None
+    until: datetime | None = None
+    kinds: frozenset[str] = frozenset()
+    caller: str = ""
+    search: str = ""
+
+    def matches(self, entry: Entry) -> bool:
+        if (
+            (self.since is not None and entry.time < self.since)
+            or (self.until is not None and entry.time >= self.until)
+            or (self.kinds and entry.kind not in self.kinds)
+            or (self.caller and self.caller.casefold() not in str(entry.caller).casefold())
+        ):
+            return False
+        parts = (entry.caller.name, entry.kind, entry.action, entry.name, entry.detail)
+        text = " ".join((*parts, entry.host, entry.error)).casefold()
+        return all(word in text for word in self.search.casefold().split())
+
+    def newest(self, entries: Iterable[Entry]) -> list[Entry]:
+        """Return the newest entries up to the limit, the newest first."""
+        return sorted(entries, key=lambda entry: entry.time, reverse=True)[: self.limit]

@@ -6,6 +6,7 @@ between groups, but never within one.
 """
 
 from datetime import datetime
+from typing import NamedTuple
 
 import msgspec
 
@@ -34,6 +35,13 @@ class Delete(msgspec.Struct, frozen=True, tag=True):
 Change = Create | Update | Delete
 
 
+class Record(NamedTuple):
+    """A key and its value that belong to no object, such as an entry of the audit log."""
+
+    key: bytes
+    value: bytes
+
+
 class Group(msgspec.Struct, frozen=True):
     """Changes that are written in one transaction, or not at all.
 
@@ -42,12 +50,14 @@ class Group(msgspec.Struct, frozen=True):
         unchanged_objects: ids of objects that the changes depend on. If somebody else has
             changed one of them since, nothing is written.
         unchanged_statuses: ids of tasks whose agents must not have reported anything new since.
+        records: written with the changes.
     """
 
     changes: tuple[Change, ...]
     reason: str = ""
     unchanged_objects: tuple[str, ...] = ()
     unchanged_statuses: tuple[TaskID, ...] = ()
+    records: tuple[Record, ...] = ()
 
 
 class Failure(msgspec.Struct, frozen=True):

@@ -23,6 +23,7 @@ SHARED_MODULES = (
     "proto.images_pb2_grpc",
     "proto.members_pb2_grpc",
     "shoal.common.advertise",
+    "shoal.common.engine_http.audit_query",
     "shoal.common.engine_http.shared_filters",
     "shoal.common.engine_http.reverse_proxy",
     "shoal.common.engine_http.server",

@@ -149,6 +149,8 @@ CLUSTER = (
     _post("/swarm/leave"),
     _post("/swarm/update", query=("version",), model=ClusterSpec, body={"Name": "default"}),
     _get("/swarm/unlockkey"),
+    _get("/shoal/v1/audit", query=("limit", "since", "until")),
+    _get("/shoal/v1/timeline", query=("limit", "since", "until")),
     _get("/shoal/v1/ingress"),
     # No node has the label, so that nothing is started or pulled.
     _post(

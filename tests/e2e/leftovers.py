@@ -40,11 +40,13 @@ def things(cluster: Cluster, host: str) -> Things:
 
 
 def store(cluster: Cluster, manager: str) -> list[str]:
-    """All keys of the store, but for the records of writes, which end by themselves."""
+    """All keys of the store, but for those of writes and logs, which end by themselves."""
     keys = cluster.etcdctl(
         cluster.etcd_directory(manager), "get", "--prefix", "", "--keys-only"
     ).split()
-    return sorted(key for key in keys if not key.startswith("shoal/mutation/"))
+    return sorted(
+        key for key in keys if not key.startswith(("shoal/mutation/", "audit/", "timeline/"))
+    )
 
 
 def descriptors(cluster: Cluster, host: str) -> dict[str, int]:

@@ -41,7 +41,10 @@ def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run_with_client(
-    arguments: argparse.Namespace, verb: Callable[[Client, argparse.Namespace], Awaitable[int]]
+    arguments: argparse.Namespace,
+    verb: Callable[[Client, argparse.Namespace], Awaitable[int]],
+    *,
+    needs_manager: bool = True,
 ) -> int:
     """Connect, check the version, and run the verb. Ctrl-C and SIGTERM cancel it."""
     if isinstance(sys.stdout, io.TextIOWrapper):  # the locale may lack a message's letters
@@ -55,7 +58,8 @@ def run_with_client(
         if task := asyncio.current_task():
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
         async with connect(endpoint) as client:
-            await check_version(client)
+            if needs_manager:
+                await check_version(client)
             return await verb(client, arguments)
 
     try:

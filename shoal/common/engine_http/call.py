@@ -36,6 +36,8 @@ class Call:
         path: the request's path without the version.
         parts: the variable parts of the path.
         response_started: a response has begun, so that no other can be sent.
+        is_forwarded: another server carries the request out.
+        kept_body: the body, once it was read as JSON.
     """
 
     def __init__(
@@ -51,8 +53,9 @@ class Call:
         self.path = path
         self.parts = parts
         self.response_started = False
+        self.is_forwarded = False
         self._headers = headers
-        self._kept_body: bytes | None = None
+        self.kept_body: bytes | None = None
 
     def text(self, name: str, default: str = "") -> str:
         """Return a query value."""
@@ -80,8 +83,8 @@ class Call:
 
     async def raw_body(self, limit: int = BODY_LIMIT) -> bytes:
         """Return the whole body, within a limit of size and of time for sending it."""
-        if self._kept_body is not None:
-            return self._kept_body
+        if self.kept_body is not None:
+            return self.kept_body
         if not self.request.body_exists:
             return b""
         chunks: list[bytes] = []
@@ -109,21 +112,20 @@ class Call:
         Raises:
             InvalidArgument: it is not JSON; an empty body is accepted.
         """
-        self._kept_body = await self.json_body()
-        if self._kept_body.strip():
-            body.parse(self._kept_body)
+        if (data := await self.json_body()).strip():
+            body.parse(data)
 
     async def chunks(self, size: int) -> AsyncIterator[bytes]:
         """Yield the body as it arrives."""
-        if self._kept_body is not None:
-            yield self._kept_body
+        if self.kept_body is not None:
+            yield self.kept_body
             return
         async for data in self.request.content.iter_chunked(size):
             yield data
 
     async def json_body(self) -> bytes:
         """Return the undecoded body; if it is not empty, its content type must be JSON."""
-        data = await self.raw_body()
+        data = self.kept_body = await self.raw_body()
         if data:
             body.check_content_type(self.request.headers.get("Content-Type", ""))
         return data
@@ -134,7 +136,7 @@ class Call:
 
     async def optional_body(self, model: type[T]) -> T | None:
         """Return the JSON body as `model`, or None if the client sent none."""
-        data = await self.raw_body()
+        data = self.kept_body = await self.raw_body()
         if not data.strip():
             return None
         body.check_content_type(self.request.headers.get("Content-Type", ""))
@@ -240,8 +242,8 @@ class Call:
         transport = self.request.transport
         if not isinstance(transport, asyncio.Transport):
             raise Unavailable("the client has closed the connection")
-        is_forwarded = self.half_closes and HOP in self.request.headers
-        kind = LengthPrefixedConnection if is_forwarded else RawConnection
+        is_prefixed = self.half_closes and HOP in self.request.headers
+        kind = LengthPrefixedConnection if is_prefixed else RawConnection
         connection = kind(transport, protocol)
         self.response_started = True
         early_data: bytes = getattr(protocol, "_message_tail", b"")  # sent before our response

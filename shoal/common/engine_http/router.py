@@ -1,8 +1,8 @@
 """Find the handler for a request by method and path pattern.
 
 In a pattern `{name}` stands for one path segment and `{name*}` for any number of them, since
-image names contain slashes. The first route that matches wins, so add special paths before
-general ones.
+image names contain slashes. A pattern without variables wins; of the others, the first that
+matches, so add special paths before general ones.
 """
 
 import re
@@ -54,7 +54,9 @@ class Router:
         """Add a route; with `json` the body is checked before the handler looks anything up."""
         route = Route(method, pattern, _with_json_check(handler) if json else handler, stream)
         key = (method, _first_segment(pattern))
-        self._table.setdefault(key, []).append((_compile(pattern), route))
+        routes = self._table.setdefault(key, [])
+        routes.append((_compile(pattern), route))
+        routes.sort(key=lambda each: "{" in each[1].pattern)
 
     def find(self, method: str, path: str) -> tuple[Route, Mapping[str, str]] | None:
         """Return the route for a path and the path's variable parts.

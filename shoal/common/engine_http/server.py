@@ -35,6 +35,7 @@ from shoal.model.errors import ClusterError
 Guard = Callable[[Call], None]
 """Raises `PermissionDenied` if this listener must not serve the request."""
 Identify = Callable[[Call], Awaitable[Caller]]
+RunHandler = Callable[[Route, Call], Awaitable[web.StreamResponse]]
 
 _SHUTDOWN_SECONDS = 2.0
 _STREAM_END_SECONDS = 0.2  # for lists to be sent completely; who follows events asks again
@@ -104,6 +105,7 @@ class EngineServer:
         router: the API's routes.
         headers: additional headers for each response (such as `Swarm` on a ping).
         identify: names a request's caller, whom guard and handler get by `current_caller`.
+        run_handler: calls a route's handler, and may do something around it.
     """
 
     def __init__(
@@ -112,7 +114,9 @@ class EngineServer:
         headers: Mapping[str, str] | None = None,
         *,
         identify: Identify | None = None,
+        run_handler: RunHandler = lambda route, call: route.handler(call),
     ) -> None:
+        self._run_handler = run_handler
         self._identify = identify
         self._router = router
         self._headers = {
@@ -247,7 +251,7 @@ class EngineServer:
         if route.stream:
             return await self._run_stream(route, call)
         task = self._group.create_task(
-            _result_or_error(route, call), name=f"{route.method} {call.path}"
+            _result_or_error(self._run_handler, route, call), name=f"{route.method} {call.path}"
         )
         self._running.add(task)
         task.add_done_callback(self._running.discard)
@@ -260,18 +264,20 @@ class EngineServer:
         """Run a handler that may never end by itself."""
         client = call.request.transport
         if client is None or call.request.method not in ("GET", "HEAD"):
-            return await route.handler(call)
+            return await self._run_handler(route, call)
         self._streaming_clients.append(client)
         try:
-            return await route.handler(call)
+            return await self._run_handler(route, call)
         finally:
             self._streaming_clients.remove(client)
 
 
-async def _result_or_error(route: Route, call: Call) -> "web.StreamResponse | Exception":
+async def _result_or_error(
+    run: RunHandler, route: Route, call: Call
+) -> "web.StreamResponse | Exception":
     """Return a handler's response or its exception, which must not end the task group."""
     try:
-        return await route.handler(call)
+        return await run(route, call)
     except Exception as error:  # noqa: BLE001 - raised again in `_run`
         return error
 

@@ -28,6 +28,7 @@ from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from manager.store.simulated import SimulatedEtcd, SimulatedKV
 from shoal.common.clock import Clock, SystemClock
+from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.random_values import SeededIds, SystemIds, random_bytes
@@ -220,7 +221,9 @@ async def manager_api(
     """Serve a manager's API on a unix socket. Yields the manager and a client."""
     async with AsyncExitStack() as stack:
         made = await stack.enter_async_context(running_manager(timeout=timeout))
-        server = await stack.enter_async_context(EngineServer(made.router()))
+        server = await stack.enter_async_context(
+            EngineServer(made.router(), identify=forwarded_caller)
+        )
         path = directory / "manager.sock"
         await server.serve_unix(path)
         session = ClientSession(connector=UnixConnector(str(path)))

@@ -1,0 +1,108 @@
+"""Which requests are actions on this host, and what the audit log says of them.
+
+Every request that may write is one, unless it is listed here, so a new route needs no line.
+Of queries and bodies only the listed fields are read: all others may be secret.
+"""
+
+from collections.abc import Iterator
+from functools import cache
+
+import msgspec
+
+from shoal.common.engine_http import body
+from shoal.common.engine_http.call import Call
+from shoal.model.errors import InvalidArgument
+
+_NAMED = {
+    "GET /containers/{id}/archive": ("container", "cp-out"),
+    "PUT /containers/{id}/archive": ("container", "cp-in"),
+    "GET /containers/{id}/export": ("container", "export"),
+    "GET /containers/{id}/attach/ws": ("container", "attach"),
+    "GET /images/get": ("image", "save"),
+    "GET /images/{name*}/get": ("image", "save"),
+    "POST /images/create": ("image", "pull"),
+    "POST /commit": ("container", "commit"),
+    "POST /build": ("image", "build"),
+    "POST /grpc": ("build", "connect"),
+    "POST /auth": ("registry", "login"),
+}
+_PARTS_OF_OTHER_ACTIONS = frozenset(
+    {
+        "POST /containers/{id}/wait",
+        "POST /containers/{id}/resize",
+        "POST /exec/{id}/start",
+        "POST /exec/{id}/resize",
+        "POST /session",
+    }
+)
+_NAME_PARAMETERS = ("name", "names", "fromImage", "container", "t")
+_DETAIL_PARAMETERS = ("path", "repo", "tag", "signal")
+
+
+class _HostConfig(msgspec.Struct, frozen=True, rename="pascal"):
+    privileged: bool = False
+    binds: tuple[str, ...] = ()
+    mounts: tuple["_Mount", ...] = ()
+
+
+class _Mount(msgspec.Struct, frozen=True, rename="pascal"):
+    source: str = ""
+
+
+class _PublicFields(msgspec.Struct, frozen=True, rename="pascal"):
+    name: str = ""
+    server_address: str = ""
+    image: str = ""
+    container: str = ""
+    user: str = ""
+    cmd: tuple[str, ...] | str = ()
+    privileged: bool = False
+    host_config: _HostConfig = _HostConfig()
+
+
+@cache
+def action_of(method: str, pattern: str) -> tuple[str, str] | None:
+    """Return the kind of object and the verb for a route; None if it is not recorded.
+
+    The verb is empty if the route stands for several.
+    """
+    route = f"{method} {pattern}"
+    if route in _NAMED:
+        return _NAMED[route]
+    if method in ("GET", "HEAD") or route in _PARTS_OF_OTHER_ACTIONS:
+        return None
+    first, *rest = pattern.removeprefix("/shoal/v1").strip("/").split("/")
+    verb = "-".join(word for word in rest if "{" not in word)
+    return first.removesuffix("s"), "remove" if method == "DELETE" else verb
+
+
+def name_and_detail(call: Call) -> tuple[str, str]:
+    """Return what the request calls its object, and what else may be told of it."""
+    try:
+        fields = body.decode(call.kept_body or b"{}", _PublicFields)
+    except InvalidArgument:
+        fields = _PublicFields()
+    names = [value for key, value in call.parts.items() if key != "rest"]
+    names += [", ".join(call.texts(key)) for key in _NAME_PARAMETERS]
+    names += [fields.name, fields.server_address.rpartition("@")[2]]
+    return next(filter(None, names), ""), ", ".join(_details(call, fields))
+
+
+def _details(call: Call, fields: _PublicFields) -> Iterator[str]:
+    host = fields.host_config
+    if fields.privileged or host.privileged:
+        yield "privileged"
+    command = [fields.cmd] if isinstance(fields.cmd, str) else fields.cmd
+    # Not the arguments, nor a variable in the program's place: people put passwords there.
+    program = next(iter(command), "").partition(" ")[0].partition("=")[0]
+    sources = [bind.partition(":")[0] for bind in host.binds] + [m.source for m in host.mounts]
+    values = {
+        "image": fields.image,
+        "program": program,
+        "user": fields.user,
+        "container": fields.container,
+        "mounts": " ".join(filter(None, sources)),
+        "to": call.text("name") if call.parts else "",
+        **{key: call.text(key) for key in _DETAIL_PARAMETERS},
+    }
+    yield from (f"{key} {value}" for key, value in values.items() if value)

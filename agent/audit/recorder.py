@@ -1,0 +1,106 @@
+"""Runs each request of the agent's API, and records those that are actions on this host.
+
+A request that is forwarded is recorded where it is carried out.
+"""
+
+import asyncio
+from collections.abc import Callable
+from http import HTTPStatus
+
+import msgspec
+from aiohttp import web
+
+from agent.audit.actions import action_of, name_and_detail
+from agent.audit.host_log import HostLog
+from shoal.common.clock import Clock
+from shoal.common.engine_http.audit_query import parse_selection
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import current_caller
+from shoal.common.engine_http.error_responses import status_of
+from shoal.common.engine_http.router import Route
+from shoal.model.audit import SHOAL, Entries, Entry
+from shoal.model.errors import ClusterError
+
+_STREAM_SECONDS = 1.0
+"""A stream may last for days, so after this time it is recorded without its outcome."""
+
+
+class Recorder:
+    """Records actions. `find_name` returns a container's name, or raises `ClusterError`."""
+
+    def __init__(
+        self, log: HostLog, hostname: str, find_name: Callable[[str], str], clock: Clock
+    ) -> None:
+        self._log = log
+        self._hostname = hostname
+        self._find_name = find_name
+        self._clock = clock
+
+    async def list_entries(self, call: Call) -> web.StreamResponse:
+        entries = await self._log.read(parse_selection(call, self._clock.now()))
+        return call.json(Entries(entries=tuple(entries)))
+
+    async def run(self, route: Route, call: Call) -> web.StreamResponse:
+        """Run the route's handler."""
+        entry = self._begin(route, call)
+        if entry is None:
+            return await route.handler(call)
+        status, created, is_recorded = int(HTTPStatus.OK), "", False
+
+        def record() -> None:
+            nonlocal is_recorded
+            # Only the status: the message of an error may quote a secret from the request.
+            error = (
+                HTTPStatus(status).phrase.lower() if status >= HTTPStatus.BAD_REQUEST else ""
+            )
+            if not call.is_forwarded and (error or not is_recorded):
+                name, detail = name_and_detail(call)
+                name = entry.name or created or name
+                self._log.append(
+                    msgspec.structs.replace(entry, name=name, detail=detail, error=error)
+                )
+            is_recorded = True
+
+        loop = asyncio.get_running_loop()
+        timer = loop.call_later(_STREAM_SECONDS, record) if route.stream else None
+        try:
+            response = await route.handler(call)
+        except Exception as error:
+            if not call.response_started:
+                status = status_of(error) if isinstance(error, ClusterError) else 500
+            raise
+        else:
+            status, created = response.status, self._created_name(route, response)
+            return response
+        finally:
+            if timer is not None:
+                timer.cancel()
+            record()
+
+    def _begin(self, route: Route, call: Call) -> Entry | None:
+        """Return what is known before the request runs; later its container may be gone."""
+        found, caller = action_of(route.method, route.pattern), current_caller()
+        if found is None or (caller == SHOAL and found[0] in ("shoal", "swarm")):
+            return None
+        kind, action = found
+        if action == "pull" and call.text("fromSrc"):
+            action = "import"
+        return Entry(
+            time=self._clock.now(),
+            caller=caller,
+            kind=kind,
+            action=action or call.path.rpartition("/")[2],
+            name=self._container(call.parts.get("id", "")) if kind == "container" else "",
+            host=self._hostname,
+        )
+
+    def _created_name(self, route: Route, response: web.StreamResponse) -> str:
+        if route.pattern != "/containers/create" or not isinstance(response, web.Response):
+            return ""
+        return self._container(msgspec.json.decode(response.text or "{}").get("Id", ""))
+
+    def _container(self, name_or_id: str) -> str:
+        try:
+            return self._find_name(name_or_id)
+        except ClusterError:
+            return name_or_id

@@ -1,0 +1,102 @@
+"""`/shoal/v1/audit` and `/shoal/v1/timeline`. Both answer without a quorum, and say so."""
+
+import asyncio
+from http import HTTPStatus
+
+import msgspec
+from aiohttp import web
+from yarl import URL
+
+from manager.api import agent_http
+from manager.api.backend import Backend
+from manager.store import keys
+from shoal.common.engine_http.audit_query import parse_selection
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.model.audit import AUDIT_PATH, HOST_AUDIT_PATH, TIMELINE_PATH, Entries, Entry
+from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.objects import Node
+from shoal.model.states import NodeState
+
+_HOST_SECONDS = 10.0
+_HOST_BYTES = 16 << 20
+_HOSTS_AT_ONCE = 16
+_TIMELINE_KINDS = frozenset(
+    {"app", "service", "node", "swarm", "network", "secret", "config", "ingress", "certificate"}
+)
+"""What the time line takes from the audit log: not logins or users, since viewers read it."""
+
+
+class AuditHandlers:
+    """Gathers entries from the store and from the hosts."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._log = backend.operations.audit
+
+    def add_to(self, router: Router) -> None:
+        """Add the routes."""
+        router.add("GET", AUDIT_PATH, self.audit, stream=True)
+        router.add("GET", TIMELINE_PATH, self.timeline, stream=True)
+
+    async def audit(self, call: Call) -> web.StreamResponse:
+        selection = parse_selection(call, self._backend.clock.now())
+        warnings = await self._catch_up(call)
+        entries = await self._log.read(keys.AUDIT, selection)
+        target = str(URL(HOST_AUDIT_PATH).with_query(call.request.query))
+        turns = asyncio.Semaphore(_HOSTS_AT_ONCE)
+
+        async def add(node: Node) -> None:
+            try:
+                async with turns:
+                    more = await self._of_host(node, target)
+            except ClusterError as error:
+                warnings.append(
+                    f"the actions on {node.hostname or node.id} are missing: {error}"
+                )
+            else:
+                entries[:] = selection.newest([*entries, *more])
+
+        async with asyncio.TaskGroup() as group:
+            for node in self._backend.operations.memory.nodes():
+                group.create_task(add(node))
+        return call.json(Entries(entries=tuple(entries), warnings=tuple(sorted(warnings))))
+
+    async def timeline(self, call: Call) -> web.StreamResponse:
+        selection = parse_selection(call, self._backend.clock.now())
+        warnings = await self._catch_up(call)
+        entries = await self._log.read(keys.EVENTS, selection)
+        entries += await self._log.read(keys.DEATHS, selection)
+        if kinds := _TIMELINE_KINDS & (selection.kinds or _TIMELINE_KINDS):
+            entries += await self._log.read(
+                keys.AUDIT, msgspec.structs.replace(selection, kinds=kinds)
+            )
+        return call.json(
+            Entries(entries=tuple(selection.newest(entries)), warnings=tuple(warnings))
+        )
+
+    async def _catch_up(self, call: Call) -> list[str]:
+        """Wait until this manager has all entries; return a warning if it cannot know."""
+        try:
+            await self._backend.read(call)
+        except Unavailable:
+            return ["this manager has no quorum: the newest entries may be missing"]
+        return []
+
+    async def _of_host(self, node: Node, target: str) -> tuple[Entry, ...]:
+        if node.state is NodeState.DOWN:
+            raise Unavailable("it is down")
+        try:
+            async with asyncio.timeout(_HOST_SECONDS):
+                status, body = await agent_http.get(
+                    self._backend.agents, node.id, target, limit=_HOST_BYTES
+                )
+            if status != HTTPStatus.OK:
+                raise Unavailable(f"it answers with status {status}; it may need an upgrade")
+            entries = msgspec.json.decode(body, type=Entries).entries
+        except TimeoutError as error:
+            raise Unavailable("it does not answer in time") from error
+        except (msgspec.DecodeError, UnicodeError) as error:
+            raise Unavailable(f"its answer cannot be read: {error}") from error
+        # A host speaks only for itself.
+        return tuple(msgspec.structs.replace(one, host=node.hostname) for one in entries)

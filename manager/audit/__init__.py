@@ -1,0 +1,1 @@
+"""The audit log and the time line in the store (docs/design/audit.md)."""

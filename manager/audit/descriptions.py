@@ -1,0 +1,127 @@
+"""Says what a group of changes does, for the audit log. Pure.
+
+Changed fields are named without their values. The exceptions are listed here, and none of them
+can be secret: images, numbers of replicas, roles and availability.
+"""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from manager.store.keys import TABLES
+from manager.store.tables import Tables
+from shoal.model.apps import AppVersion, VersionState
+from shoal.model.changes import Change, Create, Delete, Group
+from shoal.model.defaults import Mode, mode_of, replicas_of
+from shoal.model.ingress.certificates import Certificate
+from shoal.model.objects import (
+    Cluster,
+    Config,
+    KeyedObject,
+    Network,
+    Node,
+    Secret,
+    Service,
+    ServiceVersion,
+    StoredObject,
+    Task,
+)
+from shoal.model.spec_differences import differing_fields
+from shoal.model.states import UpdateState
+
+_BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec"})
+_DEPLOY_ENDS = {VersionState.DEPLOYED: "finish", VersionState.FAILED: "fail"}
+
+
+class Description(NamedTuple):
+    """The part of an `Entry` that says what was done."""
+
+    kind: str
+    action: str
+    name: str
+    detail: str = ""
+
+
+def describe(view: Tables, group: Group) -> Iterator[Description]:
+    """Yield a description for each object that users know; `view` is the state before."""
+    for change in group.changes:
+        after = change.object
+        match after:
+            case Task() | ServiceVersion():
+                continue
+            case AppVersion():
+                yield from _of_app(change, after)
+            case _:
+                action, detail = _action(change, view.find(after.id), group.reason)
+                kind, name = _subject(after)
+                yield Description(kind, action, name, detail)
+
+
+def _subject(
+    stored: Cluster | Node | Service | Network | Secret | Config | KeyedObject,
+) -> tuple[str, str]:
+    match stored:
+        case Cluster():
+            return "swarm", ""
+        case Node():
+            return "node", stored.hostname or stored.id
+        case Service():
+            return "service", stored.spec.name
+        case Certificate():
+            return stored.table, ", ".join(stored.names)
+        case KeyedObject():
+            return stored.table, stored.id.partition("/")[2]
+        case _:
+            return TABLES[type(stored)], stored.name
+
+
+def _action(change: Change, before: StoredObject | None, reason: str) -> tuple[str, str]:
+    after = change.object
+    if isinstance(change, Delete) or (isinstance(after, Network) and after.pending_delete):
+        return "remove", ""
+    if isinstance(change, Create) or before is None:
+        return "create", ", ".join(f"{k} {v}" for k, v in _public_values(after).items())
+    if isinstance(after, Secret | Config) and after.replaced:
+        return "replace", ""
+    is_rollback = (
+        isinstance(after, Service)
+        and after.update_status is not None
+        and after.update_status.state is UpdateState.ROLLBACK_STARTED
+    )
+    return "rollback" if is_rollback else "update", _differences(before, after) or reason
+
+
+def _differences(before: StoredObject, after: StoredObject) -> str:
+    fields: list[str] = []
+    if hasattr(before, "spec") and hasattr(after, "spec"):
+        fields += differing_fields(before.spec, after.spec)
+    if not isinstance(after, Service | Node):
+        fields += [one for one in differing_fields(before, after) if one not in _BOOKKEEPING]
+    old, new = _public_values(before), _public_values(after)
+    words = {k: f"{k} {old[k]} -> {v}" for k, v in new.items() if old.get(k, v) != v}
+    words["sealed"] = "credentials"
+    return ", ".join(words.get(field, field) for field in fields)
+
+
+def _public_values(stored: StoredObject) -> dict[str, str]:
+    if isinstance(stored, Node):
+        return {"role": stored.spec.role, "availability": stored.spec.availability}
+    values = {}
+    if isinstance(stored, Service):
+        if (container := stored.spec.task_template.container_spec) is not None:
+            name, separator, digest = container.image.partition("sha256:")
+            values["image"] = name + separator + digest[:12]
+        if mode_of(stored.spec) is Mode.REPLICATED:
+            values["replicas"] = str(replicas_of(stored.spec))
+    return values
+
+
+def _of_app(change: Change, version: AppVersion) -> Iterator[Description]:
+    """Yield the beginning or the end of a deploy; other versions only keep the history."""
+    if isinstance(change, Delete):
+        return
+    number = f"version {version.number}"
+    if version.state is VersionState.UNFINISHED:
+        action = "rollback" if version.restores else "deploy"
+        yield Description("app", action, version.app, "; ".join((number, *version.changes)))
+    elif not isinstance(change, Create) and version.state in _DEPLOY_ENDS:
+        yield Description("app", _DEPLOY_ENDS[version.state], version.app, number)

@@ -1,0 +1,137 @@
+"""Makes the audit log's records, and reads and trims the logs in the store.
+
+`manager.control.store_writer` writes the records with the changes that they describe.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Iterable
+from datetime import timedelta
+
+import structlog
+
+from manager.audit.descriptions import Description
+from manager.store import keys
+from manager.store.codec import decode, encode
+from manager.store.kv import KV, Compacted, DeleteRange, Prefix, Put, Span, pages, span_of
+from manager.store.memory import Memory
+from manager.store.mutation import attempt
+from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import current_caller
+from shoal.model.audit import KEPT_ENTRIES, Entry, Selection, bounded
+from shoal.model.changes import Record
+from shoal.model.errors import Unavailable
+from shoal.model.ids import NodeID
+from shoal.model.objects import EPOCH
+
+_log = structlog.get_logger(__name__)
+
+KEPT = {keys.AUDIT: KEPT_ENTRIES, keys.EVENTS: 2000, keys.DEATHS: 2000}
+TRIM_STEP = 200
+"""A log may be this much too long, so that it is not listed after every write."""
+TIDY_SECONDS = 10.0
+_PAGE = 500
+_MAX_POSTPONED = 1000
+_TICK = timedelta(microseconds=1)
+
+
+class StoredLog:
+    """The audit log and the time line, as one manager uses them."""
+
+    def __init__(self, store: KV, me: NodeID, clock: Clock) -> None:
+        self._store = store
+        self._me = me
+        self._clock = clock
+        self._latest = EPOCH
+        self._postponed: deque[Record] = deque(maxlen=_MAX_POSTPONED)
+
+    def records(self, descriptions: Iterable[Description]) -> tuple[Record, ...]:
+        """Return the records that say that the current caller does this now."""
+        made = []
+        for kind, action, name, detail in descriptions:
+            now = self._clock.now()
+            # Each entry needs a time of its own for its key, but a clock may be set back, too.
+            is_taken = now <= self._latest < now + timedelta(seconds=1)
+            self._latest = now = self._latest + _TICK if is_taken else now
+            entry = Entry(
+                time=now,
+                caller=current_caller(),
+                kind=kind,
+                action=action,
+                name=name,
+                detail=detail,
+            )
+            made.append(
+                Record(keys.entry_key(keys.AUDIT, now, self._me[:8]), encode(bounded(entry)))
+            )
+        return tuple(made)
+
+    async def write(self, records: tuple[Record, ...]) -> None:
+        """Write records that go with no change; later, if the store cannot take them now."""
+        try:
+            await self._put(records)
+        except Unavailable:
+            self.postpone(records)
+
+    def postpone(self, records: Iterable[Record]) -> None:
+        """Keep records until the store takes writes again."""
+        for record in records:
+            _log.warning("audit entry not stored yet", entry=record.value.decode())
+            self._postponed.append(record)
+
+    async def read(self, log: str, selection: Selection) -> list[Entry]:
+        """Return the newest selected entries that this manager has; needs no quorum."""
+        span = span_of(Prefix(log.encode()))
+        if selection.until is not None:
+            span = Span(keys.entry_key(log, selection.until, ""), span.end)
+        if selection.since is not None:
+            span = Span(span.start, keys.entry_key(log, selection.since, "~"))
+        found: list[Entry] = []
+        postponed = {key: value for key, value in self._postponed if span.contains(key)}
+        while span.start < span.end and len(found) < selection.limit:
+            page = await self._store.range(span, limit=_PAGE, serializable=True)
+            found += _selected(
+                (one.value for one in page.kvs if one.key not in postponed), selection
+            )
+            if not page.more:
+                break
+            span = Span(page.kvs[-1].key + b"\0", span.end)
+        return selection.newest([*found, *_selected(postponed.values(), selection)])
+
+    async def run(self, memory: Memory) -> None:
+        """Tidy up some seconds after the store has changed, until cancelled."""
+        while True:
+            await asyncio.sleep(TIDY_SECONDS)
+            revision = memory.revision
+            try:
+                await self.tidy()
+            except (Unavailable, Compacted) as error:
+                _log.info("audit log not tidied up yet", reason=str(error))
+            else:
+                await memory.wait_for(revision + 1)
+
+    async def tidy(self) -> None:
+        """Delete the oldest entries, and write those that were postponed."""
+        for log, kept in KEPT.items():
+            await self._trim(span_of(Prefix(log.encode())), kept)
+        while self._postponed:
+            await self._put([self._postponed[0]])
+            self._postponed.popleft()
+
+    async def _trim(self, log: Span, kept: int) -> None:
+        counted = await self._store.range(log, count_only=True, serializable=True)
+        if counted.count < kept + TRIM_STEP:
+            return
+        async for page in pages(self._store, log, size=_PAGE):
+            # Page by page, because every manager handles a transaction's deletions in one go.
+            if surplus := page.kvs[kept:]:
+                span = Span(surplus[0].key, surplus[-1].key + b"\0")
+                await attempt(self._store, (), (DeleteRange(span),))
+            kept = max(0, kept - len(page.kvs))
+
+    async def _put(self, records: Iterable[Record]) -> None:
+        await attempt(self._store, (), tuple(Put(key, value) for key, value in records))
+
+
+def _selected(values: Iterable[bytes], selection: Selection) -> Iterable[Entry]:
+    return filter(selection.matches, (decode(value, Entry) for value in values))

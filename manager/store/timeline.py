@@ -1,0 +1,70 @@
+"""The time line's entries about what nobody asked for: deaths, lost nodes, ends of rollouts.
+
+They are written with the change that they tell of, so a change of leader neither loses nor
+repeats one. Pure.
+"""
+
+from manager.store import keys
+from manager.store.codec import encode
+from manager.store.kv import Put
+from shoal.model.audit import SHOAL, Entry, bounded
+from shoal.model.objects import Node, Service, StoredObject, Task, TaskStatus
+from shoal.model.states import TaskState, UpdateState
+
+_DEATHS = {TaskState.FAILED: "fail", TaskState.REJECTED: "reject", TaskState.COMPLETE: "exit"}
+_ROLLOUTS = {
+    UpdateState.COMPLETED: "finish",
+    UpdateState.PAUSED: "pause",
+    UpdateState.ROLLBACK_STARTED: "rollback",
+    UpdateState.ROLLBACK_PAUSED: "pause",
+    UpdateState.ROLLBACK_COMPLETED: "finish",
+}
+
+
+def of_status(task: Task, status: TaskStatus, node: Node) -> list[Put]:
+    """Return the entry for a task that ends although it should run."""
+    is_expected = status.state is TaskState.COMPLETE and task.job_iteration is not None
+    if status.state not in _DEATHS or task.ended or not task.wanted or is_expected:
+        return []
+    entry = Entry(
+        time=status.timestamp,
+        caller=SHOAL,
+        kind="task",
+        action=_DEATHS[status.state],
+        name=task.name,
+        detail=status.err or status.message,
+        host=node.hostname,
+    )
+    return [_put(keys.DEATHS, entry, task.id)]
+
+
+def of_change(before: StoredObject | None, after: StoredObject) -> list[Put]:
+    """Return the entry for a node or a rollout that the leader gives another state."""
+    match before, after:
+        case Node() as old, Node() as node if old.state is not node.state:
+            kind, name, host = "node", node.hostname or node.id, node.hostname
+            action, detail = node.state.value, node.message
+        case Service() as was, Service(update_status=status) as service if (
+            status is not None
+            and status.state in _ROLLOUTS
+            and service.job_status is None
+            and (was.update_status is None or was.update_status.state is not status.state)
+        ):
+            kind, name, host = "rollout", service.spec.name, ""
+            action, detail = _ROLLOUTS[status.state], status.message
+        case _:
+            return []
+    entry = Entry(
+        time=after.updated_at,
+        caller=SHOAL,
+        kind=kind,
+        action=action,
+        name=name,
+        detail=detail,
+        host=host,
+    )
+    return [_put(keys.EVENTS, entry, after.id)]
+
+
+def _put(log: str, entry: Entry, unique: str) -> Put:
+    return Put(keys.entry_key(log, entry.time, unique), encode(bounded(entry)))

@@ -1,0 +1,100 @@
+"""`shoal audit`: the cluster's audit log and the hosts' actions in one list."""
+
+import argparse
+import sys
+from datetime import datetime
+
+import msgspec
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.tables import local_time, print_table
+from shoal.common.error_text import printable
+from shoal.model.audit import (
+    AUDIT_PATH,
+    HOST_AUDIT_PATH,
+    KEPT_ENTRIES,
+    TIMELINE_PATH,
+    Entries,
+    Entry,
+    Selection,
+)
+from shoal.model.errors import NotFound, Unavailable
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add_connection_arguments(parser)
+    add = parser.add_argument
+    add("words", nargs="*", metavar="WORD", help="only entries that have all of these words")
+    add("--since", metavar="TIME", type=_with_zone, help="such as 2h or 2026-03-01T12:00")
+    add("--until", metavar="TIME", type=_with_zone, help="only entries before this time")
+    add("--caller", metavar="NAME", help="only what this user, person or container did")
+    add("--kind", metavar="KINDS", help="only these kinds of object, such as service,secret")
+    add(
+        "-n",
+        "--limit",
+        metavar="N",
+        type=int,
+        default=Selection().limit,
+        help=f"the newest N entries (default %(default)s, at most {KEPT_ENTRIES})",
+    )
+    add("--timeline", action="store_true", help="deploys, deaths and node changes instead")
+    add("--json", action="store_true", help="print a line of JSON for each entry")
+
+
+def run(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, _audit, needs_manager=arguments.timeline)
+
+
+def _with_zone(text: str) -> str:
+    """Give a time without a zone that of this machine, in which the list shows times too."""
+    try:
+        return datetime.fromisoformat(text).astimezone().isoformat() if "-" in text else text
+    except (ValueError, OverflowError):
+        return text  # the host says what is wrong with it
+
+
+async def _audit(client: Client, arguments: argparse.Namespace) -> int:
+    given = {k: getattr(arguments, k) for k in ("since", "until", "caller", "kind", "limit")}
+    query = {k: str(v) for k, v in given.items() if v is not None}
+    query["search"] = " ".join(arguments.words)
+    if arguments.timeline:
+        found = await client.get(TIMELINE_PATH, Entries, query=query)
+    else:
+        found = await _gather(client, query)
+    if arguments.json:
+        for entry in reversed(found.entries):
+            print(msgspec.json.encode(entry).decode())
+    else:
+        print_table(
+            ("TIME", "WHO", "ACTION", "NAME", "HOST", "DETAIL"),
+            map(_row, reversed(found.entries)),
+        )
+    for warning in found.warnings:
+        print(f"shoal: {printable(warning)}", file=sys.stderr)
+    return 0
+
+
+async def _gather(client: Client, query: dict[str, str]) -> Entries:
+    try:
+        return await client.get(AUDIT_PATH, Entries, query=query)
+    except NotFound as error:
+        raise NotFound(
+            f"{client.url} keeps no audit log: it is no Shoal, or an older one"
+        ) from error
+    except Unavailable:
+        own = await client.get(HOST_AUDIT_PATH, Entries, query=query)
+        warning = "no manager answers on this host, so these are only the actions on it"
+        return Entries(entries=own.entries, warnings=(warning,))
+
+
+def _row(entry: Entry) -> tuple[str, ...]:
+    failure = f"failed: {entry.error}" if entry.error else ""
+    return (
+        local_time(entry.time),
+        str(entry.caller),
+        f"{entry.kind} {entry.action}",
+        entry.name or "-",
+        entry.host or "-",
+        "; ".join(filter(None, (failure, entry.detail))),
+    )
