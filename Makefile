@@ -1,11 +1,11 @@
 # One word, one line each. `make setup` once; ./scripts/test runs everything as CI does.
-.PHONY: setup format lint types arch unit test integration e2e upgrade machine proto check
+.PHONY: setup format lint types arch unit test integration e2e upgrade machine proto dashboard check
 BIN := .venv/bin
 
 setup: ; ./scripts/install --dev
 
 # Without the development tools in .venv, these targets fail with a hint.
-format lint types arch unit integration e2e upgrade machine proto: $(BIN)/pytest
+format lint types arch unit integration e2e upgrade machine proto dashboard: $(BIN)/pytest
 $(BIN)/pytest: ; @echo 'The development tools are not installed in .venv. Run `make setup` first.' >&2; exit 1
 
 format: ; $(BIN)/ruff format . && $(BIN)/ruff check --fix .
@@ -19,4 +19,5 @@ e2e: ; $(BIN)/pytest -q tests/e2e
 upgrade: ; $(BIN)/pytest -q tests/upgrade
 machine: ; $(BIN)/pytest -q tests/machine
 proto: ; ./scripts/proto
+dashboard: ; $(BIN)/python scripts/dashboard_types.py && $(BIN)/python scripts/dashboard_bundle.py format types
 check: lint types arch unit

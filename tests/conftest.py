@@ -24,3 +24,4 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--seed", type=int, default=None, help="the one history to simulate")
     group = parser.getgroup("e2e")
     group.addoption("--full", action="store_true", help="take the whole numbers of test_leaks")
+    group.addoption("--sandbox", help="a running sandbox to use as `cluster`; it stays")

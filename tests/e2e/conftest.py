@@ -1,5 +1,6 @@
 """One sandbox of 3 managers and 2 workers for the whole run, and the demo images."""
 
+import json
 import os
 from collections.abc import Iterator
 
@@ -18,8 +19,15 @@ def images() -> None:
 
 
 @pytest.fixture(scope="session")
-def cluster(images: None) -> Iterator[Cluster]:
+def cluster(images: None, pytestconfig: pytest.Config) -> Iterator[Cluster]:
     """Five hosts in a cluster; nothing of them is left afterwards."""
+    if name := pytestconfig.getoption("sandbox"):
+        found = Cluster(name)
+        found.hosts = {h["name"]: h for h in json.loads(found.sandbox("ls", "--json"))["hosts"]}
+        for image in IMAGES:
+            found.load(image)
+        yield found
+        return
     found = Cluster(f"e{os.getpid() % 100000}")
     try:
         found.up(3, 2)

@@ -1,0 +1,92 @@
+// The cluster as the manager streams it. The last known state stays while the stream is broken.
+import { follow } from "@/api/socket";
+import type { ClusterRow, NodeRow, Problem, ServiceRow, StateChange, TaskRow } from "@/api/wire/live_state";
+import { compareNames, messageOf } from "@/format";
+import { Store, useStore } from "@/store";
+
+/** A list stays the same object until one of its rows changes. Nodes and services go by name. */
+export interface Live {
+  /** Missing until the first line has come. */
+  cluster?: ClusterRow;
+  problems: Problem[];
+  nodes: NodeRow[];
+  services: ServiceRow[];
+  tasks: TaskRow[];
+  /** Whether all tasks have come. */
+  complete: boolean;
+  broken?: { since: number; reason: string };
+}
+
+const EMPTY: Live = { problems: [], nodes: [], services: [], tasks: [], complete: false };
+const SILENCE_MS = 12_000; // the manager sends a line every 5 s
+const RETRY_MS = [200, 500, 1000];
+const LONGEST_RETRY_MS = 2000;
+
+const live = new Store(EMPTY);
+export const useLive = () => useStore(live);
+
+function merge<T extends { ID: string }>(
+  rows: T[],
+  changed: T[] | undefined,
+  removed: Set<string>,
+  order?: (a: T, b: T) => number,
+): T[] {
+  if (!changed && !rows.some(({ ID }) => removed.has(ID))) return rows;
+  const byID = new Map([...rows, ...(changed ?? [])].map((row) => [row.ID, row]));
+  const kept = [...byID.values()].filter(({ ID }) => !removed.has(ID));
+  return order ? kept.sort(order) : kept;
+}
+
+function apply(before: Live, change: StateChange): Live {
+  const removed = new Set(change.Removed);
+  const byName = (a: { Name: string }, b: { Name: string }) => compareNames(a.Name, b.Name);
+  return {
+    cluster: change.Cluster ?? before.cluster,
+    problems: change.Problems ?? before.problems,
+    nodes: merge(before.nodes, change.Nodes, removed, byName),
+    services: merge(before.services, change.Services, removed, byName),
+    tasks: merge(before.tasks, change.Tasks, removed),
+    complete: change.Complete ?? before.complete,
+  };
+}
+
+/** Follows one stream to its end, and returns why it ended. */
+async function followOnce(signal: AbortSignal, onLine: () => void): Promise<string> {
+  const silence = new AbortController();
+  const watch = () => setTimeout(() => silence.abort(), SILENCE_MS);
+  let watchdog = watch();
+  let state = EMPTY;
+  const take = (change: StateChange) => {
+    clearTimeout(watchdog);
+    watchdog = watch();
+    onLine();
+    if (!Object.keys(change).length) return;
+    state = apply(change.Reset ? EMPTY : state, change);
+    // After a reconnect, half a list of tasks would close the shell of a task in the other half.
+    if (state.complete || !live.value.complete) live.set(state);
+  };
+  try {
+    await follow("/shoal/v1/state", take, AbortSignal.any([signal, silence.signal]));
+    return `The manager at ${location.host} does not answer.`;
+  } catch (error) {
+    return messageOf(error);
+  } finally {
+    clearTimeout(watchdog);
+  }
+}
+
+/** Keeps the state up to date until the signal comes, and forgets it then. */
+export async function keepLive(signal: AbortSignal): Promise<void> {
+  signal.addEventListener("abort", () => live.set(EMPTY));
+  let since = Date.now();
+  let failures = 0;
+  while (!signal.aborted) {
+    const reason = await followOnce(signal, () => {
+      since = Date.now();
+      failures = 0;
+    });
+    if (signal.aborted) return;
+    live.set({ ...live.value, broken: { since, reason } });
+    await new Promise((resume) => setTimeout(resume, RETRY_MS[failures++] ?? LONGEST_RETRY_MS));
+  }
+}

@@ -1,0 +1,54 @@
+// Long answers come over WebSockets: a browser has only six HTTP connections for all its tabs.
+import { ApiError, lineParser } from "@/api/client";
+import { endSession, session } from "@/api/session";
+
+export interface StreamRequest {
+  method: string;
+  path: string;
+  body?: unknown;
+  /** For `exec` and `attach`, where bytes go both ways. */
+  upgrade?: boolean;
+}
+
+export interface Stream {
+  send: (bytes: Uint8Array<ArrayBuffer>) => void;
+  /** Resolves at the answer's end or the signal; rejects if it is refused or breaks off. */
+  ended: Promise<void>;
+}
+
+const NORMAL_CLOSURE = 1000;
+
+export function openStream(
+  request: StreamRequest,
+  onBytes: (bytes: Uint8Array) => void,
+  signal: AbortSignal,
+): Stream {
+  const socket = new WebSocket(`${location.origin.replace("http", "ws")}/stream`);
+  const token = session.value?.token;
+  const isOpen = () => socket.readyState === WebSocket.OPEN;
+  socket.binaryType = "arraybuffer";
+  socket.onopen = () =>
+    signal.aborted ? socket.close() : socket.send(JSON.stringify({ token, ...request }));
+  const ended = new Promise<void>((resolve, reject) => {
+    signal.addEventListener("abort", () => {
+      socket.close();
+      resolve();
+    });
+    socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => {
+      if (typeof data !== "string") return onBytes(new Uint8Array(data));
+      const { status, message }: { status: number; message: string } = JSON.parse(data);
+      if (status === 401 && token === session.value?.token) endSession();
+      if (status >= 400) reject(new ApiError(status, message));
+    };
+    socket.onclose = ({ code }) => {
+      if (code === NORMAL_CLOSURE || signal.aborted) resolve();
+      else reject(new ApiError(0, `The connection to the manager at ${location.host} was lost.`));
+    };
+  });
+  return { send: (bytes) => isOpen() && socket.send(bytes), ended };
+}
+
+/** Hands over each JSON line of a GET, until it ends or the signal comes. */
+export function follow<T>(path: string, onLine: (line: T) => void, signal: AbortSignal): Promise<void> {
+  return openStream({ method: "GET", path }, lineParser(onLine), signal).ended;
+}

@@ -1,0 +1,63 @@
+// Generated from shoal/model/app_api.py by `make dashboard`.
+
+export interface DeployEvent {
+  Progress?: Progress | null;
+  Notice?: string;
+  Verdict?: Verdict | null;
+}
+
+export interface Progress {
+  Kind: string;
+  Name: string;
+  State: string;
+  Detail?: string;
+  Done?: boolean;
+  Failed?: boolean;
+}
+
+export interface Verdict {
+  Succeeded: boolean;
+  Changed: boolean;
+  Summary: string;
+  Status: AppStatus;
+  Failures?: ServiceFailure[];
+}
+
+export interface AppStatus {
+  Name: string;
+  Version?: number;
+  Services?: ServiceStatus[];
+}
+
+export interface ServiceStatus {
+  Name: string;
+  ID: string;
+  Image: string;
+  State: string;
+  Message?: string;
+  Running?: number;
+  Desired?: number;
+  Urls?: string[];
+  Ports?: string[];
+}
+
+export interface ServiceFailure {
+  Service: string;
+  Message: string;
+  TaskID?: string;
+  TaskName?: string;
+  Node?: string;
+  RolledBack?: boolean;
+  Outcome?: string;
+}
+
+export interface HistoryEntry {
+  Version: number;
+  CreatedAt: string;
+  Source: string;
+  State?: string;
+  Failed?: boolean;
+  Current?: boolean;
+  Changes?: string[];
+  Images?: Record<string, string>;
+}

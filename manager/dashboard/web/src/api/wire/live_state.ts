@@ -1,0 +1,124 @@
+// Generated from shoal/model/live_state.py by `make dashboard`.
+
+export interface StateChange {
+  Reset?: boolean;
+  Cluster?: ClusterRow | null;
+  Problems?: Problem[] | null;
+  Nodes?: NodeRow[];
+  Services?: ServiceRow[];
+  Tasks?: TaskRow[];
+  Removed?: string[];
+  Complete?: boolean;
+}
+
+export interface ClusterRow {
+  ID: string;
+  Manager: string;
+  Leader: string;
+  Quorum: boolean;
+  KnownAt: string | null;
+  Release: string;
+}
+
+export interface Problem {
+  ID: string;
+  Kind: "quorum-lost" | "host-lost" | "store-filling" | "disk-filling" | "registry-login" | "image-missing" | "port-taken" | "no-room" | "no-host" | "wrong-secret" | "out-of-memory" | "unhealthy" | "crash-loop" | "cannot-start" | "task-failed" | "rollout-stuck" | "below-replicas" | "rolled-back" | "route" | "certificate" | "quorum-at-risk" | "backup-overdue";
+  Severity: "critical" | "error" | "warning";
+  Title: string;
+  Reason: string;
+  Since: string | null;
+  Services: string[];
+  Hosts: string[];
+  TaskID: string;
+  ExitCode: number | null;
+  Logs: string[];
+  Actions: Action[];
+}
+
+export interface Action {
+  Label: string;
+  Command: string;
+  Request: Request | null;
+  Inputs: Input[];
+  Link: string;
+  Confirm: string;
+}
+
+export interface Request {
+  Method: string;
+  Path: string;
+  Body: Record<string, unknown>;
+}
+
+export interface Input {
+  Name: string;
+  Label: string;
+  Value: string;
+  Secret: boolean;
+}
+
+export interface NodeRow {
+  ID: string;
+  Name: string;
+  Address: string;
+  Role: string;
+  State: string;
+  Availability: string;
+  Message: string;
+  Platform: string;
+  Release: string;
+  Labels: Record<string, string>;
+  Tasks: number;
+  NanoCPUs: number;
+  ReservedNanoCPUs: number;
+  MemoryBytes: number;
+  ReservedMemoryBytes: number;
+  UsedMemoryBytes: number;
+  DiskBytes: number;
+  UsedDiskBytes: number;
+}
+
+export interface ServiceRow {
+  ID: string;
+  Name: string;
+  App: string;
+  Image: string;
+  Mode: string;
+  State: string;
+  Message: string;
+  Running: number;
+  Desired: number;
+  Urls: string[];
+  Ports: string[];
+  Version: number;
+  UpdatedAt: string;
+  CanRollBack: boolean;
+  Rollout: RolloutRow | null;
+}
+
+export interface RolloutRow {
+  State: string;
+  Message: string;
+  StartedAt: string;
+  CompletedAt: string | null;
+  Old: number;
+  New: number;
+  Starting: number;
+  Failed: number;
+  Deadline: string | null;
+  FailureAction: string;
+}
+
+export interface TaskRow {
+  ID: string;
+  ServiceID: string;
+  Slot: number;
+  NodeID: string;
+  State: string;
+  DesiredState: string;
+  Error: string;
+  ExitCode: number | null;
+  ContainerID: string;
+  Since: string;
+  Old: boolean;
+}

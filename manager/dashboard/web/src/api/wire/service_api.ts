@@ -1,0 +1,29 @@
+// Generated from shoal/model/service_api.py by `make dashboard`.
+
+export interface Preview {
+  Difference: string[];
+  Changes: PlannedChange[];
+  Notices: string[];
+  Requests: Request[];
+}
+
+export interface PlannedChange {
+  Kind: string;
+  Name: string;
+  Action: string;
+  Fields?: string[];
+  Restarts?: number;
+  Unplaced?: number;
+  Reason?: string;
+}
+
+export interface Request {
+  Method: string;
+  Path: string;
+  Body: Record<string, unknown>;
+}
+
+export interface Source {
+  Text: string;
+  Base: string;
+}

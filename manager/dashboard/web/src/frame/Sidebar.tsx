@@ -1,0 +1,111 @@
+import { useState } from "preact/hooks";
+import { useLive } from "@/api/live";
+import { may, session, signOut } from "@/api/session";
+import { shortcuts, useKey } from "@/keys";
+import { link } from "@/router";
+import { Badge, Dialog, Icon } from "@/ui";
+import { MENU } from "@/views/table";
+import { GoTo } from "./GoTo";
+import { switchTheme } from "./theme";
+
+/** The menu: beside the view, or on a phone folded above it. */
+export function Sidebar({ current }: { current: string }) {
+  const [open, setOpen] = useState<"menu" | "go" | "keys">();
+  const close = () => setOpen(undefined);
+  useKey(":", "Go to a view, service, stack or host", () => setOpen("go"));
+  useKey("/", "Search", () => setOpen("go"));
+  useKey("?", "These keys", () => setOpen("keys"));
+  return (
+    <header class={open === "menu" ? "sidebar unfolded" : "sidebar"}>
+      <div class="masthead">
+        <a class="brand" href="#/">
+          <Icon name="shoal" />
+          Shoal
+        </a>
+        <Connection />
+        <button class="go" aria-label="Go to" aria-keyshortcuts=":" onClick={() => setOpen("go")}>
+          <Icon name="search" />
+          <span class="minor">Go to…</span>
+          <kbd aria-hidden="true">:</kbd>
+        </button>
+        <button
+          class="fold"
+          aria-label="Menu"
+          aria-expanded={open === "menu"}
+          onClick={() => setOpen(open ? undefined : "menu")}
+        >
+          <Icon name="menu" />
+        </button>
+      </div>
+      <nav aria-label="Main" onClick={close}>
+        {Object.entries(MENU).map(([heading, views]) => (
+          <div role="group" aria-label={heading}>
+            <small aria-hidden="true">{heading}</small>
+            {views
+              .filter(({ needs }) => may(needs ?? "viewer"))
+              .map(({ name, title, icon }) => (
+                <a href={link(name)} aria-current={name === current ? "page" : undefined}>
+                  <Icon name={icon} />
+                  {title}
+                  {!name && <ProblemCount />}
+                </a>
+              ))}
+          </div>
+        ))}
+      </nav>
+      <div class="account">
+        <div>
+          <strong>{session.value?.name}</strong>
+          <small class="muted">{session.value?.role}</small>
+        </div>
+        <button class="quiet minor" title="Keys" onClick={() => setOpen("keys")}>
+          <Icon name="keys" />
+        </button>
+        <button class="quiet" title="Dark or light" onClick={switchTheme}>
+          <Icon name="theme" />
+        </button>
+        <button class="quiet" title="Sign out" onClick={signOut}>
+          <Icon name="leave" />
+        </button>
+      </div>
+      {open === "go" && <GoTo onClose={close} />}
+      {open === "keys" && <Keys onClose={close} />}
+    </header>
+  );
+}
+
+function Connection() {
+  const { cluster, broken } = useLive();
+  if (broken) return <Badge tone="bad">offline</Badge>;
+  if (!cluster) return null;
+  return cluster.Quorum ? <Badge tone="good">live</Badge> : <Badge tone="warn">stale</Badge>;
+}
+
+function ProblemCount() {
+  const { problems } = useLive();
+  if (!problems[0]) return null;
+  return (
+    <span class={`count ${problems[0].Severity === "warning" ? "warn" : "bad"}`}>
+      <span class="unseen">, problems: </span>
+      {problems.length}
+    </span>
+  );
+}
+
+function Keys({ onClose }: { onClose: () => void }) {
+  const active = new Map(shortcuts.map(({ key, description }) => [key, description]));
+  return (
+    <Dialog title="Keys on this page" onClose={onClose}>
+      <dl class="keys">
+        {[...active].map(([key, description]) => (
+          <>
+            <dt>
+              <kbd>{key}</kbd>
+            </dt>
+            <dd>{description}</dd>
+          </>
+        ))}
+      </dl>
+    </Dialog>
+  );
+}

@@ -1,0 +1,32 @@
+// Single-key shortcuts. They rest while the user types or a dialog is open.
+import { useLayoutEffect, useRef } from "preact/hooks";
+
+export interface Shortcut {
+  key: string;
+  description: string;
+  run: () => void;
+}
+
+/** Those of the components on the page. Of two with one key, the later one wins. */
+export const shortcuts: Shortcut[] = [];
+
+addEventListener("keydown", (event) => {
+  const typing = event.target instanceof Element && event.target.closest("input, textarea, select");
+  if (typing || event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]"))
+    return;
+  const shortcut = shortcuts.findLast(({ key }) => key === event.key);
+  if (!shortcut) return;
+  event.preventDefault();
+  shortcut.run();
+});
+
+export function useKey(key: string | undefined, description: string, run: () => void): void {
+  const latest = useRef(run);
+  latest.current = run;
+  useLayoutEffect(() => {
+    if (!key) return;
+    const shortcut = { key, description, run: () => latest.current() };
+    shortcuts.push(shortcut);
+    return () => void shortcuts.splice(shortcuts.indexOf(shortcut), 1);
+  }, [key, description]);
+}

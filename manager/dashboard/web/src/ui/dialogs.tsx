@@ -1,0 +1,108 @@
+// Modal dialogs. The browser's own element keeps the focus inside, and closes on Escape.
+import type { ComponentChildren } from "preact";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { messageOf } from "@/format";
+import { Icon } from "./Icon";
+import { Notice } from "./layout";
+
+interface DialogProps {
+  title: string;
+  wide?: boolean;
+  onClose: () => void;
+  children?: ComponentChildren;
+}
+
+/** Open for as long as it is drawn. */
+export function Dialog({ title, wide, onClose, children }: DialogProps) {
+  const ref = useRef<HTMLDialogElement>(null);
+  useLayoutEffect(() => {
+    const dialog = ref.current;
+    dialog?.showModal();
+    dialog?.querySelector<HTMLElement>("input, textarea, select, [type=submit]")?.focus();
+    return () => dialog?.close();
+  }, []);
+  return (
+    <dialog
+      ref={ref}
+      class={wide ? "wide" : ""}
+      aria-label={title}
+      onCancel={(event) => event.target === ref.current && onClose()}
+    >
+      <header>
+        <h2>{title}</h2>
+        <button class="quiet" type="button" aria-label="Close" onClick={onClose}>
+          <Icon name="close" />
+        </button>
+      </header>
+      {children}
+    </dialog>
+  );
+}
+
+interface FormDialogProps extends DialogProps {
+  submit: string;
+  danger?: boolean;
+  disabled?: boolean;
+  /** Gets the named fields. The dialog closes if it succeeds, and shows the error if not. */
+  onSubmit: (fields: FormData) => Promise<unknown>;
+}
+
+export function FormDialog({ submit, danger, disabled, onSubmit, children, ...dialog }: FormDialogProps) {
+  const [busy, setBusy] = useState(false);
+  const [error, setError] = useState("");
+  const send = async (event: Event) => {
+    event.preventDefault();
+    if (busy) return;
+    setBusy(true);
+    setError("");
+    try {
+      await onSubmit(new FormData(event.target as HTMLFormElement));
+      dialog.onClose();
+    } catch (failure) {
+      setError(messageOf(failure));
+    } finally {
+      setBusy(false);
+    }
+  };
+  return (
+    <Dialog {...dialog}>
+      <form class="column" onSubmit={send}>
+        {children}
+        {error && <Notice tone="bad">{error}</Notice>}
+        <footer>
+          <button type="button" onClick={dialog.onClose}>
+            Cancel
+          </button>
+          <button
+            type="submit"
+            class={danger ? "primary danger" : "primary"}
+            disabled={disabled}
+            aria-busy={busy}
+          >
+            {submit}
+          </button>
+        </footer>
+      </form>
+    </Dialog>
+  );
+}
+
+export function Field({
+  label,
+  hint,
+  children,
+}: {
+  label: string;
+  hint?: string;
+  children: ComponentChildren;
+}) {
+  return (
+    <div class="field">
+      <label>
+        <span>{label}</span>
+        {children}
+      </label>
+      {hint && <small class="muted">{hint}</small>}
+    </div>
+  );
+}

@@ -1,0 +1,142 @@
+// Problems with their reasons, their evidence and what helps.
+import { useState } from "preact/hooks";
+import { call } from "@/api/client";
+import { useLive } from "@/api/live";
+import type { Role } from "@/api/session";
+import type { Action, Problem, Request } from "@/api/wire/live_state";
+import { link } from "@/router";
+import { ActionButton, Ago, Badge, Copy, Field } from "@/ui";
+import "./overview.css";
+
+const FIRST_PROBLEMS = 20;
+const FIRST_NAMES = 6;
+const LAST_LINES = 5;
+
+export function ProblemList({ problems }: { problems: Problem[] }) {
+  const [all, setAll] = useState(false);
+  const shown = all ? problems : problems.slice(0, FIRST_PROBLEMS);
+  return (
+    <>
+      {shown.map((problem) => (
+        <ProblemCard key={problem.ID} problem={problem} />
+      ))}
+      {shown.length < problems.length && (
+        <button onClick={() => setAll(true)}>Show all {problems.length} problems</button>
+      )}
+    </>
+  );
+}
+
+function ProblemCard({ problem }: { problem: Problem }) {
+  const { Title, Reason, Severity, Since, Logs, Actions } = problem;
+  const [more, setMore] = useState(false);
+  const tone = Severity === "warning" ? "warn" : "bad";
+  const commands = Actions.filter(({ Command, Request, Link }) => Command && (more || !(Request || Link)));
+  return (
+    <article class={`card problem ${tone}`} aria-label={Title}>
+      <header>
+        <div class="row">
+          <h2>{Title}</h2>
+          <Badge tone={tone}>{Severity}</Badge>
+        </div>
+        <small class="muted">
+          <Ago time={Since} />
+        </small>
+      </header>
+      <p>{Reason}</p>
+      {Logs.length > 0 && (
+        <figure aria-label="Last log lines">
+          <pre>{(more ? Logs : Logs.slice(-LAST_LINES)).join("\n")}</pre>
+        </figure>
+      )}
+      {commands.map(({ Label, Command }) => (
+        <div key={Label}>
+          <small class="muted">{Label}</small>
+          <Copy text={Command} />
+        </div>
+      ))}
+      <div class="row spread">
+        <div class="row">
+          {Actions.map((action, index) => (
+            <Remedy key={action.Label} action={action} problem={Title} first={index === 0} />
+          ))}
+          {(more || commands.length < Actions.length || Logs.length > LAST_LINES) && (
+            <button class="quiet" aria-expanded={more} onClick={() => setMore(!more)}>
+              {more ? "Less" : "More"}
+            </button>
+          )}
+        </div>
+        <Evidence problem={problem} />
+      </div>
+    </article>
+  );
+}
+
+function Evidence({ problem: { Services, Hosts, ExitCode, TaskID } }: { problem: Problem }) {
+  const { nodes } = useLive();
+  const names = (noun: string, all: string[], address: (name: string) => string) =>
+    all.length > 0 && (
+      <span class="row">
+        {all.length > 1 ? `${noun}s` : noun}{" "}
+        {all.slice(0, FIRST_NAMES).map((name) => (
+          <a href={address(name)}>{name}</a>
+        ))}
+        {all.length > FIRST_NAMES && `and ${all.length - FIRST_NAMES} more`}
+      </span>
+    );
+  return (
+    <div class="evidence row muted">
+      {ExitCode !== null && (
+        <span>
+          Exit code <strong>{ExitCode}</strong>
+        </span>
+      )}
+      {names("Service", Services, (name) => link("services", name))}
+      {names("Host", Hosts, (name) => link("hosts", nodes.find(({ Name }) => Name === name)?.ID ?? ""))}
+      {TaskID && names("Task", [TaskID.slice(0, 8)], () => link("tasks", TaskID))}
+    </div>
+  );
+}
+
+function roleFor({ Path }: Request): Role {
+  return /\/(services|apps)\//.test(Path) && !Path.endsWith("/secret") ? "deployer" : "admin";
+}
+
+function Remedy({ action, problem, first }: { action: Action; problem: string; first: boolean }) {
+  const { Label, Request: request, Inputs, Link, Confirm } = action;
+  if (!request)
+    return Link ? (
+      <a class={first ? "button primary" : "button"} href={`#${Link}`}>
+        {Label}
+      </a>
+    ) : null;
+  // The list moves as problems come and go, so a click alone changes nothing.
+  const question = (
+    <>
+      <p class="muted">{problem}</p>
+      {Confirm && <p>{Confirm}</p>}
+      {!Inputs.length && <pre>{action.Command}</pre>}
+      {Inputs.map((input) => (
+        <Field key={input.Name} label={input.Label}>
+          {input.Secret ? (
+            <input type="password" name={input.Name} autocomplete="new-password" required />
+          ) : (
+            <input name={input.Name} defaultValue={input.Value} autocapitalize="off" required />
+          )}
+        </Field>
+      ))}
+    </>
+  );
+  const run = (fields: FormData) =>
+    call(request.Method, request.Path, { ...request.Body, ...Object.fromEntries(fields) });
+  return (
+    <ActionButton
+      label={Label}
+      needs={roleFor(request)}
+      kind={Confirm ? "danger" : first ? "primary" : undefined}
+      confirm={question}
+      run={run}
+      done={`${Label}: done`}
+    />
+  );
+}

@@ -1,0 +1,55 @@
+// How the states of services and tasks look.
+import type { ServiceRow, TaskRow } from "@/api/wire/live_state";
+import { Badge, type Tone } from "@/ui";
+
+const SERVICE_TONES: Record<string, Tone> = {
+  failing: "bad",
+  paused: "warn",
+  waiting: "warn",
+  "rolling back": "warn",
+  updating: "busy",
+  starting: "busy",
+  running: "good",
+};
+const WORST_FIRST: Tone[] = ["bad", "warn", "busy", "good", "plain"];
+const ENDED_TONES: Record<string, Tone> = {
+  complete: "plain",
+  shutdown: "plain",
+  remove: "plain",
+  failed: "bad",
+  rejected: "bad",
+  orphaned: "bad",
+};
+
+function serviceState({ State, Desired }: ServiceRow): string {
+  return State === "running" && Desired === 0 ? "stopped" : State;
+}
+
+export const serviceTone = (service: ServiceRow) => SERVICE_TONES[serviceState(service)] ?? "plain";
+export const urgency = (service: ServiceRow) => WORST_FIRST.indexOf(serviceTone(service));
+export const worstFirst = (services: ServiceRow[]) => services.toSorted((a, b) => urgency(a) - urgency(b));
+
+export function ServiceState({ service }: { service: ServiceRow }) {
+  return <Badge tone={serviceTone(service)}>{serviceState(service)}</Badge>;
+}
+
+export const hasEnded = (task: TaskRow) => task.State in ENDED_TONES;
+
+/** A task on a lost host stays `running` in the store, though it is no longer wanted. */
+export function taskState(task: TaskRow): string {
+  return !hasEnded(task) && ["shutdown", "remove"].includes(task.DesiredState) ? "stopping" : task.State;
+}
+
+export function taskTone(task: TaskRow): Tone {
+  const tones: Record<string, Tone> = { ...ENDED_TONES, running: "good", pending: "warn", stopping: "plain" };
+  return tones[taskState(task)] ?? "busy";
+}
+
+export function TaskState({ task }: { task: TaskRow }) {
+  return <Badge tone={taskTone(task)}>{taskState(task)}</Badge>;
+}
+
+/** `web.2`; a global service's tasks have their hosts' names instead of slots. */
+export function taskName(task: TaskRow, service: string | undefined, host: string | undefined): string {
+  return `${service ?? "removed"}.${task.Slot || host || 0}`;
+}

@@ -1,0 +1,41 @@
+// All views, in the order of the menu. `#/NAME/A/B` draws the view NAME with the parts A and B.
+import type { ComponentType } from "preact";
+import type { Role } from "@/api/session";
+import type { ViewProps } from "@/router";
+import { type IconName, lazy } from "@/ui";
+import Overview from "./overview/Overview";
+
+export interface View {
+  name: string;
+  title: string;
+  icon: IconName;
+  component: ComponentType<ViewProps>;
+  /** The lowest role that has it in its menu. */
+  needs?: Role;
+}
+
+function view(
+  name: string,
+  title: string,
+  icon: IconName,
+  load: () => Promise<{ default: ComponentType<ViewProps> }>,
+  needs?: Role,
+): View {
+  return { name, title, icon, component: lazy(load), needs };
+}
+
+/** By the heading that they stand under. */
+export const MENU: Record<string, View[]> = {
+  Cluster: [
+    { name: "", title: "Overview", icon: "pulse", component: Overview },
+    view("services", "Services", "service", () => import("./services/Services")),
+  ],
+  Activity: [],
+  Resources: [],
+  Settings: [],
+};
+
+export const VIEWS: View[] = [
+  ...Object.values(MENU).flat(),
+  view("tasks", "Tasks", "service", () => import("./services/Tasks")),
+];

@@ -1,0 +1,30 @@
+"""The package's build backend: setuptools, after the dashboard's page has been bundled.
+
+It is a backend rather than a setuptools command, because setuptools turns a command's failure
+into a warning when it makes an editable install.
+"""
+
+import shutil
+from collections.abc import Callable
+from typing import ParamSpec
+
+from dashboard_bundle import ROOT, STATIC, ensure_bundle
+from setuptools import build_meta
+from setuptools.build_meta import *  # noqa: F403  # the hooks that need no bundle
+
+P = ParamSpec("P")
+
+
+def _with_bundle(hook: Callable[P, str]) -> Callable[P, str]:
+    def build(*arguments: P.args, **keywords: P.kwargs) -> str:
+        ensure_bundle()
+        # Otherwise setuptools would also pack the files of earlier bundles.
+        shutil.rmtree(ROOT / "build" / "lib" / STATIC.relative_to(ROOT), ignore_errors=True)
+        return hook(*arguments, **keywords)
+
+    return build
+
+
+build_wheel = _with_bundle(build_meta.build_wheel)
+build_sdist = _with_bundle(build_meta.build_sdist)
+build_editable = _with_bundle(build_meta.build_editable)

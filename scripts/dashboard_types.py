@@ -1,0 +1,74 @@
+"""Writes the dashboard's TypeScript types from the structs that the manager sends.
+
+A renamed field then fails the page's type check instead of showing as an empty cell.
+"""
+
+import importlib
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+from msgspec import Struct, inspect
+
+WIRE = Path(__file__).resolve().parents[1] / "manager/dashboard/web/src/api/wire"
+ROOTS = {
+    "app_api": ("DeployEvent", "HistoryEntry"),
+    "live_state": ("StateChange",),
+    "service_api": ("Preview", "Source"),
+}
+"""By module of `shoal.model`, the structs that the page reads; those inside them follow."""
+
+_SCALARS: dict[type[inspect.Type], str] = {
+    inspect.AnyType: "unknown",
+    inspect.NoneType: "null",
+    inspect.BoolType: "boolean",
+    inspect.IntType: "number",
+    inspect.FloatType: "number",
+    inspect.StrType: "string",
+    inspect.BytesType: "string",
+    inspect.DateTimeType: "string",
+}
+
+
+def files() -> Iterator[tuple[Path, str]]:
+    """Yield each file of types with its text."""
+    for name, roots in ROOTS.items():
+        module = importlib.import_module(f"shoal.model.{name}")
+        interfaces: dict[type[Struct], str] = {}
+        for root in roots:
+            _type(inspect.type_info(getattr(module, root)), interfaces)
+        heading = f"// Generated from shoal/model/{name}.py by `make dashboard`.\n"
+        yield WIRE / f"{name}.ts", "\n".join([heading, *interfaces.values()])
+
+
+def _type(info: inspect.Type, interfaces: dict[type[Struct], str]) -> str:
+    match info:
+        case inspect.StructType():
+            if info.cls not in interfaces:
+                interfaces[info.cls] = ""
+                interfaces[info.cls] = _interface(info, interfaces)
+            return info.cls.__name__
+        case inspect.UnionType():
+            return " | ".join(_type(each, interfaces) for each in info.types)
+        case inspect.EnumType():
+            return " | ".join(json.dumps(each.value) for each in info.cls)
+        case inspect.CollectionType():
+            item = _type(info.item_type, interfaces)
+            return f"({item})[]" if "|" in item else f"{item}[]"
+        case inspect.DictType():
+            return f"Record<string, {_type(info.value_type, interfaces)}>"
+        case _:
+            return _SCALARS[type(info)]
+
+
+def _interface(info: inspect.StructType, interfaces: dict[type[Struct], str]) -> str:
+    lines = [f"export interface {info.cls.__name__} {{"]
+    for field in info.fields:
+        mark = "?" if info.cls.__struct_config__.omit_defaults and not field.required else ""
+        lines.append(f"  {field.encode_name}{mark}: {_type(field.type, interfaces)};")
+    return "\n".join([*lines, "}", ""])
+
+
+if __name__ == "__main__":
+    for path, text in files():
+        path.write_text(text)

@@ -1,0 +1,102 @@
+"""Debian's Chromium with the dashboard open in it."""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from playwright.sync_api import Browser, ConsoleMessage, Locator, expect, sync_playwright
+
+from tests.e2e.cluster import Cluster, eventually
+
+PHONE: Any = {"width": 375, "height": 740}
+HOSTILE = "<img src=x onerror=alert(1)>\"'></td><script>alert(2)</script>{{7*7}}"
+_PATIENCE_MS = 60_000
+
+
+@contextmanager
+def chromium() -> Iterator[Browser]:
+    program = Path(__file__).with_name("steady_chromium.py")
+    assert shutil.which("chromium"), "needs Debian's chromium: scripts/install --tests"
+    expect.set_options(timeout=_PATIENCE_MS)
+    with sync_playwright() as playwright:
+        flags = ["--no-proxy-server", "--disable-gpu", "--ignore-certificate-errors"]
+        flags.append("--host-resolver-rules=MAP *.com ~NOTFOUND")  # its maker's services
+        browser = playwright.chromium.launch(executable_path=program, args=flags)
+        yield browser
+        browser.close()
+
+
+def one_time_address(cluster: Cluster, host: str, *flags: str) -> str:
+    """What `shoal dashboard` prints; it is asked again while the managers have no leader."""
+    command = [*cluster.shoal, "dashboard", "--no-open", "--json", *flags]
+    environment = {**os.environ, "DOCKER_HOST": cluster.hosts[host]["docker_host"]}
+    done = eventually(
+        lambda: subprocess.run(
+            command, env=environment, capture_output=True, text=True, check=False
+        ),
+        lambda done: done.returncode == 0,
+    )
+    return str(json.loads(done.stdout)["url"])
+
+
+class Dashboard:
+    """One tab with storage of its own, and the errors that its console has shown."""
+
+    def __init__(self, browser: Browser, address: str, **options: Any) -> None:
+        self.origin = address.partition("/#")[0].rstrip("/")
+        self.page = browser.new_context(**options).new_page()
+        self.page.set_default_timeout(_PATIENCE_MS)
+        self._errors: list[str] = []
+        self._expected: list[str] = []
+        self.page.on("console", self._note)
+        self.page.on("pageerror", lambda error: self._errors.append(f"{error} {error.stack}"))
+        self.page.add_init_script("window.alert = () => console.error('a text ran as script')")
+        self.page.goto(address)
+
+    def _note(self, message: ConsoleMessage) -> None:
+        if message.type == "error":  # violations of the content security policy too
+            self._errors.append(f"{message.text} {message.location['url']}")
+
+    def expect_errors(self, pattern: str) -> None:
+        """Let errors pass that the test causes; Chromium reports each `status of 4xx`."""
+        self._expected.append(pattern)
+
+    def unexpected_errors(self) -> list[str]:
+        return [e for e in self._errors if not any(re.search(p, e) for p in self._expected)]
+
+    def await_state(self) -> None:
+        """Wait until the user is signed in and the cluster's state has come."""
+        expect(self.page.locator(".frame h1")).to_be_visible()
+
+    def go(self, path: str) -> None:
+        """Follow a link such as `/services/web`."""
+        self.page.goto(f"{self.origin}/#{path}")
+
+    @property
+    def main(self) -> Locator:
+        return self.page.get_by_role("main")
+
+    @property
+    def dialog(self) -> Locator:
+        return self.page.get_by_role("dialog")
+
+    def row(self, text: str) -> Locator:
+        return self.page.get_by_role("row").filter(has_text=text)
+
+    def press(self, label: str) -> None:
+        self.page.get_by_role("button", name=label, exact=True).click()
+
+    def submit(self) -> None:
+        """Agree to the open dialog, and wait until that has succeeded."""
+        self.dialog.locator("[type=submit]").click()
+        expect(self.dialog).to_have_count(0)
+
+    def overflows(self) -> bool:
+        """Whether the page is wider than its window."""
+        return bool(self.page.evaluate("document.documentElement.scrollWidth > innerWidth"))
