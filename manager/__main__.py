@@ -34,6 +34,7 @@ from manager.membership.force_new_cluster import force_new_cluster
 from manager.membership.secret_files import ManagerFiles
 from manager.store.etcd import connect, unix_target
 from manager.store.kv import KV
+from manager.upgrade.format_follower import follow_format
 from shoal.common import log
 from shoal.common.advertise import with_advertised_addresses
 from shoal.common.background_loops import LoopSupervisor
@@ -166,7 +167,7 @@ class Manager:
                 )
                 if not entered:
                     await self._enter(identity, kv, member, member_api)
-                await self._serve(identity, kv)
+                await self._serve(identity, kv, member)
         except* MemberRemoved as removed:
             _log.warning("rejoining the cluster", reason=str(removed.exceptions[0]))
             await member.stop(purge_state=True)
@@ -197,7 +198,7 @@ class Manager:
             lambda sentence: _log.info("waiting to join the store", reason=sentence),
         )
 
-    async def _serve(self, identity: Identity, kv: KV) -> None:
+    async def _serve(self, identity: Identity, kv: KV, member: EtcdMember) -> None:
         self._manager = manager = ActiveManager(
             self._config,
             CurrentIdentity(identity),
@@ -216,6 +217,9 @@ class Manager:
             tidy = partial(backend.operations.audit.run, manager.memory)
             group.create_task(keep("audit log", tidy), name="audit log")
             router = cluster_api(backend)
+            group.create_task(
+                follow_format(self._config, manager.memory, kv, member), name="format"
+            )
             async with EngineServer(router, identify=forwarded_caller) as server:
                 await server.serve_unix(private_socket(self._config), mode=0o600)
                 self._ready.set()

@@ -61,6 +61,7 @@ from manager.store.memory import Memory
 from manager.store.raft_log import RaftLog
 from manager.store.read_barrier import ReadBarrier
 from manager.store.sole_writer import SoleWriter
+from manager.upgrade.format_follower import require_known_format
 from proto.ca_pb2_grpc import add_CAServicer_to_server
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
 from proto.images_pb2_grpc import add_ImagesServicer_to_server
@@ -139,7 +140,7 @@ class ActiveManager:
             StoreCABackend(self.authorities, self.memory, self.barrier), clock
         )
         self._admission = MembersService(
-            self.members, self.managers, self.memory, self.barrier, data_key
+            self.members, self.managers, self.memory, self.barrier, data_key, kv
         )
         self._join_listener = self._new_join_listener(ids)
 
@@ -236,6 +237,7 @@ class ActiveManager:
                 keep("identity on disk", self._follow_identity), name="identity on disk"
             )
             await self.feed.ready()
+            require_known_format(self.memory)
             group.create_task(keep("own records", self._update_own_records), name="own records")
             group.create_task(keep("autolock", self._autolock.run), name="autolock")
             group.create_task(

@@ -23,15 +23,26 @@ class AdmitRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     PEER_URL_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
+    STATE_FORMAT_FIELD_NUMBER: _builtins.int
+    ETCD_VERSION_FIELD_NUMBER: _builtins.int
     peer_url: _builtins.str
+    version: _builtins.str
+    """The caller's version of Shoal, and the newest format that it has. 0.1 sends none of them."""
+    state_format: _builtins.int
+    @_builtins.property
+    def etcd_version(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
         self,
         *,
         peer_url: _builtins.str = ...,
+        version: _builtins.str = ...,
+        state_format: _builtins.int = ...,
+        etcd_version: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["peer_url", b"peer_url"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["etcd_version", b"etcd_version", "peer_url", b"peer_url", "state_format", b"state_format", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -20,6 +20,7 @@ from agent.api.networks import NetworkHandlers
 from agent.api.new_images import NewImageHandlers
 from agent.api.other_hosts import ContainerRouter
 from agent.api.registries import RegistryHandlers
+from agent.api.release import ReleaseHandlers
 from agent.api.system import HostInfo, SystemHandlers
 from agent.api.volumes import VolumeHandlers
 from agent.buildkit.server import BuildKitServer
@@ -33,6 +34,10 @@ from shoal.common.engine_http.router import Router
 
 class ClusterAPI(Cluster, ManagerClient, Protocol):
     """What handlers need of the cluster; implemented by `agent.api.cluster.ClusterGateway`."""
+
+    def manager_version(self) -> str:
+        """Return the version of the manager that has this node's session; "" without one."""
+        ...
 
 
 def build(
@@ -48,6 +53,7 @@ def build(
     router = ContainerRouter(engine.find, engine.execs.get, gateway)
     caches = builds.builder.cache_mounts
     SystemHandlers(engine, images, caches, gateway, host, clock).add_routes(router)
+    ReleaseHandlers(host.root, gateway.manager_version).add_routes(router)
     BuildCacheHandlers(builds.builder.cache_usage, engine.events, clock).add_routes(router)
     EventHandlers(engine.events, gateway, clock).add_routes(router)
     StreamHandlers(engine, clock).add_routes(router)

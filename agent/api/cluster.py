@@ -18,6 +18,7 @@ import msgspec
 import structlog
 from aiohttp import web
 
+from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.join_and_leave import JoinRequest
 from shoal.common.data_key_files import LOCKED_MESSAGE
 from shoal.common.engine_http import reverse_proxy
@@ -130,6 +131,9 @@ class ManagerClient(Protocol):
 
 class Membership(Protocol):
     """How this host joins and leaves a cluster; `HostCluster` of `agent.cluster`."""
+
+    @property
+    def agent(self) -> ClusterAgent | None: ...
 
     async def init(self, body: bytes) -> tuple[int, bytes]:
         """Create a cluster; return status and JSON of the answer."""
@@ -300,6 +304,10 @@ class ClusterGateway:
                 raise Unavailable(NO_ANSWER, retry_after=1) from error
             with closing(answer):
                 yield answer.content
+
+    def manager_version(self) -> str:
+        agent = self._membership.agent
+        return agent.state().manager_version if agent is not None else ""
 
     def ping_state(self) -> str:
         section = self._membership.swarm_section()

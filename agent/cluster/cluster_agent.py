@@ -56,6 +56,7 @@ class NodeView(msgspec.Struct, frozen=True, kw_only=True):
     role: str
     local_state: LocalState
     manager: str = ""
+    manager_version: str = ""
     managers: tuple[ManagerAddress, ...] = ()
     error: str = ""
 
@@ -128,6 +129,7 @@ class ClusterAgent:
             role=self._worker.assignments.role,
             local_state=self._local_state(),
             manager=self._current_manager,
+            manager_version=self._session.manager_version if self._session else "",
             managers=self._worker.assignments.managers.managers or self._first_managers,
             error=self._error,
         )

@@ -19,6 +19,7 @@ from proto.convert import from_message, to_message
 from shoal.model.assignment import Assignments, Difference, Stamp
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.objects import NodeReport
+from shoal.model.releases import FIRST_VERSION
 from shoal.model.volume_locations import VolumeReport
 
 _log = structlog.get_logger(__name__)
@@ -81,6 +82,7 @@ class Session:
         self._routes = routes
         self.volumes: Callable[[], VolumeReport | None] = lambda: None
         self._described: tuple[NodeReport, Sequence[str], VolumeReport | None] | None = None
+        self.manager_version = ""
         self._assignments = NOTHING
         self._sequence = 0
         self._merged_sequence = 0
@@ -140,6 +142,7 @@ class Session:
         if answer.WhichOneof("said") != "welcome":
             raise Unavailable("the manager did not welcome this node")
         self._heartbeat = answer.welcome.heartbeat_ns / 1e9
+        self.manager_version = answer.welcome.version or FIRST_VERSION
         self._opened(answer.welcome.session_id)
 
     # -- receiving

@@ -20,6 +20,7 @@ from manager.api.secrets_and_configs import PayloadHandlers
 from manager.api.services import ServiceHandlers
 from manager.api.swarm import SwarmHandlers
 from manager.api.tasks import TaskHandlers
+from manager.api.upgrade import UpgradeHandlers
 from shoal.common.engine_http.router import Router
 
 
@@ -37,6 +38,7 @@ def cluster_api(backend: Backend) -> Router:
         AccessHandlers(backend),
         NodeHandlers(backend),
         SwarmHandlers(backend),
+        UpgradeHandlers(backend),
         PayloadHandlers(backend),
         NetworkHandlers(backend),
         AppHandlers(backend),

@@ -35,6 +35,7 @@ from manager.store.memory import Memory
 from proto import dispatcher_pb2
 from proto.convert import from_message, to_message
 from proto.dispatcher_pb2_grpc import DispatcherServicer
+from shoal import __version__
 from shoal.common.certificates import Role
 from shoal.common.rpc import EVERY_ROLE
 from shoal.common.tls import CallContext, peer_of_call
@@ -437,7 +438,9 @@ def _welcome(session: AgentSession) -> dispatcher_pb2.ManagerMessage:
     """Return the first message of a session; it is sent again if the heartbeat changes."""
     return dispatcher_pb2.ManagerMessage(
         welcome=dispatcher_pb2.Welcome(
-            session_id=session.id, heartbeat_ns=round(session.heartbeat * 1e9)
+            session_id=session.id,
+            heartbeat_ns=round(session.heartbeat * 1e9),
+            version=__version__,
         )
     )
 

@@ -21,9 +21,11 @@ from manager.membership.etcd_member import (
 )
 from manager.membership.secret_files import ManagerFiles
 from proto import ca_pb2, ca_pb2_grpc, members_pb2, members_pb2_grpc
+from shoal import __version__
 from shoal.common.certificates import new_csr_pem, new_key_pem
 from shoal.common.config import HostConfig
 from shoal.common.identity import Identity
+from shoal.common.release_files import newest_format
 from shoal.common.rpc import channel, unary
 from shoal.model.errors import ClusterError, NotFound, Unavailable
 
@@ -53,10 +55,17 @@ class RemoteMemberAPI:
         self._files = files
 
     async def add_learner(self, name: str, peer_url: str) -> AddedLearner:
+        newest = await asyncio.to_thread(newest_format, self._config)
+        request = members_pb2.AdmitRequest(
+            peer_url=peer_url,
+            version=__version__,
+            state_format=newest.state,
+            etcd_version=newest.etcd,
+        )
+
         async def ask(address: str) -> members_pb2.AdmitResponse:
             async with channel(address, self._identity) as to:
                 stub = members_pb2_grpc.MembersStub(to)
-                request = members_pb2.AdmitRequest(peer_url=peer_url)
                 return await unary(stub.Admit, request, seconds=CALL_SECONDS)
 
         answer = await self._ask_any_manager(ask)

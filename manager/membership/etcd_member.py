@@ -13,15 +13,15 @@ from pathlib import Path
 from typing import Protocol
 
 import structlog
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from manager.store.kv import KV, Status
 from manager.store.kv import Member as RaftMember
 from manager.store.raft_log import SNAPSHOT_ENTRIES
 from shoal.common.clock import Clock
 from shoal.common.config import HostConfig
-from shoal.common.etcd_known_bugs import Version, find_version
-from shoal.common.programs import run_program
+from shoal.common.etcd_known_bugs import Version
+from shoal.common.etcd_programs import choose_etcd
 from shoal.common.supervisor_messages import Reply
 from shoal.model.errors import (
     AlreadyExists,
@@ -307,9 +307,8 @@ class EtcdMembership:
 
 
 def _peer(member: RaftMember, joiner: int, name: str) -> Peer:
-    if member.id == joiner:
-        return Peer(name, member.peer_urls[0])
-    return Peer(member.name or f"{member.id:x}", member.peer_urls[0])
+    known = name if member.id == joiner else member.name
+    return Peer(known or f"{member.id:x}", member.peer_urls[0])
 
 
 class EtcdMember:
@@ -353,11 +352,11 @@ class EtcdMember:
                 f"{self._config.state}/etcd holds the data of an earlier cluster: leave it "
                 f"first, or take it over with `docker swarm init --force-new-cluster`"
             )
-        await self._start("new", (Peer(self._node, self._url),))
+        await self._run(initial_flags("new", (Peer(self._node, self._url),)))
         return await self._wait_for_status(lambda status: status.leader != 0)
 
-    async def start(self) -> Status:
-        """Start the member that this host has, or restart it if its flags have changed.
+    async def start(self, min_etcd: Version = ()) -> Status:
+        """Start this host's member; restart it for new flags, or to reach version `min_etcd`.
 
         Return when it answers, with or without a quorum. If it is still a learner
         (`is_learner`), call `finish_joining` next.
@@ -367,7 +366,7 @@ class EtcdMember:
                 f"{self._config.state}/etcd holds no data: this host is no member of the "
                 f"replicated store and has to join again"
             )
-        await self._run(await self._initial())
+        await self._run(await self._initial(), min_etcd=min_etcd)
         return await self._wait_for_status(lambda _: True)
 
     async def recover(self) -> Status:
@@ -397,7 +396,7 @@ class EtcdMember:
             while True:
                 await self._host.stop_etcd(purge_state=True)
                 learner = await self._add_as_learner(member_api, notify)
-                await self._start("existing", learner.peers)
+                await self._run(initial_flags("existing", learner.peers))
                 await self._wait_for_status(lambda status: status.member != 0)
                 try:
                     return await self._promote(member_api, learner.member, notify)
@@ -416,13 +415,13 @@ class EtcdMember:
         """Stop etcd; with `purge_state` also delete its data, after the others removed it."""
         await self._host.stop_etcd(purge_state=purge_state)
 
-    async def _start(self, state: str, peers: Sequence[Peer]) -> None:
-        await self._run(initial_flags(state, peers))
-
-    async def _run(self, initial: Sequence[str], once: Sequence[str] = ()) -> None:
-        result = await asyncio.to_thread(run_program, (self._config.etcd, "--version"))
-        version = find_version(result.output)
-        argv = etcd_argv(self._config, self._node, self._cluster, self._tls, initial, version)
+    async def _run(
+        self, initial: Sequence[str], once: Sequence[str] = (), min_etcd: Version = ()
+    ) -> None:
+        previous = next(iter((await self._host.status()).etcd_argv), "")
+        etcd = await asyncio.to_thread(choose_etcd, self._config, previous, min_etcd)
+        config = structs.replace(self._config, etcd=etcd.path)
+        argv = etcd_argv(config, self._node, self._cluster, self._tls, initial, etcd.version)
         await self._host.start_etcd(argv, _ENVIRONMENT, once)
 
     async def _initial(self) -> tuple[str, ...]:

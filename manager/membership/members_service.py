@@ -14,16 +14,20 @@ from typing_extensions import override
 
 from manager.membership.etcd_member import EtcdMembership
 from manager.store.commit import Commit
+from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from proto import members_pb2, members_pb2_grpc
+from shoal import __version__
 from shoal.common.clock import Clock
+from shoal.common.etcd_known_bugs import find_version
 from shoal.common.rpc import MANAGERS, Access
 from shoal.common.tls import peer_of_call
 from shoal.model.changes import Group, Update
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo, Node
+from shoal.model.releases import FIRST_VERSION, Format, admission_refusal
 from shoal.model.states import NodeRole
 
 ACCESS: Access = {
@@ -125,18 +129,22 @@ class MembersService(members_pb2_grpc.MembersServicer):
         memory: Memory,
         barrier: ReadBarrier,
         data_key: bytes,
+        kv: KV,
     ) -> None:
         self._membership = membership
         self._manager_list = manager_list
         self._memory = memory
         self._barrier = barrier
         self._data_key = data_key
+        self._kv = kv
 
     @override
     async def Admit(
         self, request: members_pb2.AdmitRequest, context: Any
     ) -> members_pb2.AdmitResponse:
         node = await self._caller(context)
+        if refusal := await self._refusal(request):
+            raise Unavailable(refusal, retry_after=5.0)  # another manager's etcd may be older
         learner = await self._membership.add_learner(node, request.peer_url)
         return members_pb2.AdmitResponse(
             member=learner.member,
@@ -175,6 +183,15 @@ class MembersService(members_pb2_grpc.MembersServicer):
         await self._caller(context)
         await self._manager_list.remove(NodeID(request.node_id))
         return members_pb2.RemoveResponse()
+
+    async def _refusal(self, request: members_pb2.AdmitRequest) -> str:
+        """Return why the caller could not open the store, or ""."""
+        risen = self._memory.format
+        if not request.version and risen == Format():
+            return ""  # the first version reads every store whose format has never risen
+        stored = Format(risen.state, find_version((await self._kv.status()).version)[:2])
+        newest = Format(request.state_format, tuple(request.etcd_version))
+        return admission_refusal(__version__, stored, request.version or FIRST_VERSION, newest)
 
     async def _caller(self, context: Any) -> NodeID:
         """Return the calling node; refuse it if the store does not have it as a manager.

@@ -1,9 +1,8 @@
 """Converts objects to the JSON records of the store and back; `etcdctl get` can show them.
 
 An object's main record leaves out what other writers store under keys of their own (a task's
-reported status, a node's description) and what the store itself knows (version, guard). The
-cluster object has the format version. Unknown fields of a record are ignored, so that older
-managers can read newer records.
+reported status, a node's description) and what the store itself knows (version, guard).
+Unknown fields of a record are ignored, so that older managers can read newer records.
 """
 
 from datetime import datetime

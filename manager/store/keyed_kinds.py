@@ -10,9 +10,11 @@ from shoal.model.ingress.certificates import (
 )
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.objects import KeyedObject
+from shoal.model.releases import ClusterFormat
 from shoal.model.volume_locations import NodeVolumes, VolumeClaim
 
 KEYED_KINDS: tuple[type[KeyedObject], ...] = (
+    ClusterFormat,  # cluster/format
     AppVersion,  # app-version/<app>/<number>
     AccessSettings,  # access/settings
     User,  # user/<name>

@@ -1,6 +1,7 @@
 """The keys of the store, and the guard keys that protect what must be unique over all objects.
 
     cluster                        the cluster object
+    cluster/format                 the format, once it has risen; older managers fail on it
     service/<id>  node/<id>  task/<id>  network/<id>  secret/<id>  config/<id>
     spec/<service>/<version>       the ServiceSpec from which tasks of that version were made
     status/<task>                  the task's status as its agent reported it
@@ -18,9 +19,9 @@
     ref/<kind>/<id>/<service>      guard: a service (or attached task) refers to this object
     mutation/<id>                  whether a write happened; kept for 10 to 20 minutes
 
-All of them begin with `shoal/`. Two keys do not: `leader` for the election, and `defragmenting`
-for the member that is being defragmented. Nor do the logs, which managers do not read into
-memory:
+All of them begin with `shoal/`. Three keys do not: `leader` for the election, `defragmenting`
+for the member that is being defragmented, and `restarting` for the manager that restarts.
+Nor do the logs, which managers do not read into memory:
 
     audit/<time>-<manager>         who changed what
     timeline/events/<time>-<id>    a node or a rollout has another state
@@ -42,13 +43,16 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
+from shoal.model.releases import ClusterFormat
 from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.volume_locations import NodeVolumes
 
 ROOT = "shoal/"
 LEADER_KEY = b"leader"
 DEFRAGMENTING_KEY = b"defragmenting"
+RESTARTING_KEY = b"restarting"
 CLUSTER = ROOT + "cluster"
+FORMAT = CLUSTER + "/format"
 AUDIT, EVENTS, DEATHS = "audit/", "timeline/events/", "timeline/deaths/"
 _END_OF_TIME = datetime.max.replace(tzinfo=UTC)
 
@@ -67,6 +71,8 @@ def object_key(obj: StoredObject) -> str:
     """Return the main key of an object, whose revision guards it."""
     if isinstance(obj, Cluster):
         return CLUSTER
+    if isinstance(obj, ClusterFormat):
+        return FORMAT
     if isinstance(obj, KeyedObject):
         return ROOT + obj.id
     return f"{ROOT}{TABLES[type(obj)]}/{obj.id}"

@@ -36,6 +36,7 @@ from shoal.model.objects import (
     StoredObject,
     TaskStatus,
 )
+from shoal.model.releases import CLUSTER_FORMAT, ClusterFormat, Format
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.store_usage import StoreUsage
 
@@ -129,6 +130,12 @@ class Memory(Tables):
     def leader(self) -> NodeID | None:
         """The leading manager; None if there is none."""
         return self._leader
+
+    @property
+    def format(self) -> Format:
+        """The format to which the cluster has risen; the first one if it never has."""
+        risen = self.keyed(ClusterFormat, CLUSTER_FORMAT)
+        return risen.format if risen is not None else Format()
 
     @property
     def store_usages(self) -> Mapping[NodeID, StoreUsage]:
@@ -322,6 +329,8 @@ class Memory(Tables):
 
 
 def _split(key: str) -> tuple[str, str]:
+    if key == keys.FORMAT:
+        return ClusterFormat.table, CLUSTER_FORMAT
     table, _, identity = key.removeprefix(keys.ROOT).partition("/")
     return table, identity
 

@@ -26,10 +26,11 @@ class SoleWriter:
         nodes = self._memory.nodes()
         if nodes is not self._nodes:
             self._nodes = nodes
-            self._answer = [one.id for one in nodes if _may_write(one)] == [self._me]
+            self._answer = [one.id for one in nodes if may_write(one)] == [self._me]
         return self._answer
 
 
-def _may_write(node: Node) -> bool:
+def may_write(node: Node) -> bool:
+    """Whether a node is a manager, becomes one, or is not quite demoted."""
     is_wanted = node.spec.role == NodeRole.MANAGER.value
     return is_wanted or node.role is NodeRole.MANAGER or node.manager is not None

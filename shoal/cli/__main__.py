@@ -31,6 +31,8 @@ VERBS = (
     Verb("rollback", "shoal.cli.apps.rollback", "return an app to an earlier version"),
     Verb("dashboard", "shoal.cli.access.dashboard", "switch the dashboard on, and open it"),
     Verb("audit", "shoal.cli.audit.command", "show who did what, in the cluster and on hosts"),
+    Verb("restart", "manager.upgrade.restart_command", "restart the daemons; managers in turn"),
+    Verb("upgrade", "shoal.cli.install.upgrade", "the nodes' versions and the store's format"),
     Verb("host", "shoal.supervisor.command", "run this machine as a host; what systemd starts"),
     Verb(
         "doctor", "shoal.cli.doctor.command", "say what is wrong with this host, and what helps"

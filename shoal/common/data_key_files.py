@@ -7,6 +7,8 @@ stop of the host removes it, a crash does not, so that a crash locks nobody out.
 written by `manager.membership.secret_files`; the agent only asks whether the manager is locked.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from shoal.common.config import HostConfig
@@ -39,6 +41,29 @@ def is_locked(config: HostConfig) -> bool:
         and not unlocked_key_path(config).exists()
         and not plain_key_path(config).exists()
     )
+
+
+@contextmanager
+def staying_unlocked(config: HostConfig) -> Iterator[None]:
+    """Hand the decrypted key to a supervisor that starts during the block."""
+    handed_over = _handed_over_path(config)
+    if unlocked_key_path(config).exists():
+        handed_over.unlink(missing_ok=True)
+        handed_over.hardlink_to(unlocked_key_path(config))
+    try:
+        yield
+    finally:
+        handed_over.unlink(missing_ok=True)
+
+
+def take_over_unlocked_key(config: HostConfig) -> None:
+    """Take the key that `staying_unlocked` holds, if there is one."""
+    if _handed_over_path(config).exists():
+        _handed_over_path(config).replace(unlocked_key_path(config))
+
+
+def _handed_over_path(config: HostConfig) -> Path:
+    return Path(config.run) / "data.key.restart"
 
 
 def remove_unlocked_key(config: HostConfig) -> None:

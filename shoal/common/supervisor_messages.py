@@ -12,6 +12,8 @@ import msgspec
 
 MACHINE_SHUTDOWN_SIGNAL = signal.SIGPWR
 """Replaces SIGTERM for the agent when the machine shuts down: it then stops its containers."""
+STOP_CONTAINERS_FILE = "stop-containers"
+"""With this file in the run directory, a stop of the host counts as such a shutdown."""
 STOP_CONTAINERS_SECONDS = 90.0
 """The longest time for stopping them, whatever their grace periods are."""
 

@@ -1,6 +1,7 @@
 """The command `shoal host` and its flags. `shoal.cli.__main__` imports it by name."""
 
 import argparse
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -9,6 +10,8 @@ from typing_extensions import override
 
 from shoal.common.config import DEFAULT_FILE, load_config
 from shoal.common.log import set_up_logging
+from shoal.common.release_files import REFUSED_STATUS, check_release
+from shoal.model.errors import FailedPrecondition
 from shoal.supervisor.processes import Programs
 from shoal.supervisor.run import run_supervisor
 
@@ -53,7 +56,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--hostname", metavar="NAME", help="the node's name")
     parser.add_argument("--instance", metavar="PREFIX", help="prefix of kernel objects' names")
     parser.add_argument("--data-path-address", metavar="ADDR", help="address of VXLAN traffic")
-    parser.add_argument("--etcd", metavar="FILE", help="another etcd program than PATH's")
+    parser.add_argument("--etcd", metavar="FILE", help="an etcd program of your own")
     parser.add_argument("--labels", action="append", metavar="NAME=VALUE", help="engine label")
     parser.add_argument("--generic-resources", action="append", metavar="KIND=VALUE",
                         help="a name or a number that tasks can reserve")  # fmt: skip
@@ -88,5 +91,10 @@ def run(arguments: argparse.Namespace) -> int:
     flags = vars(arguments)
     config = load_config(flags.pop("config"), flags)
     set_up_logging("host")
+    try:
+        check_release(config)
+    except FailedPrecondition as error:
+        sys.stderr.write(f"shoal: {error}\n")
+        return REFUSED_STATUS
     run_supervisor(config, Programs())
     return 0

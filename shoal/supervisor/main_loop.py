@@ -13,7 +13,7 @@ import structlog
 
 from shoal.common.clock import Clock
 from shoal.common.config import HostConfig
-from shoal.common.supervisor_messages import STOP_CONTAINERS_SECONDS, Pids
+from shoal.common.supervisor_messages import STOP_CONTAINERS_FILE, STOP_CONTAINERS_SECONDS, Pids
 from shoal.supervisor.child import STOP_SECONDS
 from shoal.supervisor.desired_processes import save_pids
 from shoal.supervisor.processes import Processes, Programs
@@ -52,6 +52,7 @@ class Supervisor:
         self._request_handler = RequestHandler(self._processes, roles, systemd)
         self._systemd = systemd
         self._pids_file = Path(config.run) / "pids.json"
+        self._stop_containers_file = Path(config.run) / STOP_CONTAINERS_FILE
         self._written_pids: Pids | None = None
         self._got_stop_signal = False
         self._stopping = False
@@ -121,9 +122,12 @@ class Supervisor:
             "supervisor stopping", signals=[signal.Signals(n).name for n in sorted(numbers)]
         )
         if not self._stopping:
-            self._stop_children(
-                is_machine_stopping=self._systemd.is_machine_stopping(_STOP_ALL_SECONDS)
+            for_good = (
+                self._stop_containers_file.exists() or self._systemd.is_machine_stopping()
             )
+            if for_good:
+                self._systemd.extend_timeout(_STOP_ALL_SECONDS)
+            self._stop_children(is_machine_stopping=for_good)
 
     def _stop_children(self, *, is_machine_stopping: bool = False) -> None:
         self._stopping = True

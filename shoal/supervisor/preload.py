@@ -39,6 +39,7 @@ SHARED_MODULES = (
     "shoal.common.log",
     "shoal.common.process_memory",
     "shoal.common.programs",
+    "shoal.common.release_files",
     "shoal.common.force_new_cluster_request",
     "shoal.common.certificate_renewal",
     "shoal.common.rpc",

@@ -12,7 +12,8 @@ from pathlib import Path
 from shoal.common.advertise import replace_lost_address
 from shoal.common.clock import SystemClock
 from shoal.common.config import HostConfig
-from shoal.common.data_key_files import remove_unlocked_key
+from shoal.common.data_key_files import remove_unlocked_key, take_over_unlocked_key
+from shoal.common.release_files import record_start
 from shoal.model.errors import FailedPrecondition
 from shoal.supervisor.directory_lock import lock_directory
 from shoal.supervisor.main_loop import Supervisor
@@ -29,6 +30,8 @@ def run_supervisor(config: HostConfig, programs: Programs) -> None:
     systemd = Systemd()
     state, run = _directory(config.state, 0o711), _directory(config.run, 0o755)
     locks = tuple(lock_directory(each) for each in dict.fromkeys((state, run)))
+    record_start(config)
+    take_over_unlocked_key(config)
     raise_descriptor_limit()
     replace_lost_address(config)
     preload(programs.shared, (programs.agent, programs.manager))

@@ -50,11 +50,8 @@ class Systemd:
         """Let systemd close the descriptor that it keeps under this name."""
         self._notify(f"FDSTOREREMOVE=1\nFDNAME={name}")
 
-    def is_machine_stopping(self, seconds: float) -> bool:
-        """Whether the whole machine shuts down, not only this unit.
-
-        If so, systemd is asked to wait `seconds` for the supervisor to end.
-        """
+    def is_machine_stopping(self) -> bool:
+        """Whether the whole machine shuts down, not only this unit."""
         if not self._address:
             return False
         try:
@@ -67,10 +64,11 @@ class Systemd:
         except (OSError, subprocess.TimeoutExpired) as error:
             _log.warning("cannot ask systemd whether the machine shuts down", reason=str(error))
             return False
-        if done.stdout.strip() != b"stopping":
-            return False
+        return done.stdout.strip() == b"stopping"
+
+    def extend_timeout(self, seconds: float) -> None:
+        """Ask systemd to wait so long for the supervisor to end."""
         self._notify(f"EXTEND_TIMEOUT_USEC={seconds * 1_000_000:.0f}")
-        return True
 
     def prepare_exec(self, descriptors: Mapping[str, int]) -> None:
         """Pass systemd's variables and descriptors on, before this process executes itself."""

@@ -151,6 +151,8 @@ CLUSTER = (
     _get("/swarm/unlockkey"),
     _get("/shoal/v1/audit", query=("limit", "since", "until")),
     _get("/shoal/v1/timeline", query=("limit", "since", "until")),
+    _get("/shoal/v1/upgrade"),
+    _post("/shoal/v1/upgrade/finish"),
     _get("/shoal/v1/ingress"),
     # No node has the label, so that nothing is started or pulled.
     _post(
@@ -323,6 +325,7 @@ HOST = (
     ),
     _post("/build/cancel", "/build/cancel?id=nosuch"),
     _get("/shoal/images/allow", "/shoal/images/allow?node=a&image=nosuch", query=("image",)),
+    _get("/shoal/release"),
     _get("/shoal/images/steps", "/shoal/images/steps"),
     _get("/shoal/images/steps/{digest}/allow", "/shoal/images/steps/nosuch/allow"),
     _get("/shoal/images/relay", "/shoal/images/relay?node=a", query=("node", "holder")),

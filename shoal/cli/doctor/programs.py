@@ -8,6 +8,7 @@ from shoal.cli.doctor.finding import CheckedHost, Finding, Level, ok, problem, w
 from shoal.common import oci_runtimes
 from shoal.common.credential_helpers import helper_for
 from shoal.common.etcd_known_bugs import Version, find_version, known_bugs_of, version_text
+from shoal.common.etcd_programs import choose_etcd
 from shoal.common.mountinfo import mounts
 from shoal.model.registry_auth import registry_of
 
@@ -46,7 +47,7 @@ def programs(host: CheckedHost) -> Iterable[Finding]:
 
 def etcd(host: CheckedHost) -> Iterable[Finding]:
     """Check etcd, which only managers need."""
-    found, output = _find(host, ETCD, host.config.etcd)
+    found, output = _find(host, ETCD, choose_etcd(host.config).path)
     finding = judge(ETCD, found, output)
     yield finding
     if number := find_version(output):
@@ -70,7 +71,7 @@ def judge(program: Program, path: str, output: str) -> Finding:
     if not path:
         return problem(
             f"there is no {program.name} on this host",
-            f"`apt-get install {program.package}`, or ./scripts/install",
+            f"`apt-get install {program.package}`, or `shoal install`",
         )
     number = find_version(output)
     if program.oldest and not number:

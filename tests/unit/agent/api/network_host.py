@@ -134,6 +134,10 @@ class Membership:
     async def leave(self, *, force: bool) -> None:
         raise AssertionError(force)
 
+    @property
+    def agent(self) -> None:
+        return None
+
     def set_managers(self, managers: Sequence[RemoteManager]) -> None:
         raise AssertionError(managers)
 

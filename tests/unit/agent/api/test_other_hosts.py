@@ -41,6 +41,10 @@ class Node:
     async def leave(self, *, force: bool) -> None:
         raise NotImplementedError
 
+    @property
+    def agent(self) -> None:
+        return None
+
     def set_managers(self, managers: Sequence[RemoteManager]) -> None:
         raise NotImplementedError
 

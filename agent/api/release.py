@@ -1,0 +1,29 @@
+"""`/shoal/release`: what managers and `shoal upgrade check` ask of a host about versions."""
+
+import asyncio
+from collections.abc import Callable
+
+from aiohttp import web
+
+from shoal import __version__
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.common.release_files import load_member_format
+from shoal.model.releases import HOST_RELEASE_PATH, HostRelease
+
+
+class ReleaseHandlers:
+    """The handler; `state` is the host's state directory."""
+
+    def __init__(self, state: str, manager_version: Callable[[], str]) -> None:
+        self._state = state
+        self._manager_version = manager_version
+
+    def add_routes(self, router: Router) -> None:
+        router.add("GET", HOST_RELEASE_PATH, self.release)
+
+    async def release(self, call: Call) -> web.StreamResponse:
+        member = await asyncio.to_thread(load_member_format, self._state)
+        if member is not None and member.version != __version__:
+            member = None  # the manager of this version has not started yet
+        return call.json(HostRelease(manager_version=self._manager_version(), member=member))

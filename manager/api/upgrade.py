@@ -1,0 +1,105 @@
+"""`/shoal/v1/upgrade`: which version each node runs, and the rise of the format.
+
+The nodes are asked at each request: a stored report would outlive a host's return to a version
+that knows nothing of it.
+"""
+
+import asyncio
+from typing import TypeVar
+
+import msgspec
+from aiohttp import web
+
+from manager.api import agent_http
+from manager.api.backend import Backend
+from manager.store.memory import Memory
+from manager.store.sole_writer import may_write
+from shoal import __version__
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.model import releases
+from shoal.model.changes import Create, Group, Update
+from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node, NodeSession
+from shoal.model.releases import CLUSTER_FORMAT, ClusterFormat, Format, NodeRelease
+
+T = TypeVar("T")
+_ANSWER_SECONDS = 10.0
+_AT_ONCE = 16
+
+
+class _EngineVersion(msgspec.Struct, frozen=True, rename="pascal"):
+    git_commit: str
+
+
+class UpgradeHandlers:
+    """The handlers; each answers with an `UpgradeStatus`."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._connections = asyncio.Semaphore(_AT_ONCE)
+
+    def add_to(self, router: Router) -> None:
+        """Add the routes."""
+        router.add("GET", releases.UPGRADE_PATH, self.status)
+        router.add("POST", releases.FINISH_PATH, self.finish)
+
+    async def status(self, call: Call) -> web.StreamResponse:
+        return call.json(await self._status((await self._backend.read(call)).memory))
+
+    async def finish(self, call: Call) -> web.StreamResponse:
+        operations = await self._backend.read(call)
+        memory = operations.memory
+        asked = _manager_sessions(memory)
+        status = await self._status(memory)
+        if status.obstacles:
+            raise FailedPrecondition(f"the format cannot rise: {'; '.join(status.obstacles)}")
+        if (target := status.rises_to) is not None:
+            await operations.writer.write(lambda: (_rise(memory, target, asked), None))
+        return call.json(releases.upgrade_status(status.nodes, memory.format))
+
+    async def _status(self, memory: Memory) -> releases.UpgradeStatus:
+        async with asyncio.TaskGroup() as group:
+            answers = [
+                group.create_task(self._release(node), name=f"version of {node.id}")
+                for node in sorted(memory.nodes(), key=lambda node: node.hostname)
+            ]
+        return releases.upgrade_status([each.result() for each in answers], memory.format)
+
+    async def _release(self, node: Node) -> NodeRelease:
+        engine = await self._ask(node, "/version", _EngineVersion)
+        host = None
+        if engine is not None and may_write(node):
+            host = await self._ask(node, releases.HOST_RELEASE_PATH, releases.HostRelease)
+        return NodeRelease(
+            id=node.id,
+            hostname=node.hostname or node.id,
+            is_manager=may_write(node),
+            version=engine.git_commit.removeprefix("shoal-") if engine else "",
+            member=host.member if host else None,
+        )
+
+    async def _ask(self, node: Node, path: str, kind: type[T]) -> T | None:
+        try:
+            async with self._connections, asyncio.timeout(_ANSWER_SECONDS):
+                status, body = await agent_http.get(self._backend.agents, node.id, path)
+            return msgspec.json.decode(body, type=kind) if status == 200 else None
+        except (ClusterError, TimeoutError, msgspec.MsgspecError):
+            return None
+
+
+def _manager_sessions(memory: Memory) -> dict[NodeID, NodeSession | None]:
+    return {node.id: node.session for node in memory.nodes() if may_write(node)}
+
+
+def _rise(memory: Memory, target: Format, asked: dict[NodeID, NodeSession | None]) -> Group:
+    if _manager_sessions(memory) != asked:
+        raise Unavailable("a manager has just joined or restarted: try again", retry_after=1.0)
+    before = memory.keyed(ClusterFormat, CLUSTER_FORMAT)
+    record = msgspec.structs.replace(
+        before or ClusterFormat(id=ClusterFormat.id_for(CLUSTER_FORMAT)),
+        format=target,
+        rotation=f"the format has risen: this manager needs Shoal {__version__}",
+    )
+    return Group((Update(record) if before else Create(record),), "format raised")

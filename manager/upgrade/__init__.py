@@ -1,0 +1,1 @@
+"""Upgrades of managers: restarts in turn, and the format of the store."""

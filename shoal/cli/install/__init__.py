@@ -1,0 +1,1 @@
+"""Installing Shoal on a host, upgrading it, and removing it again."""

@@ -1,0 +1,133 @@
+"""`shoal upgrade`: the nodes' versions, whether another one fits, and the format's rise."""
+
+import argparse
+import asyncio
+import sys
+from contextlib import aclosing
+
+from shoal import __version__
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.tables import print_table
+from shoal.common.config import HostConfig
+from shoal.common.release_files import REFUSED_STATUS, check_release, load_last_start
+from shoal.common.systemd_unit import require_root, unit_config
+from shoal.model import releases
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from shoal.model.releases import Format, HostRelease, NodeRelease, UpgradeStatus
+
+_ASK_SECONDS = 30.0
+_FINISH_SECONDS = 600.0
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add_connection_arguments(parser)
+    actions = parser.add_subparsers(dest="action", metavar="ACTION")
+    for name, text in (
+        ("status", "show each node's version, and the format; the default"),
+        ("finish", "raise the format to what all managers have; there is no way back"),
+    ):
+        add_connection_arguments(actions.add_parser(name, help=text, description=text))
+    text = "say whether this host may install a version"
+    check = actions.add_parser("check", help=text, description=text)
+    check.add_argument("version", metavar="VERSION", help="such as 0.3.0")
+    check.add_argument("--format", type=int, default=releases.STATE_FORMAT, metavar="NUMBER",
+                       help="the newest format that it reads")  # fmt: skip
+    check.add_argument("--etcd", metavar="VERSION", help="the etcd that it brings")
+
+
+def run(arguments: argparse.Namespace) -> int:
+    if arguments.action == "check":
+        return _check(arguments)
+    try:
+        return run_with_client(arguments, _finish if arguments.action == "finish" else _status)
+    except NotFound as error:
+        raise FailedPrecondition(
+            f"this manager runs an older Shoal: ask one that has {__version__}"
+        ) from error
+
+
+def check_host(config: HostConfig, version: str, newest: Format | None = None) -> None:
+    """Raise FailedPrecondition if a version does not fit this host's data or its cluster."""
+    check_release(config, version, newest)
+    last = load_last_start(config)
+    if last is not None and releases.series(last.version) != releases.series(version):
+        for peer, peer_version in asyncio.run(_peer_versions(config)).items():
+            if peer_version:
+                releases.check_peer(last.version, version, peer, peer_version)
+
+
+async def _peer_versions(config: HostConfig) -> dict[str, str]:
+    """Return what the running host knows: a manager of all nodes, a worker of its manager."""
+    socket = f"{config.run}/docker.sock"
+    found: dict[str, str] = {}
+    try:
+        async with aclosing(Client(socket, socket)) as client, asyncio.timeout(_ASK_SECONDS):
+            host = await client.get(releases.HOST_RELEASE_PATH, HostRelease)
+            found["its manager"] = host.manager_version
+            status = await client.get(releases.UPGRADE_PATH, UpgradeStatus)
+    except (ClusterError, TimeoutError):
+        return found
+    return {node.hostname: node.version for node in status.nodes}
+
+
+def _check(arguments: argparse.Namespace) -> int:
+    if {"docker_host", "docker_context"} & vars(arguments).keys():
+        raise FailedPrecondition("`shoal upgrade check` reads a host's files: run it there")
+    require_root()
+    releases.series(arguments.version)
+    etcd = releases.series(arguments.etcd) if arguments.etcd else ()
+    try:
+        check_host(unit_config(), arguments.version, Format(arguments.format, etcd))
+    except FailedPrecondition as error:
+        print(f"shoal: {error}", file=sys.stderr)
+        return REFUSED_STATUS
+    print(f"This host may install Shoal {arguments.version}.")
+    return 0
+
+
+async def _status(client: Client, _: argparse.Namespace) -> int:
+    status = await client.get(releases.UPGRADE_PATH, UpgradeStatus)
+    print_table(("HOSTNAME", "ROLE", "VERSION", "FORMAT", "NEWEST"), map(_row, status.nodes))
+    print(f"\nThe cluster has format {status.format.text}.")
+    for obstacle in status.obstacles:
+        print(f"  {obstacle}")
+    if status.rises_to is not None:
+        print(
+            f"`shoal upgrade finish` raises it to {status.rises_to.text};"
+            " after that no manager can go back."
+        )
+    return 0
+
+
+def _row(node: NodeRelease) -> tuple[str, ...]:
+    member = node.member
+    formats = (member.current.text, member.newest.text) if member else ("", "")
+    role = "manager" if node.is_manager else "worker"
+    return node.hostname, role, node.version or "no answer", *formats
+
+
+async def _finish(client: Client, _: argparse.Namespace) -> int:
+    status = await client.call("POST", releases.FINISH_PATH, UpgradeStatus)
+    deadline = asyncio.get_running_loop().time() + _FINISH_SECONDS
+    reported = ""
+    while behind := _managers_behind(status):
+        if behind != reported:
+            print(f"waiting for {(reported := behind)}", flush=True)
+        if asyncio.get_running_loop().time() > deadline:
+            raise Unavailable(f"not yet at the new format: {behind}; see `journalctl -u shoal`")
+        await asyncio.sleep(1)
+        try:
+            status = await client.get(releases.UPGRADE_PATH, UpgradeStatus)
+        except Unavailable:
+            continue  # this manager's own member restarts
+    print(f"The cluster has format {status.format.text}, the newest that all managers have.")
+    return 0
+
+
+def _managers_behind(status: UpgradeStatus) -> str:
+    return ", ".join(
+        node.hostname
+        for node in status.nodes
+        if node.is_manager and not (node.member and node.member.current.reads(status.format))
+    )

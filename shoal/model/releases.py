@@ -1,0 +1,182 @@
+"""Versions of Shoal, formats of the store, and which of them go together. Pure.
+
+See docs/design/versions.md.
+"""
+
+import re
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.objects import KeyedObject
+
+STATE_FORMAT = 1
+"""The newest format of stored records that this version reads."""
+
+FIRST_VERSION = "0.1.0"
+"""The version of a manager that names none."""
+
+UPGRADE_PATH = "/shoal/v1/upgrade"
+FINISH_PATH = "/shoal/v1/upgrade/finish"
+HOST_RELEASE_PATH = "/shoal/release"
+CLUSTER_FORMAT = "cluster"
+"""The name of the only `ClusterFormat`."""
+
+
+class Format(Struct, frozen=True):
+    """The format of Shoal's records, and etcd's major and minor version; () if not known."""
+
+    state: int = 1
+    etcd: tuple[int, ...] = ()
+
+    @property
+    def text(self) -> str:
+        return f"{self.state}, etcd {'.'.join(map(str, self.etcd)) or 'unknown'}"
+
+    def reads(self, other: "Format") -> bool:
+        """Whether programs that know this format open data of the other."""
+        return self.state >= other.state and (not self.etcd or self.etcd >= other.etcd)
+
+
+class ClusterFormat(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The format to which the cluster has risen; there is none before the first rise.
+
+    Managers of 0.1 know no formats. They take this record for a `Cluster` because of its key,
+    fail at `rotation`, and log its value.
+    """
+
+    table = "format"
+    format: Format = Format()
+    rotation: str = ""
+
+
+class MemberFormat(Struct, frozen=True, kw_only=True):
+    """The format of a manager's data, and the newest that Shoal `version` can run there."""
+
+    version: str
+    current: Format
+    newest: Format
+
+
+class HostRelease(Struct, frozen=True, kw_only=True):
+    """What an agent knows: the version of its session's manager, and its own host's member."""
+
+    manager_version: str = ""
+    member: MemberFormat | None = None
+
+
+class NodeRelease(Struct, frozen=True, kw_only=True):
+    """What a node runs; `version` is empty if it does not answer."""
+
+    id: str
+    hostname: str
+    is_manager: bool
+    version: str = ""
+    member: MemberFormat | None = None
+
+
+class UpgradeStatus(Struct, frozen=True, kw_only=True):
+    """The nodes' versions, and the cluster's format.
+
+    Attributes:
+        rises_to: a newer format that every manager has.
+        obstacles: why an upgrade cannot be finished now.
+    """
+
+    nodes: tuple[NodeRelease, ...]
+    format: Format
+    rises_to: Format | None = None
+    obstacles: tuple[str, ...] = ()
+
+
+def series(version: str) -> tuple[int, int]:
+    """Return the major and the minor number of a version."""
+    found = re.match(r"([0-9]{1,9})\.([0-9]{1,9})", version)
+    if found is None:
+        raise InvalidArgument(f"{version!r} is not a version like 0.2.0")
+    return int(found[1]), int(found[2])
+
+
+def are_adjacent(one: str, other: str) -> bool:
+    """Whether two versions work together: they are at most one minor version apart."""
+    (major, minor), (other_major, other_minor) = series(one), series(other)
+    return major == other_major and abs(minor - other_minor) <= 1
+
+
+def check_step(present: str, wanted: str) -> None:
+    """Raise FailedPrecondition unless a host may go from one version to the other."""
+    if are_adjacent(present, wanted):
+        return
+    major, minor = series(present)
+    advice = (
+        f"install {major}.{minor + 1} on all hosts first"
+        if series(wanted) > (major, minor)
+        else "a host goes back one minor version at a time"
+    )
+    raise FailedPrecondition(
+        f"Shoal {wanted} is too far from {present}, which this host ran last: {advice}"
+    )
+
+
+def check_peer(present: str, wanted: str, peer: str, peer_version: str) -> None:
+    """Raise FailedPrecondition if the step takes a host too far from another one."""
+    low, high = sorted((series(present), series(peer_version)))
+    comes_closer = low <= series(wanted) <= high
+    if not comes_closer and not are_adjacent(wanted, peer_version):
+        raise FailedPrecondition(
+            f"Shoal {wanted} is too far from {peer_version}, which {peer} runs:"
+            f" install {present} on all hosts first"
+        )
+
+
+def check_format(version: str, newest: Format, stored: Format) -> None:
+    """Raise FailedPrecondition if a version cannot open the store."""
+    if not newest.reads(stored):
+        raise FailedPrecondition(
+            f"the store has format {stored.text}, but Shoal {version} on this host knows only"
+            f" format {newest.text}: install the package of a version that has the format"
+        )
+
+
+def admission_refusal(own: str, stored: Format, version: str, newest: Format) -> str:
+    """Return why a manager of version `own` does not admit one of `version`, or ""."""
+    if not are_adjacent(own, version):
+        return f"Shoal {version} is too far from the managers' {own}: install that version"
+    if not newest.reads(stored):
+        return (
+            f"the store has format {stored.text}, which Shoal {version} on the joining host"
+            f" does not have: install the Debian package of Shoal {own} there"
+        )
+    return ""
+
+
+def upgrade_status(nodes: Sequence[NodeRelease], risen: Format) -> UpgradeStatus:
+    """Judge whether the format can rise, from what the nodes run and the last rise."""
+    managers = [node for node in nodes if node.is_manager]
+    members = [node.member for node in managers if node.member is not None]
+    latest = max((node.version for node in managers if node.version), key=series, default="")
+    obstacles = tuple(filter(None, (_obstacle(node, latest) for node in managers)))
+    running = min((member.current.etcd for member in members), default=())
+    current = Format(risen.state, max(risen.etcd, running))
+    common = Format(
+        min((member.newest.state for member in members), default=0),
+        min((member.newest.etcd for member in members), default=()),
+    )
+    can_rise = not obstacles and common != current and common.reads(current)
+    return UpgradeStatus(
+        nodes=tuple(nodes),
+        format=current,
+        rises_to=common if can_rise else None,
+        obstacles=obstacles,
+    )
+
+
+def _obstacle(manager: NodeRelease, latest: str) -> str:
+    if not manager.version:
+        return f"manager {manager.hostname} does not answer: start it, or demote it"
+    if series(manager.version) < series(latest):
+        return f"manager {manager.hostname} runs {manager.version}: install {latest} there"
+    if manager.member is None or not manager.member.newest.etcd:
+        return f"manager {manager.hostname} is not ready: wait for it, or unlock it"
+    return ""
