@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from agent.api import cluster, not_implemented
+from agent.api import cluster, not_implemented, usage
 from agent.api.archive import ArchiveHandlers
 from agent.api.attach_exec_logs import StreamHandlers
 from agent.api.build import BuildHandlers
@@ -72,5 +72,6 @@ def build(
     local = LocalNetworks(engine.networks, engine.registry, *subnet, clock)
     NetworkHandlers(local, cluster_networks).add_routes(router)
     NetworkConnectHandlers(engine, gateway).add_routes(router)
+    usage.add_routes(router, host.root)
     cluster.add_routes(router, gateway)
     return router

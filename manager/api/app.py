@@ -12,6 +12,7 @@ from manager.api.certificates import CertificateHandlers
 from manager.api.containers import ContainerHandlers
 from manager.api.events import EventHandlers
 from manager.api.ingress import IngressHandlers
+from manager.api.live.routes import LiveRoutes
 from manager.api.logs import LogHandlers
 from manager.api.networks import NetworkHandlers
 from manager.api.nodes import NodeHandlers
@@ -42,6 +43,7 @@ def cluster_api(backend: Backend) -> Router:
         PayloadHandlers(backend),
         NetworkHandlers(backend),
         AppHandlers(backend),
+        LiveRoutes(backend),
         CertificateHandlers(backend),
         IngressHandlers(backend),
         AuditHandlers(backend),

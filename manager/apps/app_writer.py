@@ -8,7 +8,6 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from manager.apps.images import image_registry
 from manager.apps.planner import ServiceStep, service_change
 from manager.apps.versions import ENGINE_API, stored_versions
 from manager.control.credentials import registry_auth_of, seal_registry_auth
@@ -18,6 +17,7 @@ from shoal.common.clock import Clock
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.apps import AppVersion, VersionState
 from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict
 from shoal.model.objects import Service
 

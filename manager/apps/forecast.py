@@ -45,7 +45,7 @@ def forecast(
             f"a dry run follows at most {MAX_TASKS} tasks, and this one has {tasks}; name"
             " fewer services"
         )
-    simulation = _Simulation(today, now, ids)
+    simulation = Simulation(today, now, ids)
     simulation.run([_without_pauses(today, change) for change in plan.all_changes])
     return (
         *(
@@ -67,7 +67,7 @@ def _without_pauses(view: Tables, change: Change) -> Change:
     return Update(replace(service, spec=replace(service.spec, update_config=config)))
 
 
-class _Simulation:
+class Simulation:
     """The control loop without a store, and agents that do at once what they are told."""
 
     def __init__(self, today: Tables, now: datetime, ids: IdSource) -> None:

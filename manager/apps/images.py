@@ -17,7 +17,7 @@ from manager.compose.app_spec import AppService
 from manager.view import View, managers_in, nodes_without_image_sharing
 from shoal.model.app_api import DeployRequest
 from shoal.model.apps import short_name
-from shoal.model.defaults import image_of
+from shoal.model.defaults import image_of, image_registry
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.json_names import SwarmJSON
@@ -220,14 +220,6 @@ def with_credentials(target: Target, logins: Mapping[str, RegistryAuth]) -> Targ
     services = target.app.services.items()
     headers = {name: _header(image_registry(one.spec), logins) for name, one in services}
     return replace(target, credentials=headers)
-
-
-def image_registry(spec: ServiceSpec) -> str:
-    """Return the registry of a service's image; empty for an image's id."""
-    try:
-        return parse_reference(image_of(spec)).domain
-    except InvalidArgument:
-        return ""
 
 
 def _header(registry: str, logins: Mapping[str, RegistryAuth]) -> str:

@@ -37,12 +37,16 @@ def app_status(view: View, app: str, host: NodeID) -> AppStatus:
     return AppStatus(
         name=app,
         version=current_number(view, app),
-        services=tuple(_service_status(view, service, host) for service in services),
+        services=tuple(
+            service_status(view, one, readiness_of(view, one), host) for one in services
+        ),
     )
 
 
-def _service_status(view: View, service: Service, host: NodeID) -> ServiceStatus:
-    tasks = readiness_of(view, service)
+def service_status(
+    view: View, service: Service, tasks: Readiness, host: NodeID
+) -> ServiceStatus:
+    """Return the status of one service, of an app or not."""
     state, message = _state(service, tasks)
     of_any_spec = 0 if is_job(service.spec) else count_tasks(view, service).running
     return ServiceStatus(

@@ -14,7 +14,7 @@ from shoal.model.ingress.certificates import (
     Source,
 )
 
-_WARN_BEFORE = timedelta(days=30)
+WARN_BEFORE = timedelta(days=30)
 
 
 def statuses(inventory: Inventory, now: datetime) -> list[CertificateStatus]:
@@ -60,7 +60,7 @@ def status_of(inventory: Inventory, name: str, now: datetime) -> CertificateStat
 def expiry_warning(certificate: Certificate, now: datetime) -> str:
     """Return a sentence if a user has to replace this certificate soon, else ""."""
     end = certificate.not_after
-    if certificate.source is Source.OWN and end - _WARN_BEFORE < now < end:
+    if certificate.source is Source.OWN and end - WARN_BEFORE < now < end:
         return f"it expires on {end:%Y-%m-%d}: add a new one before"
     return ""
 

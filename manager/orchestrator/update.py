@@ -81,7 +81,7 @@ def _rolls_back(service: Service) -> bool:
     return service.update_status is not None and service.update_status.state in _ROLLBACK
 
 
-def _rule_of(service: Service) -> UpdateRule:
+def rule_of(service: Service) -> UpdateRule:
     """Return the settings of the update or rollback that is in progress."""
     return update_rule(service.spec, rollback=_rolls_back(service))
 
@@ -91,7 +91,7 @@ def _starts_first(service: Service, slot_key: SlotKey) -> bool:
 
     On a global service both would need the same fixed host-mode port.
     """
-    if _rule_of(service).order is not UpdateOrder.START_FIRST:
+    if rule_of(service).order is not UpdateOrder.START_FIRST:
         return False
     return not (slot_key[1] and any(p.published_port for p in host_ports(service.spec)))
 
@@ -216,7 +216,7 @@ class _Step:
         self._progress: UpdateProgress = make.service.update
         self._status: UpdateStatus = make.service.update_status
         self._rollback = _rolls_back(self._service)
-        self._rule = _rule_of(self._service)
+        self._rule = rule_of(self._service)
         self._now = make.now
 
     def take(self, stored: Service | None) -> Decision:
@@ -296,13 +296,7 @@ class _Step:
         return settled, False
 
     def _due(self, slot: UpdatedSlot) -> datetime:
-        """Return the deadline of a slot's new task; it includes the old one's time to stop."""
-        task = self._make.view.task(slot.task)
-        if self._rule.strict or task is None:
-            return slot.begun_at + self._rule.deadline
-        before = self._make.view.task(task.replaces) if task.replaces is not None else None
-        since = max(slot.begun_at, _last_progress_at(task))
-        return since + self._rule.deadline + longest_stop_time((before or task).service_spec)
+        return _deadline(self._make.view, self._rule, slot)
 
     def _watch_duration(self) -> timedelta:
         return max(self._rule.delay, self._rule.monitor)
@@ -427,6 +421,23 @@ class _Step:
                 previous_spec_version=0,
             )
         return self._with_status(UpdateState.PAUSED, f"update paused {why}", self._progress)
+
+
+def next_deadline(view: View, service: Service) -> datetime | None:
+    """Return when the next new task of an update in progress is too late."""
+    slots = service.update.slots if service.update and _is_in_progress(service) else ()
+    rule = rule_of(service)
+    return min((_deadline(view, rule, s) for s in slots if s.settled_at is None), default=None)
+
+
+def _deadline(view: View, rule: UpdateRule, slot: UpdatedSlot) -> datetime:
+    """Return the deadline of a slot's new task; it includes the old one's time to stop."""
+    task = view.task(slot.task)
+    if rule.strict or task is None:
+        return slot.begun_at + rule.deadline
+    before = view.task(task.replaces) if task.replaces is not None else None
+    since = max(slot.begun_at, _last_progress_at(task))
+    return since + rule.deadline + longest_stop_time((before or task).service_spec)
 
 
 def _last_progress_at(task: Task) -> datetime:

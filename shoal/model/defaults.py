@@ -13,9 +13,11 @@ from typing import Any, get_args
 import msgspec
 
 from shoal.model import run_options, shoal_labels
+from shoal.model.errors import InvalidArgument
 from shoal.model.lifecycle_hooks import PRE_STOP
 from shoal.model.local_volumes import local_volumes
 from shoal.model.objects import Cluster, Endpoint
+from shoal.model.reference import parse_reference
 from shoal.model.spec.cluster import ClusterSpec, EncryptionConfig, InitRequest
 from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.spec.service import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
@@ -197,6 +199,14 @@ def image_of(spec: ServiceSpec) -> str:
     """Return the image of a service, as its spec names it."""
     container = spec.task_template.container_spec
     return container.image if container is not None else ""
+
+
+def image_registry(spec: ServiceSpec) -> str:
+    """Return the registry of a service's image; empty for an image's id."""
+    try:
+        return parse_reference(image_of(spec)).domain
+    except InvalidArgument:
+        return ""
 
 
 def secret_and_config_ids(spec: TaskSpec) -> frozenset[str]:

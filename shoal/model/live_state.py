@@ -1,8 +1,8 @@
 """The lines of `GET /shoal/v1/state`: the cluster as it is, then its changes.
 
 The first line has `Reset`, the cluster, the problems, and all nodes and services. Tasks follow
-in lines of their own, up to the first line with `Complete`. No line has environment variables,
-commands or the labels of services.
+in lines of their own, up to the first line with `Complete`, where `?follow=0` ends. No line has
+environment variables, commands or the labels of services.
 """
 
 from collections.abc import Mapping

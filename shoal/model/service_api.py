@@ -11,7 +11,13 @@ POST /shoal/v1/services/ID/preview     Source -> Preview; changes nothing
 GET  /shoal/v1/apps/APP/source         Source; `?version=N` for a kept version
 POST /shoal/v1/apps/APP/preview        Source -> Preview; changes nothing
 GET  /shoal/v1/apps/APP/versions/N/preview    the Preview of a rollback
+
+The first six need no version, and do the same to each service that `?also=` names.
 """
+
+import re
+from collections.abc import Container
+from itertools import count
 
 from shoal.model.app_api import PlannedChange
 from shoal.model.json_names import FullJSON, SwarmJSON
@@ -21,12 +27,21 @@ SERVICES_PATH = "/shoal/v1/services"
 
 
 class ServiceChange(SwarmJSON, frozen=True, kw_only=True):
-    """What to set; the rest of the spec stays. The login is for the image's registry."""
+    """What to set; the rest of the spec stays.
+
+    Amounts are written as in the flags of `docker service update`. The login is for the image's
+    registry, and `new_port` replaces the published `port`.
+    """
 
     replicas: int | None = None
     image: str | None = None
     username: str | None = None
     password: str | None = None
+    reserve_memory: str | None = None
+    reserve_cpu: str | None = None
+    limit_memory: str | None = None
+    port: int | None = None
+    new_port: str | None = None
 
 
 class SecretChange(SwarmJSON, frozen=True, kw_only=True):
@@ -34,6 +49,12 @@ class SecretChange(SwarmJSON, frozen=True, kw_only=True):
 
     name: str
     value: str
+
+
+def successor_name(secret: str, taken: Container[str]) -> str:
+    """Return the name of the secret that a `SecretChange` creates: `key-v2` for `key`."""
+    stem = re.sub(r"-v\d+$", "", secret)[:56]
+    return next(name for number in count(2) if (name := f"{stem}-v{number}") not in taken)
 
 
 class Source(FullJSON, frozen=True, kw_only=True):

@@ -19,6 +19,7 @@ from shoal.model.app_api import DeployRequest, RollbackRequest
 from shoal.model.container import ContainerConfig, ContainerCreate
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import CA_ROUTE, CERTIFICATES_ROUTE, OwnCertificate
+from shoal.model.service_api import SecretChange, ServiceChange
 from shoal.model.spec.cluster import ClusterSpec, InitRequest, UnlockRequest
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec
@@ -170,6 +171,21 @@ CLUSTER = (
     _post(access.DASHBOARD_PATH, body={"user": "nosuch"}),
     _delete(access.DASHBOARD_PATH, access.DASHBOARD_PATH),
     _post(access.TUNNEL_PATH),
+    _get("/shoal/v1/problems"),
+    _get("/shoal/v1/state", "/shoal/v1/state?follow=0"),
+    *(
+        _post(
+            f"/shoal/v1/services/{{id}}/{verb}",
+            f"/shoal/v1/services/nosuch/{verb}",
+            model=model,
+            body=body,
+        )
+        for verb, model, body in (
+            *((verb, None, None) for verb in ("pause", "resume", "rollback", "restart")),
+            ("change", ServiceChange, {"Replicas": 1}),
+            ("secret", SecretChange, {"Name": "a", "Value": "b"}),
+        )
+    ),
     _get("/nodes", filters=True),
     _get("/nodes/{id}", "/nodes/nosuch"),
     _delete("/nodes/{id}", "/nodes/nosuch"),
@@ -233,6 +249,7 @@ HOST = (
     *(Entry(route=f"{method} /_ping", path="/_ping") for method in ("GET", "HEAD")),
     _get("/version"),
     _get("/info"),
+    _get("/shoal/usage"),
     _get("/system/df", query=("type",)),
     _post("/auth", body={}),
     _get("/events", "/events?until=1", query=("since",), filters=True),

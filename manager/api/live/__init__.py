@@ -1,0 +1,1 @@
+"""The routes behind the dashboard: problems, live state, forecasts, inventory and edits."""

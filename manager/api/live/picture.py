@@ -1,0 +1,107 @@
+"""The cluster as the open pages have it, and the lines that bring them up to date."""
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TypeVar
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from manager.api.backend import Backend
+from manager.api.live.rows import node_row, service_row, task_row
+from manager.api.live.watch import ProblemWatch
+from manager.orchestrator.slots import OutdatedTasks
+from manager.problems.standing import Standing
+from shoal import __version__
+from shoal.model.ids import ServiceID
+from shoal.model.live_state import ClusterRow, NodeRow, ServiceRow, StateChange, TaskRow
+from shoal.model.problems import Problem
+
+Row = TypeVar("Row")
+_TASKS_IN_A_LINE = 500
+
+
+class _ServiceRows(Struct, frozen=True):
+    standing: Standing
+    service: ServiceRow
+    tasks: Mapping[str, TaskRow]
+
+
+class Picture(Struct, frozen=True, kw_only=True):
+    """All rows at one moment. Pictures share the rows of services that have not changed."""
+
+    cluster: ClusterRow | None = None
+    problems: tuple[Problem, ...] | None = None
+    nodes: Mapping[str, NodeRow] = field(default_factory=dict)
+    services: Mapping[ServiceID, _ServiceRows] = field(default_factory=dict)
+
+
+async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> Picture:
+    """Return the cluster as it is now."""
+    view, me = backend.operations.memory, backend.operations.me
+    problems, services = await watch.look(), {}
+    for identity, standing in watch.standings.items():
+        rows = last.services.get(identity)
+        if rows is None or rows.standing is not standing:
+            outdated = OutdatedTasks(view, standing.service)
+            tasks = (task_row(task, outdated) for task in view.tasks_of_service(identity))
+            row = service_row(view, standing, me)
+            rows = _ServiceRows(standing, row, {task.id: task for task in tasks})
+            await asyncio.sleep(0)  # a large cluster takes longer than others may wait
+        services[identity] = rows
+    cluster, has_quorum = view.cluster(), watch.lost_quorum_at is None
+    return Picture(
+        cluster=ClusterRow(
+            id=cluster.id if cluster else "",
+            manager=me,
+            leader=(backend.leader() or "") if has_quorum else "",
+            quorum=has_quorum,
+            known_at=watch.lost_quorum_at,
+            release=__version__,
+        ),
+        problems=problems,
+        nodes={n.id: node_row(view, n, watch.hosts.usages.get(n.id)) for n in view.nodes()},
+        services=services,
+    )
+
+
+def difference(old: Picture, new: Picture) -> StateChange:
+    """Return what a page with the old picture lacks."""
+    before = [one for key, one in old.services.items() if new.services.get(key) is not one]
+    after = [one for key, one in new.services.items() if old.services.get(key) is not one]
+    nodes, gone_nodes = _compare(old.nodes, new.nodes)
+    services, gone_services = _compare(_services(before), _services(after))
+    tasks, gone_tasks = _compare(_tasks(before), _tasks(after))
+    return StateChange(
+        cluster=new.cluster if new.cluster != old.cluster else None,
+        problems=new.problems if new.problems != old.problems else None,
+        nodes=nodes,
+        services=services,
+        tasks=tasks,
+        removed=(*gone_nodes, *gone_services, *gone_tasks),
+    )
+
+
+def snapshot(picture: Picture) -> Iterator[StateChange]:
+    """Yield the lines for a new page; the first screen needs only the first."""
+    whole = difference(Picture(), picture)
+    yield replace(whole, reset=True, tasks=())
+    for start in range(0, len(whole.tasks), _TASKS_IN_A_LINE):
+        yield StateChange(tasks=whole.tasks[start : start + _TASKS_IN_A_LINE])
+    yield StateChange(complete=True)
+
+
+def _services(rows: Sequence[_ServiceRows]) -> dict[str, ServiceRow]:
+    return {one.service.id: one.service for one in rows}
+
+
+def _tasks(rows: Sequence[_ServiceRows]) -> dict[str, TaskRow]:
+    return {key: task for one in rows for key, task in one.tasks.items()}
+
+
+def _compare(
+    old: Mapping[str, Row], new: Mapping[str, Row]
+) -> tuple[tuple[Row, ...], list[str]]:
+    """Return the rows that are new or have changed, and the ids of those that are gone."""
+    changed = tuple(row for key, row in new.items() if old.get(key) != row)
+    return changed, [key for key in old if key not in new]

@@ -1,0 +1,49 @@
+"""The table of these routes. Their code is loaded at the first request, to save memory."""
+
+import asyncio
+from functools import partial
+from importlib import import_module
+
+from aiohttp import web
+
+from manager.api.backend import Backend
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Handler, Router
+
+_ROUTES = {
+    "state.StateHandlers": (
+        ("GET", "/problems", "problems"),
+        ("GET", "/state", "state"),
+    ),
+    "service_changes.ChangeHandlers": (
+        ("POST", "/services/{id}/pause", "pause"),
+        ("POST", "/services/{id}/resume", "resume"),
+        ("POST", "/services/{id}/rollback", "rollback"),
+        ("POST", "/services/{id}/restart", "restart"),
+        ("POST", "/services/{id}/change", "change"),
+        ("POST", "/services/{id}/secret", "secret"),
+    ),
+}
+
+
+class LiveRoutes:
+    """Makes each class of handlers when it is first needed."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._handlers: dict[str, object] = {}
+
+    def add_to(self, router: Router) -> None:
+        """Add the routes."""
+        for owner, routes in _ROUTES.items():
+            for method, path, name in routes:
+                serve = partial(self._serve, owner, name)
+                router.add(method, f"/shoal/v1{path}", serve, stream=method == "GET")
+
+    async def _serve(self, owner: str, name: str, call: Call) -> web.StreamResponse:
+        if owner not in self._handlers:
+            file, _, kind = owner.partition(".")
+            module = await asyncio.to_thread(import_module, f"{__package__}.{file}")
+            self._handlers.setdefault(owner, getattr(module, kind)(self._backend))
+        handler: Handler = getattr(self._handlers[owner], name)
+        return await handler(call)

@@ -1,0 +1,107 @@
+"""Converts nodes, services and tasks into the rows of the live state. Pure."""
+
+from manager.apps.readiness import update_state
+from manager.apps.status import service_status
+from manager.orchestrator.slots import OutdatedTasks, name_of
+from manager.orchestrator.update import next_deadline, rule_of
+from manager.problems.quorum import is_lost
+from manager.problems.standing import Standing, exit_code_of
+from manager.serving import is_down
+from manager.view import View
+from shoal.model.apps import app_of
+from shoal.model.defaults import is_job, mode_of
+from shoal.model.host_usage import HostUsage
+from shoal.model.ids import NodeID
+from shoal.model.live_state import NodeRow, RolloutRow, ServiceRow, TaskRow
+from shoal.model.objects import Node, NodeDescription, Task
+from shoal.model.states import NodeState
+
+_STEPS = 200
+"""What is used counts in so many steps of the whole, or a row would change all the time."""
+
+
+def node_row(view: View, node: Node, usage: HostUsage | None) -> NodeRow:
+    described, totals = node.description or NodeDescription(), view.totals(node.id)
+    usage = usage if usage and not is_lost(node) else HostUsage()
+    memory = described.resources.memory_bytes
+    return NodeRow(
+        id=node.id,
+        name=name_of(node),
+        address=node.addr or node.joined_from,
+        role=node.spec.role,
+        state=NodeState.DISCONNECTED if is_lost(node) and not is_down(node) else node.state,
+        availability=node.spec.availability,
+        message=node.message,
+        platform=f"{described.platform.os}/{described.platform.architecture}".strip("/"),
+        release=described.engine.engine_version,
+        labels=node.spec.labels,
+        tasks=totals.tasks,
+        nano_cpus=described.resources.nano_cpus,
+        reserved_nano_cpus=totals.nano_cpus,
+        memory_bytes=memory,
+        reserved_memory_bytes=totals.memory_bytes,
+        used_memory_bytes=_rounded(usage.used_memory_bytes, memory),
+        disk_bytes=usage.disk_bytes,
+        used_disk_bytes=_rounded(usage.disk_bytes - usage.free_disk_bytes, usage.disk_bytes),
+    )
+
+
+def _rounded(used: int, total: int) -> int:
+    return round(_STEPS * used / total) * total // _STEPS if total else 0
+
+
+def service_row(view: View, standing: Standing, host: NodeID) -> ServiceRow:
+    service, tasks = standing.service, standing.tasks
+    status = service_status(view, service, tasks, host)
+    return ServiceRow(
+        id=service.id,
+        name=service.spec.name,
+        app=app_of(service.spec.labels),
+        image=status.image,
+        mode=mode_of(service.spec),
+        state=status.state,
+        message=status.message,
+        running=tasks.ready if is_job(service.spec) else max(tasks.ready, standing.serving),
+        desired=status.desired,
+        urls=status.urls,
+        ports=status.ports,
+        version=service.version,
+        updated_at=service.updated_at,
+        can_roll_back=service.previous_spec is not None,
+        rollout=_rollout(view, standing),
+    )
+
+
+def _rollout(view: View, standing: Standing) -> RolloutRow | None:
+    service, tasks = standing.service, standing.tasks
+    if (status := service.update_status) is None or update_state(service) is None:
+        return None
+    return RolloutRow(
+        state=status.state,
+        message=status.message,
+        started_at=status.started_at,
+        completed_at=status.completed_at,
+        old=max(standing.serving - len(tasks.running), 0),
+        new=len(tasks.running),
+        starting=len(tasks.coming),
+        failed=len(service.update.failed) if service.update else 0,
+        deadline=next_deadline(view, service),
+        failure_action=rule_of(service).failure_action,
+    )
+
+
+def task_row(task: Task, outdated: OutdatedTasks) -> TaskRow:
+    status = task.status
+    return TaskRow(
+        id=task.id,
+        service_id=task.service_id,
+        slot=task.slot,
+        node_id=task.node_id or "",
+        state=status.state.api_name,
+        desired_state=task.desired_state.api_name,
+        error=status.err,
+        exit_code=exit_code_of(task),
+        container_id=status.container.container_id if status.container else "",
+        since=status.timestamp,
+        old=outdated.includes(task),
+    )

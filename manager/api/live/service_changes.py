@@ -1,0 +1,58 @@
+"""`/shoal/v1/services/ID/VERB`: HTTP handlers over `manager.editing.single_changes`."""
+
+from functools import partial
+
+from aiohttp import web
+
+from manager.api.backend import Backend
+from manager.apps.recorder import VersionRecorder
+from manager.control.lookup import find_service
+from manager.editing.single_changes import Decide, SingleChanges
+from shoal.common.engine_http.call import Call
+from shoal.model.changes import Group
+from shoal.model.ids import ServiceID
+from shoal.model.service_api import SecretChange, ServiceChange
+
+
+class ChangeHandlers:
+    """The handlers of single changes."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._operations = backend.operations
+        self._clock = backend.clock
+        self._changes = SingleChanges(backend.operations, backend.clock)
+
+    async def pause(self, call: Call) -> web.StreamResponse:
+        return await self._write(call, self._changes.pause, "paused")
+
+    async def resume(self, call: Call) -> web.StreamResponse:
+        return await self._write(call, self._changes.resume, "resumed")
+
+    async def rollback(self, call: Call) -> web.StreamResponse:
+        return await self._write(call, self._changes.rollback, "rolled back")
+
+    async def restart(self, call: Call) -> web.StreamResponse:
+        return await self._write(call, self._changes.restart, "restarted")
+
+    async def change(self, call: Call) -> web.StreamResponse:
+        change = partial(self._changes.change, await call.body(ServiceChange))
+        return await self._write(call, change, "updated")
+
+    async def secret(self, call: Call) -> web.StreamResponse:
+        change = partial(self._changes.secret, await call.body(SecretChange))
+        return await self._write(call, change, "given a new secret")
+
+    async def _write(self, call: Call, change: Decide, done: str) -> web.StreamResponse:
+        view = self._operations.memory
+
+        def decide(identity: ServiceID) -> tuple[Group, None]:
+            service = find_service(view, identity)
+            return Group(tuple(change(service)), f"service {service.spec.name} {done}"), None
+
+        await self._operations.barrier.wait()
+        named = (find_service(view, one) for one in (call.parts["id"], *call.texts("also")))
+        versions = VersionRecorder(self._operations, self._clock)
+        for service in {one.id: one for one in named}.values():
+            await versions.before_write(service.spec)
+            await self._operations.writer.write(partial(decide, service.id))
+        return call.empty(204)

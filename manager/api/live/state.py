@@ -1,0 +1,121 @@
+"""`/shoal/v1/problems` and `/shoal/v1/state`.
+
+The request of one open page computes and encodes the changes for all of them. When it ends the
+next takes over, and after the last nothing runs and nothing is kept.
+"""
+
+import asyncio
+import time
+from contextlib import suppress
+
+import msgspec
+from aiohttp import web
+
+from manager.api.backend import Backend
+from manager.api.live.picture import Picture, difference, snapshot, take_picture
+from manager.api.live.watch import ProblemWatch
+from shoal.common.broadcast import Broadcast, Relist
+from shoal.common.engine_http.call import Call, Stream
+from shoal.model.live_state import KEEP_ALIVE_SECONDS, StateChange
+from shoal.model.objects import Object
+
+_LOOK_SECONDS = 1.0
+"""Disks fill and tasks become late without a change in the store."""
+_SHORTEST_PAUSE, _LONGEST_PAUSE = 0.2, 2.0
+_SHARE_OF_A_CORE = 0.01
+_FIRST_ANSWERS_SECONDS = 0.3
+_QUEUED_LINES = 32
+
+
+class StateHandlers:
+    """The handlers of problems and of the live state."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._feed: _Feed | None = None
+
+    async def problems(self, call: Call) -> web.StreamResponse:
+        return call.json(await _new_watch(self._backend).current())
+
+    async def state(self, call: Call) -> web.StreamResponse:
+        stream = await call.stream("application/json")
+        feed = self._feed = self._feed or _Feed(self._backend)
+        feed.pages += 1
+        try:
+            async with asyncio.TaskGroup() as group:
+                computing = group.create_task(feed.compute(), name="live state")
+                with suppress(ConnectionError):  # the page was closed
+                    await feed.send(stream, follow=call.flag("follow", default=True))
+                computing.cancel()
+        finally:
+            feed.pages -= 1
+            if not feed.pages:
+                self._feed = None
+        return stream.response
+
+
+def _new_watch(backend: Backend) -> ProblemWatch:
+    return ProblemWatch(backend.operations, backend.agents, backend.clock)
+
+
+class _Feed:
+    """What the open pages share."""
+
+    def __init__(self, backend: Backend) -> None:
+        self.pages = 0
+        self._backend = backend
+        self._watch = _new_watch(backend)
+        self._picture = Picture()
+        self._has_picture = asyncio.Event()
+        self._lines: Broadcast[bytes] = Broadcast()
+        self._sent_at = 0.0
+        self._turn = asyncio.Lock()  # held by the request that computes
+
+    async def send(self, stream: Stream, *, follow: bool) -> None:
+        """Write the state and its changes; a page that falls behind gets the state anew."""
+        await self._has_picture.wait()
+        while True:
+            with self._lines.subscribe(_QUEUED_LINES) as lines:
+                for change in snapshot(self._picture):
+                    await stream.json(change)
+                if not follow:
+                    return
+                async for line in lines:
+                    if isinstance(line, Relist):
+                        break
+                    await stream.write(line)
+
+    async def compute(self) -> None:
+        """Wait for this request's turn, then publish changes until cancelled."""
+        async with self._turn, asyncio.TaskGroup() as group:
+            group.create_task(self._watch.follow(), name="quorum and hosts")
+            # The first screen should not say that all is well before the disks are known.
+            await _wait(self._watch.hosts.have_answered, _FIRST_ANSWERS_SECONDS)
+            with self._backend.operations.memory.woken_by(Object) as woken:
+                while True:
+                    woken.clear()
+                    begun = time.thread_time()
+                    await self._publish()
+                    pause = (time.thread_time() - begun) / _SHARE_OF_A_CORE
+                    pause = min(max(pause, _SHORTEST_PAUSE), _LONGEST_PAUSE)
+                    await asyncio.sleep(pause)
+                    await _wait(woken, _LOOK_SECONDS - pause)
+
+    async def _publish(self) -> None:
+        old, now = self._picture, self._backend.clock.monotonic()
+        self._picture = await take_picture(self._backend, self._watch, old)
+        if self._has_picture.is_set():
+            change = difference(old, self._picture)
+            if (
+                change != StateChange()
+                or now - self._sent_at >= KEEP_ALIVE_SECONDS - _LOOK_SECONDS
+            ):
+                self._lines.publish(msgspec.json.encode(change) + b"\n")
+                self._sent_at = now
+        self._has_picture.set()
+
+
+async def _wait(event: asyncio.Event, seconds: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()

@@ -1,0 +1,139 @@
+"""Gathers what a diagnosis needs, for the dashboard and for alerts; only when asked."""
+
+import asyncio
+import math
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+
+from manager.api.backend import AgentConnector
+from manager.api.live.host_usages import HostUsages
+from manager.api.live.task_outputs import TaskOutputs
+from manager.control.operations import Operations
+from manager.ingress.proxy_service import active_settings
+from manager.ingress.status import ingress_status
+from manager.problems.diagnosis import diagnose
+from manager.problems.facts import Facts
+from manager.problems.standing import Standing, standing_of
+from shoal.common.clock import Clock
+from shoal.model.errors import Unavailable
+from shoal.model.ids import ServiceID
+from shoal.model.ingress.api import RouteProblem
+from shoal.model.ingress.certificates import CertificateStatus
+from shoal.model.problems import Problem
+
+_QUORUM_SECONDS = 1.5
+_USAGE_SECONDS = 30.0
+"""`current` asks the hosts about their disks at most so often."""
+_INGRESS_SECONDS, _QUIET_INGRESS_SECONDS = 3.0, 60.0
+
+
+class ProblemWatch:
+    """Keeps what has not changed since the last look."""
+
+    def __init__(self, operations: Operations, agents: AgentConnector, clock: Clock) -> None:
+        self._operations = operations
+        self._view = operations.memory
+        self._clock = clock
+        self._outputs = TaskOutputs(agents, clock)
+        # Held during a look, so that a second caller finds the work done.
+        self._looking = asyncio.Lock()
+        self._sources: dict[ServiceID, object] = {}
+        self._surroundings: object = None
+        self._revision = self._ingress_revision = -1
+        self._asked_at = self._ingress_at = -math.inf
+        self._suspects: Sequence[Standing] = ()
+        self._certificates: Sequence[CertificateStatus] = ()
+        self._routes: Sequence[RouteProblem] = ()
+        self._confirmed_at: datetime | None = None
+        self.hosts = HostUsages(self._view, agents)
+        self.standings: Mapping[ServiceID, Standing] = {}
+        self.lost_quorum_at: datetime | None = None
+
+    async def current(self) -> tuple[Problem, ...]:
+        """Ask the store and the hosts, and return the problems."""
+        had_quorum = self.lost_quorum_at is None
+        await self._check_quorum()
+        now = self._clock.monotonic()
+        if now - self._asked_at >= _USAGE_SECONDS or (had_quorum and self.lost_quorum_at):
+            await self.hosts.ask()
+            self._asked_at = now
+        return await self.look()
+
+    async def follow(self) -> None:
+        """Keep up with the store's quorum and the hosts, for `look`, until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self.hosts.follow(), name="host usages")
+            while True:
+                await self._check_quorum()
+                await asyncio.sleep(_QUORUM_SECONDS)
+
+    async def _check_quorum(self) -> None:
+        asked_at = self._clock.now()
+        try:
+            await self._operations.barrier.wait()
+        except Unavailable:
+            self.lost_quorum_at = self.lost_quorum_at or self._last_known(asked_at)
+        else:
+            self.lost_quorum_at, self._confirmed_at = None, asked_at
+
+    def _last_known(self, now: datetime) -> datetime:
+        """Nobody may have watched when the quorum went; the last change was made before."""
+        times = [one.updated_at for one in (*self._view.nodes(), *self._view.services())]
+        times += [task.status.timestamp for task in self._view.tasks()]
+        times += [self._confirmed_at] if self._confirmed_at else []
+        return min(max(times, default=now), now)
+
+    async def look(self) -> tuple[Problem, ...]:
+        """Return the problems, with what is known of the quorum and the hosts."""
+        async with self._looking:
+            await self._update_standings()
+            self._update_ingress()
+            now = self.lost_quorum_at or self._clock.now()
+            witnesses = (one.witness(now) for one in self._suspects)
+            await self._outputs.fetch(
+                [task for task in witnesses if task and task.node_id not in self.hosts.silent]
+            )
+            facts = Facts(
+                now=now,
+                quorum=self.lost_quorum_at is None,
+                silent=frozenset(self.hosts.silent),
+                usages=self.hosts.usages,
+                stores=self._view.store_usages,
+                outputs=self._outputs.known,
+                certificates=self._certificates,
+                routes=self._routes,
+            )
+            return diagnose(self._view, self._suspects, facts)
+
+    async def _update_standings(self) -> None:
+        view, revision = self._view, self._view.revision
+        if revision == self._revision:
+            return
+        nodes = [
+            (n.id, n.state, n.spec, n.lost_since, n.addr, n.description) for n in view.nodes()
+        ]
+        surroundings = nodes, active_settings(view)
+        known = self._sources if surroundings == self._surroundings else {}
+        standings: dict[ServiceID, Standing] = {}
+        sources: dict[ServiceID, object] = {}
+        for service in filter(None, map(view.service, [one.id for one in view.services()])):
+            sources[service.id] = service, tuple(view.tasks_of_service(service.id))
+            if sources[service.id] == known.get(service.id):
+                standings[service.id] = self.standings[service.id]
+            else:
+                standings[service.id] = standing_of(view, service)
+                await asyncio.sleep(0)  # a large cluster takes longer than others may wait
+        self.standings, self._sources = standings, sources
+        self._revision, self._surroundings = revision, surroundings
+        self._suspects = [one for one in standings.values() if not one.is_calm]
+
+    def _update_ingress(self) -> None:
+        is_quiet, now = self._view.revision == self._ingress_revision, self._clock.monotonic()
+        if active_settings(self._view) is None:
+            self._certificates = self._routes = ()
+        elif now - self._ingress_at >= (
+            _QUIET_INGRESS_SECONDS if is_quiet else _INGRESS_SECONDS
+        ):
+            self._certificates = self._operations.certificates.statuses()
+            self._routes = ingress_status(self._view).problems
+            self._ingress_revision, self._ingress_at = self._view.revision, now

@@ -1,0 +1,38 @@
+"""What a diagnosis needs to know beside the stored objects."""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+
+from msgspec import Struct, field
+
+from shoal.model.host_usage import HostUsage
+from shoal.model.ids import NodeID, TaskID
+from shoal.model.ingress.api import RouteProblem
+from shoal.model.ingress.certificates import CertificateStatus
+from shoal.model.store_usage import StoreUsage
+
+
+class TaskOutput(Struct, frozen=True, kw_only=True):
+    """What a task's host knows of it.
+
+    Attributes:
+        health: how its last health check has failed; empty if it has not.
+        is_failing: that failure counts, because the start period is over.
+    """
+
+    logs: tuple[str, ...] = ()
+    health: str = ""
+    is_failing: bool = False
+
+
+class Facts(Struct, frozen=True, kw_only=True):
+    """Without a `quorum`, `now` is when there last was one. `silent` hosts do not answer."""
+
+    now: datetime
+    quorum: bool = True
+    silent: frozenset[NodeID] = frozenset()
+    usages: Mapping[NodeID, HostUsage] = field(default_factory=dict)
+    stores: Mapping[NodeID, StoreUsage] = field(default_factory=dict)
+    outputs: Mapping[TaskID, TaskOutput] = field(default_factory=dict)
+    certificates: Sequence[CertificateStatus] = ()
+    routes: Sequence[RouteProblem] = ()

@@ -1,0 +1,47 @@
+"""How many managers answer, and how many have to."""
+
+from collections.abc import Container
+
+from msgspec import Struct
+
+from manager.view import View
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.states import NodeState
+
+
+class Quorum(Struct, frozen=True):
+    """The members of the store."""
+
+    managers: int
+    reachable: int
+
+    @property
+    def needed(self) -> int:
+        return self.managers // 2 + 1
+
+    @property
+    def spare(self) -> int:
+        """How many more may be lost; negative without a quorum."""
+        return self.reachable - self.needed
+
+    @property
+    def sentence(self) -> str:
+        count = f"That leaves {self.reachable} of {self.managers} managers"
+        if self.spare > 0:
+            return f"{count}, and the cluster needs {self.needed}"
+        when = "" if self.spare else "if one more is lost, "
+        return f"{count}: {when}nothing can be changed and no task is replaced"
+
+
+def is_lost(node: Node) -> bool:
+    """Whether the node is down, or will be unless it connects again."""
+    return node.state is NodeState.DOWN or (
+        node.lost_since is not None and not node.is_connected
+    )
+
+
+def quorum_of(view: View, without: Container[NodeID] = ()) -> Quorum:
+    """Count the managers; those of `without` count as lost."""
+    managers = [node for node in view.nodes() if node.manager is not None]
+    return Quorum(len(managers), sum(not (is_lost(n) or n.id in without) for n in managers))

@@ -1,0 +1,25 @@
+"""Pieces of the sentences in problems."""
+
+from collections.abc import Iterable
+
+_NAMED = 3
+
+
+def listed(names: Iterable[str]) -> str:
+    """Return `a, b and c`; of many names only the first."""
+    words = list(names)
+    if len(words) > _NAMED + 1:
+        words[_NAMED:] = [f"{len(words) - _NAMED} more"]
+    return " and ".join(filter(None, (", ".join(words[:-1]), *words[-1:])))
+
+
+def sentences(*parts: str) -> str:
+    """Join the parts that are not empty, each with a full stop."""
+    return " ".join(f"{part.rstrip('. ')}." for part in parts if part)
+
+
+def size(count: int) -> str:
+    """Return a number of bytes for people."""
+    if count < 1 << 30:
+        return f"{count >> 20} MiB"
+    return f"{count / (1 << 30):.1f}".removesuffix(".0") + " GiB"
