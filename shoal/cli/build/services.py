@@ -16,8 +16,8 @@ from shoal.cli.build.image_build import ImageBuild
 from shoal.cli.build.settings import BuildSettings, build_settings
 from shoal.cli.client.api import Client
 from shoal.cli.client.docker_config import DockerConfig
-from shoal.cli.compose.key_paths import WrongValue
 from shoal.cli.compose.project import Project
+from shoal.model.compose.key_paths import WrongValue
 from shoal.model.errors import InvalidArgument
 
 

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from shoal.cli.compose.file_paths import Directories
 from shoal.cli.compose.file_reader import FileReader, default_env_files
-from shoal.cli.compose.key_paths import (
+from shoal.cli.compose.merging import merge_documents
+from shoal.model.compose.key_paths import (
     KeyPath,
     WrongValue,
     check_keys,
@@ -22,9 +23,8 @@ from shoal.cli.compose.key_paths import (
     errors_at,
     format_path,
 )
-from shoal.cli.compose.long_form import LONG_FORM, RESOURCE_KINDS
-from shoal.cli.compose.merging import merge_documents
-from shoal.cli.compose.yaml_documents import YamlDocument
+from shoal.model.compose.long_form import LONG_FORM, RESOURCE_KINDS
+from shoal.model.compose.yaml_documents import YamlDocument
 
 _MAX_CHAIN, _MAX_INCLUDES = 32, 500
 _INCLUDED_KINDS = ("services", "models", *RESOURCE_KINDS)

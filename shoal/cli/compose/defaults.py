@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from shoal.cli.compose.file_paths import SERVICE_PREFIX
-from shoal.cli.compose.short_syntax import dependency
+from shoal.model.compose.short_syntax import dependency
 
 _NAMESPACES = ("network_mode", "ipc", "pid", "uts", "cgroup")
 

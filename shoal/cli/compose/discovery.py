@@ -7,11 +7,11 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.cli.compose import values
 from shoal.cli.compose.file_paths import is_remote
 from shoal.cli.compose.file_reader import FileReader, default_env_files
-from shoal.cli.compose.key_paths import errors_at
 from shoal.cli.compose.project import STDIN, ProjectOptions
+from shoal.model.compose import values
+from shoal.model.compose.key_paths import errors_at
 from shoal.model.errors import InvalidArgument
 from shoal.model.numbers import parse_bool
 

@@ -7,7 +7,7 @@ import re
 from collections import ChainMap
 from collections.abc import Callable, Mapping
 
-from shoal.cli.compose.interpolation import Interpolator
+from shoal.model.compose.interpolation import Interpolator
 from shoal.model.errors import InvalidArgument
 
 _SKIPPED = re.compile(r"(?:\s|#.*)*+")

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from shoal.cli.compose.key_paths import Convert, Rules
+from shoal.model.compose.key_paths import Convert, Rules
 
 SERVICE_PREFIX = "service:"
 

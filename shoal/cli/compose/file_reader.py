@@ -5,10 +5,10 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from shoal.cli.compose.dotenv import parse_dotenv
-from shoal.cli.compose.interpolation import Interpolator
-from shoal.cli.compose.key_paths import WrongValue
 from shoal.cli.compose.project import STDIN
-from shoal.cli.compose.yaml_documents import YamlDocument, parse_documents
+from shoal.model.compose.interpolation import Interpolator
+from shoal.model.compose.key_paths import WrongValue
+from shoal.model.compose.yaml_documents import YamlDocument, parse_documents
 from shoal.model.errors import InvalidArgument
 from shoal.model.text_encoding import decode_text
 

@@ -5,10 +5,10 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from shoal.cli.compose import short_syntax
 from shoal.cli.compose.defaults import used_resources, with_defaults
 from shoal.cli.compose.discovery import Discovered
 from shoal.cli.compose.project import Project
+from shoal.model.compose import short_syntax
 from shoal.model.errors import NotFound
 
 SERVICE = "web"

@@ -7,10 +7,10 @@ from shoal.cli.compose.defaults import used_resources, with_defaults
 from shoal.cli.compose.discovery import Discovered, discover, split_list
 from shoal.cli.compose.file_reader import FileReader
 from shoal.cli.compose.implied_project import implied_project
-from shoal.cli.compose.long_form import RESOURCE_KINDS
 from shoal.cli.compose.profiles import active_services
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.cli.compose.referenced_files import files_for_manager, with_env_and_label_files
+from shoal.model.compose.long_form import RESOURCE_KINDS
 from shoal.model.errors import InvalidArgument
 
 

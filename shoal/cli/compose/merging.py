@@ -8,7 +8,7 @@ import posixpath
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from shoal.cli.compose.key_paths import KeyPath, Rules
+from shoal.model.compose.key_paths import KeyPath, Rules
 
 _LISTS_WITHOUT_REPEATS = (
     *("cap_add", "cap_drop", "dns", "dns_opt", "dns_search", "expose", "extra_hosts", "links"),

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from shoal.cli.compose.key_paths import WrongValue
+from shoal.model.compose.key_paths import WrongValue
 from shoal.model.errors import InvalidArgument, NotFound
 
 

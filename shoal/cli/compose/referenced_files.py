@@ -7,7 +7,7 @@ from typing import Any
 
 from shoal.cli.compose.dotenv import parse_raw
 from shoal.cli.compose.file_reader import FileReader, read_file
-from shoal.cli.compose.key_paths import KeyPath, WrongValue, check_keys, errors_at
+from shoal.model.compose.key_paths import KeyPath, WrongValue, check_keys, errors_at
 
 _SECCOMP_FILE = re.compile(r"seccomp[=:](?!unconfined$|builtin$|\{)(.+)")
 

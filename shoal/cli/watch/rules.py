@@ -10,9 +10,9 @@ import msgspec
 from shoal.cli.build.file_listing import FileFilter
 from shoal.cli.build.local_inputs import ignored_files
 from shoal.cli.build.settings import build_settings
-from shoal.cli.compose.key_paths import check_keys, errors_at
 from shoal.cli.compose.project import Project
 from shoal.cli.watch.snapshots import Snapshot, take_snapshot
+from shoal.model.compose.key_paths import check_keys, errors_at
 from shoal.model.errors import InvalidArgument
 
 REBUILD, RESTART = "rebuild", "restart"

@@ -6,8 +6,8 @@ An element that is not listed has only one form, or is unknown, and stays as it 
 from collections.abc import Mapping
 from typing import Any
 
-from shoal.cli.compose import short_syntax, values
-from shoal.cli.compose.key_paths import Convert, Rules
+from shoal.model.compose import short_syntax, values
+from shoal.model.compose.key_paths import Convert, Rules
 
 RESOURCE_KINDS = ("networks", "volumes", "secrets", "configs")
 

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from shoal.cli.compose.key_paths import KeyPath, errors_at
+from shoal.model.compose.key_paths import KeyPath, errors_at
 
 _NAME = "[A-Za-z_][A-Za-z0-9_]*"
 _REFERENCE = re.compile(

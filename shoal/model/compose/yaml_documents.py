@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import yaml
 
-from shoal.cli.compose.key_paths import KeyPath
+from shoal.model.compose.key_paths import KeyPath
 from shoal.model.errors import InvalidArgument
 from shoal.model.text_encoding import no_break_space_hint
 

@@ -7,8 +7,8 @@ import re
 from ipaddress import ip_address
 from typing import Any
 
-from shoal.cli.compose import values
-from shoal.cli.compose.key_paths import Convert, WithWarning
+from shoal.model.compose import values
+from shoal.model.compose.key_paths import Convert, WithWarning
 from shoal.model.numbers import parse_integer_in_range
 
 _PORT_FORM = "write [[ADDRESS:]PUBLISHED:]TARGET[/tcp|udp|sctp], with ports up to 65535"
