@@ -24,6 +24,7 @@ import structlog
 
 from agent.api import app
 from agent.api.cluster import ClusterGateway
+from agent.api.observability import observe_host
 from agent.api.read_only_socket import ReadOnlyApi
 from agent.api.system import HostInfo
 from agent.audit.host_log import HostLog
@@ -180,6 +181,7 @@ async def _serve(
         "network endpoints": endpoints.run(engine.network_endpoints),
         "API for managers": ManagersApi(membership, server, config.host).run(),
         "image garbage collection": _garbage_collector(config, images, engine, builds).run(),
+        **observe_host(config, engine, gateway, router, clock),
     }
     running = _start_background(coroutines, background, stack)
     await _open_sockets(server, config, ListeningSockets(supervisor, kept), stack)

@@ -242,5 +242,10 @@ class Manager:
 
         agents = AgentConnections(manager.memory, manager.current, self._config.agent_port)
         return Backend(
-            operations, lambda: manager.memory.leader, agents, AgentLeaves(), self._clock
+            operations,
+            lambda: manager.memory.leader,
+            agents,
+            AgentLeaves(),
+            self._clock,
+            manager.loop_statistics,
         )

@@ -37,6 +37,7 @@ from manager.dispatcher.sessions import Sessions
 from manager.dispatcher.status import StatusWriter
 from manager.leader import LeaderDuties, Leadership
 from manager.loops.loop import ControlLoop
+from manager.loops.statistics import LoopStatistics
 from manager.loops.table import TABLE
 from manager.manager_addresses import ManagerAddresses, update_own_address
 from manager.membership.autolock import AutolockFollower
@@ -163,6 +164,10 @@ class ActiveManager:
         return AgentConnections(self.memory, self.current, self._config.agent_port)
 
     @cached_property
+    def loop_statistics(self) -> LoopStatistics:
+        return LoopStatistics()
+
+    @cached_property
     def _image_hosts(self) -> ImageHosts:
         return ImageHosts(self.memory, self._agents, self._config.agent_port)
 
@@ -171,7 +176,9 @@ class ActiveManager:
             self.kv,
             self.memory,
             ids,
-            lambda commit: ControlLoop(TABLE, self.memory, commit, self._clock, ids),
+            lambda commit: ControlLoop(
+                TABLE, self.memory, commit, self._clock, ids, self.loop_statistics
+            ),
             LeaderFailover(
                 self.memory, self._clock, me, is_listening, lambda: self._manager_lease.seconds
             ),

@@ -1142,6 +1142,7 @@ class AssignedTask(_message.Message):
     HOST_NETWORK_FIELD_NUMBER: _builtins.int
     RUN_OPTIONS_FIELD_NUMBER: _builtins.int
     ROUTED_FIELD_NUMBER: _builtins.int
+    RESTART_CONDITION_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     service_id: _builtins.str
     service_name: _builtins.str
@@ -1153,6 +1154,7 @@ class AssignedTask(_message.Message):
     attached: _builtins.str
     host_network: _builtins.bool
     routed: _builtins.bool
+    restart_condition: _builtins.str
     @_builtins.property
     def container(self) -> Global___ContainerSpec: ...
     @_builtins.property
@@ -1188,10 +1190,11 @@ class AssignedTask(_message.Message):
         host_network: _builtins.bool = ...,
         run_options: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         routed: _builtins.bool = ...,
+        restart_condition: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["container", b"container", "log_driver", b"log_driver", "resources", b"resources"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "container", b"container", "desired_state", b"desired_state", "drained", b"drained", "host_network", b"host_network", "id", b"id", "labels", b"labels", "log_driver", b"log_driver", "name", b"name", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "routed", b"routed", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "container", b"container", "desired_state", b"desired_state", "drained", b"drained", "host_network", b"host_network", "id", b"id", "labels", b"labels", "log_driver", b"log_driver", "name", b"name", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "routed", b"routed", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,4 +1,4 @@
-"""Handles `/containers/ID/archive`, `export` and `changes`: the files of containers."""
+"""Handles `/containers/ID/archive`, `files`, `export` and `changes`: containers' files."""
 
 import base64
 from collections.abc import AsyncIterator
@@ -33,6 +33,11 @@ class ArchiveHandlers:
         router.add("PUT", f"{one}/archive", self.unpack)
         router.add("GET", f"{one}/export", self.export, stream=True)
         router.add("GET", f"{one}/changes", self.changes)
+        router.add("GET", f"{one}/files", self.list_directory)
+
+    async def list_directory(self, call: Call) -> web.StreamResponse:
+        container = self._engine.find(call.parts["id"])
+        return call.json(await self._copying.list_directory(container, _path(call)))
 
     async def stat(self, call: Call) -> web.StreamResponse:
         container = self._engine.find(call.parts["id"])

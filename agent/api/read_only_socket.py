@@ -27,7 +27,7 @@ _IMAGE = r"[^%]+"
 _ALLOWED = re.compile(
     "|".join(
         (
-            "/_ping|/version|/info|/events|/system/df",
+            "/_ping|/version|/info|/events|/system/df|/metrics",
             "/containers/json",
             f"/containers/{_NAME}/(?:json|logs|stats|top|changes)",
             f"/exec/{_NAME}/json",
@@ -37,7 +37,7 @@ _ALLOWED = re.compile(
         )
     )
 )
-_NOT_JSON = re.compile(f"/_ping|/(?:containers|services|tasks)/{_NAME}/logs")
+_NOT_JSON = re.compile(f"/_ping|/metrics|/(?:containers|services|tasks)/{_NAME}/logs")
 """Answers that are not JSON. Logs are not masked: programs must not write secrets to them."""
 
 _CONNECTION_HEADERS = frozenset(

@@ -18,6 +18,7 @@ from agent.engine.records import Record, State
 from agent.health.health_check import Health
 from agent.runtime.runtime import Attachment
 from agent.state_files import StateFiles, Write
+from shoal.model.task_labels import SERVICE_NAME_LABEL, TASK_NAME_LABEL
 
 Waiter = asyncio.Future[int]
 
@@ -62,6 +63,15 @@ class Container:
     @property
     def state(self) -> State:
         return self.record.state
+
+    @property
+    def service_name(self) -> str:
+        """Empty for a user's container, whatever labels that has; `task_name` likewise."""
+        return self.record.owner and self.record.config.labels.get(SERVICE_NAME_LABEL, "")
+
+    @property
+    def task_name(self) -> str:
+        return self.record.owner and self.record.config.labels.get(TASK_NAME_LABEL, "")
 
     @property
     def event_attributes(self) -> dict[str, str]:

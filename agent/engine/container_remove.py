@@ -8,8 +8,10 @@ from agent.engine import monitor_files
 from agent.engine.bundle_preparation import ROOT
 from agent.engine.container import Container
 from agent.engine.interfaces import Images
+from agent.engine.log_settings import is_readable
 from agent.engine.mounts import images_and_subpaths
 from agent.engine.registry import Registry
+from agent.logs.archive import LogArchive
 from agent.runtime.oci import rootfs
 from agent.tree_removal import remove_tree_if_possible
 from agent.volumes import Volumes
@@ -19,16 +21,24 @@ from shoal.model.errors import Conflict, NotFound
 class ContainerRemover:
     """Deletes containers that were stopped and cleaned up."""
 
-    def __init__(self, registry: Registry, images: Images, volumes: Volumes) -> None:
+    def __init__(
+        self, registry: Registry, images: Images, volumes: Volumes, logs: LogArchive
+    ) -> None:
+        self._logs = logs
         self._registry = registry
         self._images = images
         self._volumes = volumes
 
     async def erase(self, container: Container, *, volumes: bool) -> None:
-        """Delete the container.
+        """Delete the container; a task's log goes into the archive.
 
         With `volumes`, also anonymous volumes that no other container uses.
         """
+        record, task = container.record, container.task_name
+        if task and is_readable(record.host_config):
+            await asyncio.to_thread(
+                self._logs.keep, container.directory, task, record.created_at
+            )
         await asyncio.to_thread(_delete, container)
         for owner in images_and_subpaths.images_by_owner(container.record):
             await self._images.release(owner)

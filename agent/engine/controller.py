@@ -115,6 +115,7 @@ class EngineController:
         self._secrets_and_configs = secrets_and_configs
         self._task = task
         self._pull_progress = PullProgress()
+        self._is_counted = False
 
     async def prepare(self) -> None:
         if self.find_container() is not None:
@@ -201,6 +202,7 @@ class EngineController:
             raise RuntimeFailure(f"{failure}; the container ended with {code}") from failure
 
     async def _stop_failed(self, container: Container) -> None:
+        self._count_end(failed=True)
         container.task_over = True
         await lifecycle_hooks.pre_stop(self._engine.execs, self._task, container)
         await self._engine.lifecycle.stop(container)
@@ -258,8 +260,14 @@ class EngineController:
             raise RuntimeFailure("the task's container was removed from this host")
         return container
 
+    def _count_end(self, *, failed: bool) -> None:
+        if not self._is_counted:
+            self._engine.restarts.task_ended(self._task, failed=failed)
+        self._is_counted = True
+
     def _check_exit(self, container: Container) -> None:
         state = container.state
+        self._count_end(failed=bool(state.exit_code) or state.error == ENDED_BY_SHUTDOWN)
         if state.error == ENDED_BY_SHUTDOWN:  # a failure also with exit code 0: it was stopped
             raise RuntimeFailure(f"task: {state.error}", exit_code=state.exit_code)
         if state.exit_code:

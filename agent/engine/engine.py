@@ -57,9 +57,11 @@ from agent.engine.networks.links import Links
 from agent.engine.networks.network_settings import INGRESS, KnownNetworks
 from agent.engine.records import MountPoint, Record
 from agent.engine.registry import Registry
+from agent.engine.restart_counts import RestartCounts
 from agent.engine.shared_namespaces import SharedNamespaces
 from agent.images.image import platform_of
 from agent.images.platforms import fits, parse_platform
+from agent.logs.archive import LogArchive
 from agent.logs.reader import LogReader
 from agent.network import desired_state
 from agent.runtime.oci import rootfs
@@ -136,7 +138,9 @@ class Engine:
             links,
             PreparedMounts(settings.directory.with_name("parts")),
         )
-        self._remover = ContainerRemover(self.registry, images, volumes)
+        self.restarts = RestartCounts(clock)
+        self.log_archive = LogArchive(settings.directory.with_name("task-logs"), clock)
+        self._remover = ContainerRemover(self.registry, images, volumes, self.log_archive)
         starter = ContainerStarter(runtime, networking, self._preparer, self.network_endpoints)
         self.watches = Inotify()
         self.logs = LogReader(self.watches)

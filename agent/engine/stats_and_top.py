@@ -61,7 +61,7 @@ def stats_to_wire(container: Container, now: Stats, before: Stats | None) -> dic
             "limit": now.memory_limit or _total_memory(),
             "failcnt": now.memory_failures,
         },
-        "networks": _networks(container.state.pid),
+        "networks": interface_counters(container.state.pid),
     }
 
 
@@ -112,7 +112,8 @@ def _block_io(stats: Stats) -> dict[str, Any]:
     }
 
 
-def _networks(pid: int) -> dict[str, dict[str, int]]:
+def interface_counters(pid: int) -> dict[str, dict[str, int]]:
+    """Return the counters of each interface that a process has, except loopback."""
     names = ("rx_bytes", "rx_packets", "rx_errors", "rx_dropped")
     try:
         lines = Path(f"/proc/{pid}/net/dev").read_text().splitlines()[2:]

@@ -11,8 +11,7 @@ from shoal.model.container import RestartPolicy
 from shoal.model.errors import Conflict, PermissionDenied
 from shoal.model.ids import TaskID
 from shoal.model.states import TaskState
-
-_SERVICE = "com.docker.swarm.service.name"
+from shoal.model.task_labels import SERVICE_NAME_LABEL
 
 
 def check_start(container: Container) -> None:
@@ -98,5 +97,5 @@ def is_ending(container: Container, assignments: Assignments) -> bool:
 
 def _owner(container: Container) -> tuple[str, str]:
     record = container.record
-    service = record.config.labels.get(_SERVICE) or "SERVICE"
+    service = record.config.labels.get(SERVICE_NAME_LABEL) or "SERVICE"
     return f"container {record.name} belongs to a task of the service {service}", service

@@ -31,6 +31,14 @@ FLAGS = (
     # servers do, which would fail a request that is just being sent.
     "--serverstransport.forwardingtimeouts.idleconntimeout=1s",
 )
+_METRICS = "--metrics.prometheus"
+_METRICS_FLAGS = (
+    f"{_METRICS}.entrypoint={LOCAL_ENTRY_POINT}",
+    # Routers count each request once, also one that is retried or that a middleware refuses.
+    f"{_METRICS}.addrouterslabels=true",
+    f"{_METRICS}.addserviceslabels=false",
+    f"{_METRICS}.addentrypointslabels=false",
+)
 _ABOVE_ALL_LABELS = 10**15
 _TOKEN = re.compile(r"[A-Za-z0-9_.=-]+")
 _NOT_PLAIN = re.compile(r"[^ -~]|\{(?=\{)")
@@ -44,9 +52,10 @@ class Configuration(msgspec.Struct, frozen=True):
 
 
 def flags_with(arguments: Sequence[str]) -> tuple[str, ...]:
-    """Return all flags; the user's replace those of the same name."""
+    """Return all flags; the user's replace those of the same name, and all for metrics."""
     given = {each.partition("=")[0].lower() for each in arguments}
-    return (*(each for each in FLAGS if each.partition("=")[0] not in given), *arguments)
+    flags = FLAGS if any(_METRICS in each for each in given) else FLAGS + _METRICS_FLAGS
+    return (*(each for each in flags if each.partition("=")[0] not in given), *arguments)
 
 
 def configuration_of(

@@ -1,7 +1,7 @@
 """The agent's end of the loopback interface in Traefik's network namespace.
 
-There it asks Traefik what it has loaded, and serves the responses to HTTP-01 challenges, which
-Traefik cannot do from a file. Neither needs a port that a host or a container could reach.
+There it asks Traefik what it has loaded and counted, and serves the responses to HTTP-01
+challenges, which Traefik cannot do from a file. No host or container can reach these ports.
 """
 
 import contextlib
@@ -49,10 +49,6 @@ async def open_loopback(
 ) -> AsyncIterator[TraefikClient]:
     """Serve challenges in the namespace at the path `netns` until the block ends."""
 
-    def new_socket(_: object = None) -> socket.socket:
-        with in_namespace(descriptor):
-            return socket.socket()
-
     async def respond(request: web.BaseRequest) -> web.Response:
         text = challenges().get(request.path.removeprefix(CHALLENGE_PATH))
         return web.Response(text=text, status=HTTPStatus.OK if text else HTTPStatus.NOT_FOUND)
@@ -60,16 +56,35 @@ async def open_loopback(
     async with contextlib.AsyncExitStack() as stack:
         descriptor = os.open(netns, os.O_RDONLY | os.O_CLOEXEC)
         stack.callback(os.close, descriptor)
-        listener = stack.enter_context(new_socket())
+        listener = stack.enter_context(_new_socket(descriptor))
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         listener.bind(("127.0.0.1", CHALLENGE_PORT))
         runner = web.ServerRunner(web.Server(respond, access_log=None), shutdown_timeout=1.0)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
         await web.SockSite(runner, listener).start()
-        async with aiohttp.ClientSession(
-            f"http://127.0.0.1:{LOCAL_PORT}",
-            connector=aiohttp.TCPConnector(socket_factory=new_socket),
-            timeout=_TIMEOUT,
-        ) as session:
+        async with _session(descriptor) as session:
             yield TraefikClient(session)
+
+
+async def read_metrics(netns: str) -> str:
+    """Return the metrics of the Traefik in a namespace, in Prometheus' text format."""
+    descriptor = os.open(netns, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        async with _session(descriptor) as session, session.get("/metrics") as response:
+            return await response.text(errors="replace")
+    finally:
+        os.close(descriptor)
+
+
+def _session(namespace: int) -> aiohttp.ClientSession:
+    return aiohttp.ClientSession(
+        f"http://127.0.0.1:{LOCAL_PORT}",
+        connector=aiohttp.TCPConnector(socket_factory=lambda _: _new_socket(namespace)),
+        timeout=_TIMEOUT,
+    )
+
+
+def _new_socket(namespace: int) -> socket.socket:
+    with in_namespace(namespace):
+        return socket.socket()

@@ -2,7 +2,7 @@
 
 conmon's records are in order of time, so `since` and `until` are found by binary search; the
 last lines are counted from the end. A line may start before the position found, so its earlier
-records are looked up too. Called by `reader`; blocking, in small steps.
+records are looked up too. Called by `reader` and `search`; blocking, in small steps.
 """
 
 from collections.abc import Callable, Collection, Generator, Iterator
@@ -68,37 +68,37 @@ def find_span(log: OpenLog, query: LogQuery, *, has_ended: bool) -> Iterator[Spa
     """
     start, end = 0, log.end
     if last := query.last_time:
-        end = _find_record(log, end, lambda time: time > last)
+        end = find_record(log, end, lambda time: time > last)
     if first := query.first_time:
-        start = _find_record(log, end, lambda time: time >= first)
+        start = find_record(log, end, lambda time: time >= first)
     if query.tail is None:
-        yield Span(start, end, _assembler_at(log, start, query.streams))
+        yield Span(start, end, assembler_at(log, start, query.streams))
         return
-    assembler, count = _assembler_at(log, end, query.streams), query.tail
+    assembler, count = assembler_at(log, end, query.streams), query.tail
     if has_ended or not query.follow:
         unfinished = [line.stream for line in assembler.unfinished_lines if line.time >= first]
         assembler.skip_lines(unfinished[: max(0, len(unfinished) - count)])
         count -= len(unfinished)
     if count > 0:
         start = yield from _count_back(log, start, end, count, query.streams)
-        assembler = _assembler_at(log, start, query.streams)
+        assembler = assembler_at(log, start, query.streams)
     yield Span(start if count > 0 else end, end, assembler)
 
 
-def _find_record(log: OpenLog, end: int, reached: Callable[[str], bool]) -> int:
+def find_record(log: OpenLog, end: int, reached: Callable[[str], bool]) -> int:
     """Return the start of the first record whose time is `reached`; `end` without one."""
     low, high = 0, end
     while low < high:
         middle = (low + high) // 2
-        offset, time = _next_record(log, middle, end)
+        offset, time = next_record(log, middle, end)
         if offset >= end or reached(time):
             high = middle
         else:
             low = offset + 1
-    return _next_record(log, low, end)[0]
+    return next_record(log, low, end)[0]
 
 
-def _next_record(log: OpenLog, offset: int, end: int) -> tuple[int, str]:
+def next_record(log: OpenLog, offset: int, end: int) -> tuple[int, str]:
     """Return start and time of the first record at or after an offset; the end without one."""
     while offset < end:
         before = b"\n" if offset == log.file_start(offset) else log.read(offset - 1, 1)
@@ -133,12 +133,12 @@ def _count_back(
     return start
 
 
-def _assembler_at(log: OpenLog, offset: int, streams: Collection[str]) -> LineAssembler:
+def assembler_at(log: OpenLog, offset: int, streams: Collection[str]) -> LineAssembler:
     """Return an assembler that knows the lines started before an offset."""
     length = _CHUNK
     while True:
         assembler = LineAssembler(streams)
-        begin = 0 if offset <= length else _next_record(log, offset - length, offset)[0]
+        begin = 0 if offset <= length else next_record(log, offset - length, offset)[0]
         if begin == 0:
             assembler.truncated |= log.truncated_streams
         here, ended = begin, set[str]()

@@ -16,6 +16,7 @@ from manager.api.live.routes import LiveRoutes
 from manager.api.logs import LogHandlers
 from manager.api.networks import NetworkHandlers
 from manager.api.nodes import NodeHandlers
+from manager.api.observability.routes import ObservabilityHandlers
 from manager.api.probes import ProbeHandlers
 from manager.api.secrets_and_configs import PayloadHandlers
 from manager.api.services import ServiceHandlers
@@ -33,6 +34,7 @@ def cluster_api(backend: Backend) -> Router:
     router = Router()
     for handlers in (
         LogHandlers(backend),
+        ObservabilityHandlers(backend),
         ServiceHandlers(backend),
         ProbeHandlers(backend),
         TaskHandlers(backend),

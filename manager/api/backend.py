@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from manager.access.control import AccessControl
 from manager.control.operations import Operations
+from manager.loops.statistics import LoopStatistics
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.model.ids import NodeID
@@ -68,6 +69,7 @@ class Backend:
         agents: AgentConnector,
         membership: Membership,
         clock: Clock,
+        loop_statistics: LoopStatistics | None = None,
     ) -> None:
         self.operations = operations
         self.access = AccessControl(operations, clock)
@@ -75,6 +77,7 @@ class Backend:
         self.agents = agents
         self.membership = membership
         self.clock = clock
+        self.loop_statistics = loop_statistics or LoopStatistics()
 
     async def read(self, call: Call) -> Operations:
         """Return the operations once memory is up to date with the store.

@@ -53,6 +53,7 @@ class Operations:
         self.me = me
         self.memory = memory
         self.barrier = barrier
+        self.store_usage = store.usage
         self.sealer = sealer
         self.ids = random_sources.ids
         self.audit = StoredLog(store, me, clock)

@@ -43,7 +43,13 @@ from shoal.model.assignment import (
     Peer,
 )
 from shoal.model.changes import Failure
-from shoal.model.defaults import endpoint_of, ingress_ports, is_host_port, is_on_host_network
+from shoal.model.defaults import (
+    endpoint_of,
+    ingress_ports,
+    is_host_port,
+    is_on_host_network,
+    restart_rule,
+)
 from shoal.model.ids import ClusterID, NodeID, ServiceID, TaskID
 from shoal.model.objects import Node, NodeDescription, Service, Task
 from shoal.model.resources import resource_environment
@@ -51,6 +57,7 @@ from shoal.model.run_options import run_options
 from shoal.model.spec.service import PortConfig
 from shoal.model.spec.task import ContainerSpec, SecretReference
 from shoal.model.states import TaskState
+from shoal.model.task_labels import SERVICE_NAME_LABEL, TASK_NAME_LABEL
 from shoal.model.template import expand_container
 
 NOTHING_ASSIGNED = Assignments()
@@ -280,6 +287,7 @@ def _assigned(
         routed=not task.wanted and is_routed(view, task),
         host_network=is_on_host_network(spec.task_template),
         run_options=run_options(spec.labels),
+        restart_condition=restart_rule(spec).condition.value,
         attached=task.attached.container_id if task.attached is not None else "",
     )
     return assigned, resolved
@@ -340,10 +348,10 @@ def system_labels(task: Task, name: str) -> dict[str, str]:
     return {
         "com.docker.swarm.node.id": task.node_id or "",
         "com.docker.swarm.service.id": task.service_id,
-        "com.docker.swarm.service.name": task.service_spec.name,
+        SERVICE_NAME_LABEL: task.service_spec.name,
         "com.docker.swarm.task": "",
         "com.docker.swarm.task.id": task.id,
-        "com.docker.swarm.task.name": name,
+        TASK_NAME_LABEL: name,
     }
 
 

@@ -29,6 +29,7 @@ from manager.loops.failing_keys import (
     error_message,
     show_error,
 )
+from manager.loops.statistics import LoopStatistics
 from manager.loops.timers import Timers
 from manager.store.commit import Outcome
 from manager.store.draft import Draft
@@ -81,7 +82,9 @@ class ControlLoop:
         committer: Committer,
         clock: Clock,
         ids: IdSource,
+        statistics: LoopStatistics | None = None,
     ) -> None:
+        self._statistics = statistics or LoopStatistics()
         self._table = tuple(table)
         self._memory = memory
         self._committer = committer
@@ -103,7 +106,9 @@ class ControlLoop:
             self._woken.set()
             while True:
                 await self._wait()
+                started = self._clock.monotonic()
                 await self._pass()
+                self._statistics.add_pass(self._clock.monotonic() - started)
         finally:
             stop_listening()
 
@@ -166,6 +171,7 @@ class ControlLoop:
             row, key = origins[position]
             self._dirty[row][key] = None
         if outcome.conflicts:
+            self._statistics.conflicts += len(outcome.conflicts)
             _log.info("write conflicts", conflicts=len(outcome.conflicts), groups=len(groups))
         await self._memory.wait_for(outcome.revision)
         await self._pause_after_repeated_conflicts(
@@ -229,6 +235,7 @@ class ControlLoop:
                     origins.append((position, key))
                     for event in draft.apply(group.changes):
                         self._wake_rows(event, draft, first=position + 1)
+                    self._statistics.decisions[row.name] += 1
                     _log.info("decided", row=row.name, key=key, reason=group.reason)
         return groups, origins, visited
 
@@ -259,4 +266,5 @@ class ControlLoop:
             return  # an event woke the key early; the next try is scheduled already
         self._timers.set(of, wake, is_retry=True)
         name = self._table[position].name
+        self._statistics.errors += 1
         _log.error("decider failed", row=name, key=about or key, again=wake, exc_info=error)

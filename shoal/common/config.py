@@ -17,7 +17,7 @@ import msgspec
 
 from shoal.common import oci_runtimes
 from shoal.common.credential_helpers import check_helpers
-from shoal.common.tcp_hosts import check_hosts, parse_host
+from shoal.common.tcp_hosts import check_hosts, parse_host, parse_metrics_address
 from shoal.model.errors import InvalidArgument
 from shoal.model.resources import parse_generic_resources
 from shoal.model.text_encoding import decode_text, no_break_space_hint
@@ -72,6 +72,7 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         tlscert: PEM file of the certificate that this host presents there.
         tlskey: PEM file of that certificate's key.
         tlsverify: accepted because dockerd has it; client certificates are always required.
+        metrics_address: `ADDRESS:PORT` where `GET /metrics` is served to anybody, without TLS.
     """
 
     state: str = "/var/lib/shoal"
@@ -102,6 +103,7 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     tlscert: str = ""
     tlskey: str = ""
     tlsverify: bool = True
+    metrics_address: str = ""
 
     @property
     def manager_address(self) -> str:
@@ -224,17 +226,23 @@ def _validate(config: HostConfig) -> HostConfig:
     _check_quota(config.store_quota)
     _check_runtime(config.default_runtime)
     check_hosts(config.hosts, config.tls_files, verify=config.tlsverify)
+    _check_ports(config)
+    return config
+
+
+def _check_ports(config: HostConfig) -> None:
     ports = {name: getattr(config, name) for name in _PORTS}
     for name, number in ports.items():
         if not 0 < number < 65536:
             raise InvalidArgument(f"{name} {number} is not a port from 1 to 65535", field=name)
     tcp = {name: number for name, number in ports.items() if name != "vxlan_port"}
+    if config.metrics_address:
+        tcp["metrics_address"] = parse_metrics_address(config.metrics_address).port
     if len(set(tcp.values())) < len(tcp):
         raise InvalidArgument(f"two services share one port: {tcp}", field="port")
     for host in config.hosts:
         if parse_host(host).port in tcp.values():
             raise InvalidArgument(f"hosts: {host} has a port of this: {tcp}", field="hosts")
-    return config
 
 
 def _check_registries(config: HostConfig) -> None:

@@ -36,6 +36,18 @@ def parse_host(text: str) -> TcpHost:
     return TcpHost(found[1] or found[2], port)
 
 
+def parse_metrics_address(text: str) -> TcpHost:
+    """Parse `ADDRESS:PORT`, as dockerd's `metrics-addr`; `:PORT` means all IPv4 addresses."""
+    text = text.strip()
+    found = _HOST.fullmatch(f"tcp://0.0.0.0{text}" if text.startswith(":") else f"tcp://{text}")
+    if found is None or not 0 < int(found[3] or 0) < 65536:
+        raise InvalidArgument(
+            f"metrics_address {text!r} is not ADDRESS:PORT, such as 0.0.0.0:9323",
+            field="metrics_address",
+        )
+    return TcpHost(found[1] or found[2], int(found[3]))
+
+
 def check_hosts(hosts: Sequence[str], files: Mapping[str, str], *, verify: bool) -> None:
     """Refuse settings that would give access without a client certificate.
 

@@ -42,6 +42,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
             cluster network. The task only represents it; the agent starts nothing.
         host_network: the task shares this node's network namespace.
         run_options: see `shoal.model.run_options`.
+        restart_condition: only for counting restarts; earlier managers send none.
     """
 
     id: TaskID
@@ -62,6 +63,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     host_network: bool = False
     run_options: Mapping[str, str] = field(default_factory=dict)
     routed: bool = False
+    restart_condition: str = ""
 
 
 class Payload(msgspec.Struct, frozen=True, kw_only=True, gc=False):

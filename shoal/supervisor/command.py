@@ -78,6 +78,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
                         help="runc or crun; empty: the better one here")  # fmt: skip
     parser.add_argument("-H", "--hosts", action="append", metavar="tcp://ADDR:PORT",
                         help="serve the Engine API there too, with TLS")  # fmt: skip
+    parser.add_argument("--metrics-address", metavar="ADDR:PORT",
+                        help="serve /metrics there for Prometheus")  # fmt: skip
     for flag, text in _TLS.items():
         parser.add_argument(flag, metavar="FILE", help=text)
     parser.add_argument("--tlsverify", action=argparse.BooleanOptionalAction,

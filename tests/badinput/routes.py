@@ -240,6 +240,13 @@ CLUSTER = (
     _post(CERTIFICATES_ROUTE + "/{name}/retry", CERTIFICATES_ROUTE + "/nosuch/retry"),
     _get("/events", "/events?until=1", query=("since",), filters=True),
     _get("/internal/info"),
+    _get("/internal/metrics"),
+    _get(
+        "/shoal/v1/logs",
+        "/shoal/v1/logs?service=nosuch",
+        query=("app", "task", "node", "search", "level", "after", "before", "limit"),
+    ),
+    _get("/shoal/v1/charts", "/shoal/v1/charts?node=nosuch", query=("service", "minutes")),
 )
 """What a manager serves; what it passes on to other hosts is theirs."""
 
@@ -264,6 +271,10 @@ HOST = (
     _get(f"{_ONE}/logs", f"{_VICTIM}/logs?stdout=1", query=("since", "until", "tail")),
     _get(f"{_ONE}/changes", f"{_VICTIM}/changes"),
     _get(f"{_ONE}/export", "/containers/nosuch/export"),
+    _get(f"{_ONE}/files", f"{_VICTIM}/files", query=("path",)),
+    _get("/metrics"),
+    _get("/shoal/v1/host/logs", query=("query",)),
+    _get("/shoal/v1/host/charts", query=("query",)),
     *(
         Entry(route=f"{method} {_ONE}/archive", path=f"{_VICTIM}/archive", query=("path",))
         for method in ("GET", "HEAD", "PUT")

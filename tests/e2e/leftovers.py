@@ -132,6 +132,7 @@ def _processes(directory: Path, netns: str) -> list[str]:
 
 
 def _folders(directory: Path) -> list[str]:
-    """Everything in the host's directories, but for what etcd keeps."""
+    """Everything in the host's directories, but for the store and the logs of ended tasks."""
+    kept = (("state", "etcd"), ("state", "task-logs"))
     found = (each.relative_to(directory) for each in directory.rglob("*"))
-    return sorted(str(each) for each in found if each.parts[:2] != ("state", "etcd"))
+    return sorted(str(each) for each in found if each.parts[:2] not in kept)

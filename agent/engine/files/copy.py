@@ -27,6 +27,7 @@ from shoal.model.errors import Internal, NotFound
 
 _PROGRAM = Path(__file__).with_name("copy_program.py")
 _CHUNK = 1 << 18
+_MAX_LISTED = 5000
 
 
 class Stat(msgspec.Struct, frozen=True):
@@ -37,6 +38,13 @@ class Stat(msgspec.Struct, frozen=True):
     mode: int
     mtime: str
     link_target: str = msgspec.field(name="linkTarget", default="")
+
+
+class Listing(msgspec.Struct, frozen=True, rename="pascal"):
+    """The entries of a directory by name; `truncated` if it has more."""
+
+    entries: list[Stat]
+    truncated: bool
 
 
 class NewFileTimes(msgspec.Struct):
@@ -55,6 +63,8 @@ class NewFileTimes(msgspec.Struct):
 class _Outcome(chroot.Outcome):
     stat: Stat | None = None
     new_at: int = 0
+    entries: tuple[Stat, ...] = ()
+    truncated: bool = False
 
 
 class ContainerFiles:
@@ -77,6 +87,13 @@ class ContainerFiles:
         if outcome.stat is None:
             raise Internal("the copy program said nothing of the path")
         return outcome.stat
+
+    async def list_directory(self, container: Container, path: str) -> Listing:
+        request = {"do": "list", "path": _absolute(path), "limit": _MAX_LISTED}
+        async with self._run_copy_program(container, request) as child:
+            _, stderr = await child.communicate()
+        outcome = _parse_outcome(stderr)
+        return Listing(sorted(outcome.entries, key=lambda each: each.name), outcome.truncated)
 
     @asynccontextmanager
     async def pack(

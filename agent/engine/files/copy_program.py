@@ -26,6 +26,7 @@ import sys
 import tarfile
 import zlib
 from datetime import UTC, datetime
+from itertools import islice
 from typing import Any, Final, NoReturn
 
 _TAR_BUFFER: Final = 1 << 16  # small, because tarfile copies all of it for each header
@@ -142,6 +143,21 @@ def stat_path(request: dict[str, Any]) -> dict[str, Any]:
             "linkTarget": target,
         }
     }
+
+
+def list_directory(request: dict[str, Any]) -> dict[str, Any]:
+    """Return the first `limit` entries of a directory, each as `stat_path` describes it."""
+    entries = []
+    with os.scandir(request["path"]) as found:
+        for entry in islice(found, request["limit"]):
+            try:
+                described = stat_path({"path": entry.path, "name": entry.name})["stat"]
+            except FileNotFoundError:
+                continue  # the container has just deleted it
+            for key in ("name", "linkTarget"):
+                described[key] = os.fsencode(described[key]).decode(errors="replace")
+            entries.append(described)
+        return {"entries": entries, "truncated": next(found, None) is not None}
 
 
 def pack(request: dict[str, Any]) -> dict[str, Any]:
@@ -326,7 +342,13 @@ def _remove_replaced(name: str, member: tarfile.TarInfo, *, keep_directories: bo
         os.unlink(name)
 
 
-_OPERATIONS = {"look": stat_path, "pack": pack, "unpack": unpack, "layer": layer}
+_OPERATIONS = {
+    "look": stat_path,
+    "list": list_directory,
+    "pack": pack,
+    "unpack": unpack,
+    "layer": layer,
+}
 
 
 def _failure_of(error: OSError, request: dict[str, Any]) -> Failure:

@@ -73,6 +73,13 @@ class Call:
         """Return an integer query value."""
         return query.number(self.request.query.get(name), name, default)
 
+    def json_query(self, name: str, model: type[T]) -> T:
+        """Return a query value that is JSON, as `model`."""
+        try:
+            return msgspec.json.decode(self.text(name), type=model)
+        except (ValueError, RecursionError) as error:
+            raise InvalidArgument(f"invalid value for '{name}': {error}", field=name) from error
+
     def filters(self, known: Collection[str]) -> Filters:
         """Return the `filters` of a list request.
 

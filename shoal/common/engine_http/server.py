@@ -169,9 +169,9 @@ class EngineServer:
 
     @asynccontextmanager
     async def listening(
-        self, host: str, port: int, context: ssl.SSLContext, guard: Guard | None = None
+        self, host: str, port: int, context: ssl.SSLContext | None, guard: Guard | None = None
     ) -> AsyncIterator[None]:
-        """Listen on TCP with TLS during the block; `context` decides who may connect."""
+        """Listen on TCP during the block; a TLS `context` decides who may connect."""
         runner = await self._runner(guard)
         try:
             site = web.TCPSite(runner, host, port, ssl_context=context, backlog=_BACKLOG)

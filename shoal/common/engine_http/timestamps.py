@@ -21,6 +21,11 @@ def from_nanoseconds(nanos: int) -> datetime:
     return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=nanos // 1000)
 
 
+def format_nanoseconds(nanos: int) -> str:
+    """Return RFC 3339 in UTC with nine decimals, as log lines have it."""
+    return f"{from_nanoseconds(nanos).isoformat()[:19]}.{nanos % 1_000_000_000:09d}Z"
+
+
 _FIRST = to_nanoseconds(datetime.min.replace(tzinfo=UTC))
 _LAST = to_nanoseconds(datetime.max.replace(tzinfo=UTC))
 

@@ -16,6 +16,7 @@ from agent.engine.events import EventBus
 from agent.engine.interfaces import Images
 from agent.engine.lifecycle import Lifecycle
 from agent.engine.registry import Registry
+from agent.logs.archive import LogArchive
 from agent.runtime.runtime import Exit, Runtime
 from agent.volumes import Volumes
 from shoal.common.clock import SystemClock
@@ -54,7 +55,12 @@ class Bench:
             cast("Runtime", None),
             cast("ContainerStarter", self.starter),
             cast("BackgroundTasks", None),
-            ContainerRemover(self.registry, cast("Images", NoImages()), volumes),
+            ContainerRemover(
+                self.registry,
+                cast("Images", NoImages()),
+                volumes,
+                LogArchive(path / "logs", clock),
+            ),
             EventBus(clock),
             clock,
         )

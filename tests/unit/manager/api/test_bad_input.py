@@ -15,6 +15,7 @@ import msgspec
 import pytest
 
 from agent.api import app
+from agent.api.observability import ObservabilityHandlers
 from agent.engine import request_validation
 from agent.engine.container_create import config_of
 from agent.engine.limits import Machine
@@ -89,7 +90,9 @@ def test_the_tables_name_every_route() -> None:
     }
     assert {entry.route for entry in CLUSTER} == served - passed_on
     roots = {" /swarm", " /nodes", " /services", " /tasks", " /secrets", " /configs", " /shoal"}
-    of_host = routes(app.build(nothing, nothing, nothing, nothing, nothing, ("", ""), nothing))
+    router = app.build(nothing, nothing, nothing, nothing, nothing, ("", ""), nothing)
+    ObservabilityHandlers(nothing, nothing, nothing, "").add_routes(router)
+    of_host = routes(router)
     piped = {route for route in of_host if any(route.endswith(root) for root in roots)}
     known = {entry.route for entry in HOST} | {r for r in UNBUILT if "rest*" not in r}
     assert known == of_host - piped

@@ -1,0 +1,49 @@
+"""Handles `GET /metrics`: this host's metrics and, on a manager, the cluster's."""
+
+import asyncio
+from itertools import chain
+
+import msgspec
+import structlog
+from aiohttp import web
+
+from agent.api.cluster import ManagerClient
+from agent.metrics.exposition import content_type_for, exposition
+from agent.metrics.recorder import Counters
+from agent.metrics.samples import host_samples
+from shoal.common.engine_http.call import Call
+from shoal.model.errors import ClusterError
+from shoal.model.metrics import Sample, sample
+
+_log = structlog.get_logger(__name__)
+
+_MANAGER_SECONDS = 5.0  # half of Prometheus' default time-out
+
+
+class MetricsHandler:
+    """Answers scrapes one at a time, so that many of them cannot crowd out other work."""
+
+    def __init__(self, meter: Counters, manager: ManagerClient, hostname: str) -> None:
+        self._meter = meter
+        self._manager = manager
+        self._hostname = hostname
+        self._scraping = asyncio.Lock()
+
+    async def serve(self, call: Call) -> web.StreamResponse:
+        content_type = content_type_for(",".join(call.request.headers.getall("Accept", ())))
+        async with self._scraping:
+            of_host = host_samples(await self._meter.read(), self._hostname)
+            samples = chain(of_host, await self._manager_samples())
+            body = await asyncio.to_thread(exposition, samples, content_type)
+        return web.Response(body=body, headers={"Content-Type": content_type})
+
+    async def _manager_samples(self) -> list[Sample]:
+        if not self._manager.is_manager:
+            return []
+        try:
+            async with asyncio.timeout(_MANAGER_SECONDS):
+                answer = await self._manager.ask("GET", "/internal/metrics", {})
+        except (ClusterError, TimeoutError) as error:
+            _log.debug("no metrics of the manager", reason=str(error))
+            return [sample("manager_up", 0)]
+        return [sample("manager_up", 1), *msgspec.convert(answer, list[Sample])]

@@ -1,0 +1,154 @@
+"""Keeps the logs of tasks whose containers were removed, within limits of age and size.
+
+The files are hard links to the container's, so keeping a log copies nothing.
+Everything here blocks, except `LogArchive.run`.
+"""
+
+import asyncio
+import os
+import threading
+from collections import Counter
+from collections.abc import Collection
+from contextlib import closing
+from datetime import datetime
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from agent.logs.archive_layout import ArchivedLog, archived_logs, hours, logs_of_hour
+from agent.logs.files import CUT, LOG, OpenLog, rotated_files
+from agent.tree_removal import remove_tree
+from shoal.common.clock import Clock
+
+_log = structlog.get_logger(__name__)
+
+_CHECK_SECONDS = 10.0
+_BLOCK_BYTES = 4096
+_COPY_BYTES = 1 << 20
+_UNFINISHED = "new"
+
+
+class Limits(msgspec.Struct, frozen=True, kw_only=True):
+    """What is kept. Logs give way while the disk has less free than both `free_*` ask for."""
+
+    seconds: int = 7 * 24 * 3600
+    size: int = 10**9
+    free_fraction: float = 0.05
+    free_bytes: int = 10**9
+
+
+class LogArchive:
+    """The archived logs of this host; `size` is what they take on the disk."""
+
+    def __init__(self, directory: Path, clock: Clock, limits: Limits | None = None) -> None:
+        self.directory = directory
+        self.size = 0
+        self._clock = clock
+        self._limits = limits or Limits()
+        self._lock = threading.Lock()  # containers are removed in several threads
+        self._logs_of: Counter[str] | None = None
+        self._oldest = 0
+
+    def may_have(self, services: Collection[str]) -> bool:
+        """Whether there may be logs of one of these services; of any, if none is named."""
+        counts = self._logs_of
+        if counts is None:
+            return True
+        return any(counts[name] for name in services) if services else self.size > 0
+
+    def keep(self, source: Path, task: str, created: datetime) -> None:
+        """Keep the log in a container's directory. A failure must not hinder its removal."""
+        try:
+            with self._lock:
+                self._add(source, task, int(created.timestamp()))
+            self.trim()
+        except OSError as error:
+            _log.warning("log of ended task not kept", task=task, reason=str(error))
+
+    async def run(self) -> None:
+        """Apply the limits until cancelled; no event tells that a disk fills."""
+        while True:
+            if self.may_have(()):
+                await asyncio.to_thread(self.trim)
+            await asyncio.sleep(_CHECK_SECONDS)
+
+    def trim(self) -> None:
+        """Remove the oldest logs until all limits hold."""
+        with self._lock:
+            self._counts()
+            if not self.size or not self._must_go(self._oldest):
+                return
+            for hour in hours(self.directory):
+                for log in sorted(logs_of_hour(hour), key=lambda each: each.kept_at):
+                    self._oldest = log.kept_at
+                    if not self._must_go(log.kept_at):
+                        return
+                    remove_tree(log.path(self.directory))
+                    self._count(log, -1)
+                remove_tree(hour)
+            self.size, self._logs_of = 0, Counter()  # also if somebody has deleted logs
+
+    def _must_go(self, kept_at: int) -> bool:
+        limits, disk = self._limits, os.statvfs(self.directory.parent)
+        wanted = min(disk.f_blocks * disk.f_frsize * limits.free_fraction, limits.free_bytes)
+        return (
+            self.size > limits.size
+            or kept_at + limits.seconds <= self._clock.now().timestamp()
+            or disk.f_bavail * disk.f_frsize < wanted
+            or disk.f_favail < disk.f_files * limits.free_fraction
+        )
+
+    def _counts(self) -> Counter[str]:
+        """Return the number of logs by service; the first call reads the directory."""
+        if self._logs_of is None:
+            counts, self.size = Counter[str](), 0
+            for log in archived_logs(self.directory):
+                counts[log.service] += 1
+                self.size += log.size
+            self._logs_of = counts
+        return self._logs_of
+
+    def _count(self, log: ArchivedLog, sign: int) -> None:
+        counts = self._counts()
+        counts[log.service] += sign
+        if counts[log.service] <= 0:
+            del counts[log.service]
+        self.size += sign * log.size
+
+    def _add(self, source: Path, task: str, created_at: int) -> None:
+        paths = (*(path for _, path in rotated_files(source)), source / LOG, source / CUT)
+        files = [path for path in paths if path.exists()]
+        if not any(path.stat().st_size for path in files):
+            return
+        self._counts()
+        new = self.directory / _UNFINISHED
+        self.directory.mkdir(mode=0o700, exist_ok=True)
+        remove_tree(new)
+        new.mkdir()
+        try:
+            if _size_on_disk(files) > self._limits.size:
+                _copy_end(source, new / LOG, self._limits.size // 10)
+            else:
+                for path in files:
+                    os.link(path, new / path.name)
+            now = int(self._clock.now().timestamp()) + 1
+            log = ArchivedLog(created_at, now, _size_on_disk(list(new.iterdir())), task)
+            log.path(self.directory).parent.mkdir(exist_ok=True)
+            new.rename(log.path(self.directory))
+        finally:
+            remove_tree(new)
+        self._count(log, 1)
+
+
+def _size_on_disk(files: list[Path]) -> int:
+    """Return the size of files and their directory in whole blocks: tiny logs add up too."""
+    return _BLOCK_BYTES * (1 + sum(-(-path.stat().st_size // _BLOCK_BYTES) for path in files))
+
+
+def _copy_end(source: Path, target: Path, size: int) -> None:
+    """Copy the last bytes of a log; readers skip the part of a record at their start."""
+    with closing(OpenLog(source)) as log, target.open("wb") as file:
+        offset = max(0, log.end - size)
+        while data := log.read(offset, _COPY_BYTES):
+            offset += file.write(data)

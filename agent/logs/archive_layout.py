@@ -1,0 +1,53 @@
+"""Where archived logs are: each in a directory `HOUR/CREATED-KEPT-SIZE-TASK`. Blocking.
+
+The name says all that searches and limits need, so there is no index that a crash could damage.
+Finding the oldest logs lists only their hour, however many logs a crash loop has left.
+"""
+
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+_NAME = re.compile(r"(\d+)-(\d+)-(\d+)-(.+)")
+
+
+class ArchivedLog(msgspec.Struct, frozen=True, gc=False):
+    """The log of the task with this name; its lines lie between the two Unix times."""
+
+    created_at: int
+    kept_at: int
+    size: int
+    task: str
+
+    @property
+    def service(self) -> str:
+        return self.task.partition(".")[0]
+
+    def path(self, archive: Path) -> Path:
+        name = f"{self.created_at}-{self.kept_at}-{self.size}-{self.task}"
+        return archive / str(self.kept_at // 3600) / name
+
+
+def archived_logs(archive: Path) -> Iterator[ArchivedLog]:
+    for hour in hours(archive):
+        yield from logs_of_hour(hour)
+
+
+def hours(archive: Path) -> list[Path]:
+    """Return the directories of all hours, oldest first."""
+    return [archive / name for name in sorted(filter(str.isdecimal, _names(archive)), key=int)]
+
+
+def logs_of_hour(hour: Path) -> Iterator[ArchivedLog]:
+    for found in filter(None, map(_NAME.fullmatch, _names(hour))):
+        yield ArchivedLog(int(found[1]), int(found[2]), int(found[3]), found[4])
+
+
+def _names(directory: Path) -> list[str]:
+    try:
+        return os.listdir(directory)
+    except FileNotFoundError:
+        return []

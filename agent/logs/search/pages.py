@@ -1,0 +1,163 @@
+"""Merges the logs of a host's tasks into pages. Blocking.
+
+Each log is read only as far as the page needs it, and an archived one is not even opened before
+the search reaches its time.
+"""
+
+import heapq
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
+from operator import itemgetter
+from pathlib import Path
+
+from agent.logs.archive_layout import ArchivedLog, archived_logs
+from agent.logs.files import LOG, OpenLog
+from agent.logs.lines import LogLine
+from agent.logs.search.messages import ContainerLog, SearchRequest
+from agent.logs.search.task_log import Tail, blocks, unfinished_lines
+from shoal.model.log_search import MAX_LIMIT, MAX_PAGE_CHARACTERS, LogEntry, LogPage, PageWriter
+
+_FOLLOWED_BLOCKS = 64  # of one log in one round
+
+Select = Callable[[str, Iterable[LogLine]], list[LogEntry]]
+_Step = tuple[str, LogEntry | None]
+"""A selected line, or only the time that the search has reached in a log."""
+
+
+class HostLogs:
+    """The logs that one request reads; close it after use."""
+
+    def __init__(self, request: SearchRequest, select: Select) -> None:
+        self._request = request
+        self._search = request.search
+        self._archive = Path(request.archive)
+        self._select = select
+        self._tails: dict[str, Tail] = {}
+        self._read_until: dict[str, int] = {}
+
+    def pages(self, seconds: float) -> Iterator[LogPage]:
+        """Yield the pages of what was written so far; each ends early after `seconds`."""
+        steps = self._merged(*self._all_steps())
+        writer, reached, deadline = PageWriter(self._search), "", time.monotonic() + seconds
+        for at, entry in steps:
+            if not self._search.includes_time(at):
+                continue
+            if reached and at != reached and (writer.is_full or time.monotonic() > deadline):
+                yield writer.page(reached)
+                writer, deadline = PageWriter(self._search), time.monotonic() + seconds
+            reached = at
+            if entry is not None:
+                writer.add(entry)
+        yield writer.page()
+
+    def update(self, container: ContainerLog) -> None:
+        """Note for `new_pages` that a container has started or ended."""
+        task = container.task
+        if task not in self._tails and (log := self._open(container)) is not None:
+            self._tails[task] = Tail(log, min(self._read_until.get(task, 0), log.end))
+        if task in self._tails:
+            self._tails[task].ended = not container.running
+
+    def new_pages(self) -> Iterator[LogPage]:
+        """Yield what running containers have written since the last call."""
+        entries: list[LogEntry] = []
+        for task, tail in list(self._tails.items()):
+            if skipped := tail.catch_up():
+                warning = f"{task} writes too fast to follow: {skipped >> 20} MiB are left out"
+                yield LogPage(warnings=(warning,))
+            entries += self._new_entries(task, tail)
+        entries.sort(key=lambda entry: entry.time)
+        yield from _pages_of(entries)
+
+    def close(self) -> None:
+        for tail in self._tails.values():
+            tail.close()
+
+    def _new_entries(self, task: str, tail: Tail) -> list[LogEntry]:
+        entries: list[LogEntry] = []
+        for _ in range(_FOLLOWED_BLOCKS):
+            lines = tail.read()
+            if lines is None and tail.ended:
+                self._read_until[task] = tail.offset
+                return entries + self._select(task, self._tails.pop(task).close())
+            entries += self._select(task, lines or ())
+            if lines is None or len(entries) >= MAX_LIMIT:
+                break
+        return entries
+
+    def _merged(self, *steps: Iterable[_Step]) -> Iterable[_Step]:
+        return heapq.merge(*steps, key=itemgetter(0), reverse=not self._search.after)
+
+    def _all_steps(self) -> Iterator[Iterable[_Step]]:
+        for container in self._request.containers:
+            yield self._container_steps(container)
+        present = {container.task for container in self._request.containers}
+        for log in archived_logs(self._archive):
+            if log.task not in present and self._search.includes_task(log.task):
+                yield self._archived_steps(log)
+
+    def _container_steps(self, container: ContainerLog) -> Iterator[_Step]:
+        log, task = self._open(container), container.task
+        if log is None:
+            return
+        size = self._read_until[task] = log.end
+        if container.running and self._search.follow:
+            self._tails[task] = Tail(log, size)
+            yield from self._steps(task, blocks(log, size, self._search))
+        else:
+            yield from self._whole_log_steps(task, log, size)
+
+    def _archived_steps(self, archived: ArchivedLog) -> Iterator[_Step]:
+        search, first, last = self._search, _time(archived.created_at), _time(archived.kept_at)
+        if last <= search.after or (search.before and first >= search.before):
+            return
+        yield first if search.after else last, None
+        if (log := _open(archived.path(self._archive))) is not None:
+            self._read_until[archived.task] = log.end
+            yield from self._whole_log_steps(archived.task, log, log.end)
+
+    def _whole_log_steps(self, task: str, log: OpenLog, size: int) -> Iterator[_Step]:
+        with closing(log):
+            lines = self._steps(task, blocks(log, size, self._search))
+            unfinished = [self._steps(task, [[line]]) for line in unfinished_lines(log, size)]
+            in_order = (lines, *unfinished)  # which decides among lines of the same time
+            yield from self._merged(*(in_order if self._search.after else in_order[::-1]))
+
+    def _steps(self, task: str, read: Iterable[list[LogLine]]) -> Iterator[_Step]:
+        for lines in filter(None, read):
+            entries, reached = self._select(task, lines), lines[-1].time
+            lines.clear()  # hundreds of logs may wait here for their turn
+            yield from ((entry.time, entry) for entry in entries)
+            yield reached, None
+
+    def _open(self, container: ContainerLog) -> OpenLog | None:
+        """Open a container's log, from the archive if the container was removed just now."""
+        directory = Path(container.directory)
+        if not (directory / LOG).exists():
+            for log in archived_logs(self._archive):
+                if log.task == container.task:
+                    return _open(log.path(self._archive))
+        return _open(directory)
+
+
+def _open(directory: Path) -> OpenLog | None:
+    try:
+        return OpenLog(directory)
+    except FileNotFoundError:
+        return None
+
+
+def _time(seconds: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%S.000000000Z", time.gmtime(seconds))
+
+
+def _pages_of(entries: list[LogEntry]) -> Iterator[LogPage]:
+    """Cut new lines into pages that a manager reads without a noticeable pause."""
+    start = characters = 0
+    for end, entry in enumerate(entries, 1):
+        characters += len(entry.text)
+        is_full = end - start >= MAX_LIMIT or characters >= MAX_PAGE_CHARACTERS
+        if end == len(entries) or (is_full and entries[end].time != entry.time):
+            yield LogPage(lines=tuple(entries[start:end]))
+            start, characters = end, 0

@@ -1,0 +1,99 @@
+"""The search program: reads `messages` from stdin, and writes pages to stdout as JSON lines.
+
+A follower runs until its stdin closes, so none outlives its agent.
+"""
+
+import os
+import re
+import resource
+import select
+import signal
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
+from itertools import islice
+
+import msgspec
+
+from agent.logs.lines import LogLine
+from agent.logs.search.line_filter import LineFilter
+from agent.logs.search.messages import (
+    BAD_PATTERN_STATUS,
+    STEP_SECONDS,
+    ContainerLog,
+    SearchRequest,
+)
+from agent.logs.search.pages import HostLogs
+from shoal.model.log_search import LogEntry, LogPage
+
+_PAGE_SECONDS = 2.0
+_FOLLOW_SECONDS = 0.25  # new lines are sent together, so that a busy log costs managers little
+_MAX_MEMORY_BYTES = 512 << 20
+_NICENESS = 5
+
+
+def main() -> None:
+    """Answer one request."""
+    _limit_resources()
+    messages = _messages()
+    request = msgspec.json.decode(next(filter(None, messages)), type=SearchRequest)
+    search, line_filter = request.search, _compile(request)
+
+    def select_in_time(task: str, lines: Iterable[LogLine]) -> list[LogEntry]:
+        with _deadline():
+            return line_filter.select(task, lines)
+
+    with closing(HostLogs(request, select_in_time)) as logs:
+        resumes = search.follow and search.after
+        _write(islice(logs.pages(_PAGE_SECONDS), None if resumes else 1))
+        for message in messages if search.follow else ():
+            if message is None:
+                _write(logs.new_pages())
+            else:
+                logs.update(msgspec.json.decode(message, type=ContainerLog))
+
+
+def _limit_resources() -> None:
+    os.nice(_NICENESS)
+    resource.setrlimit(resource.RLIMIT_DATA, (_MAX_MEMORY_BYTES, _MAX_MEMORY_BYTES))
+    _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
+
+
+@contextmanager
+def _deadline() -> Iterator[None]:
+    """Let the kernel end this process if the block takes too much processor time."""
+    signal.setitimer(signal.ITIMER_PROF, STEP_SECONDS)
+    yield
+    signal.setitimer(signal.ITIMER_PROF, 0)
+
+
+def _compile(request: SearchRequest) -> LineFilter:
+    try:
+        with _deadline():
+            return LineFilter(request.search, request.host)
+    except (re.error, OverflowError, RecursionError, ValueError) as error:
+        sys.stderr.write(str(error))
+        sys.exit(BAD_PATTERN_STATUS)
+
+
+def _messages() -> Iterator[bytes | None]:
+    """Yield the lines of stdin, and None whenever it is time to look at the logs."""
+    rest = b""
+    while True:
+        if select.select([sys.stdin], [], [], _FOLLOW_SECONDS)[0]:
+            if not (data := os.read(sys.stdin.fileno(), 1 << 16)):
+                return
+            *lines, rest = (rest + data).split(b"\n")
+            yield from lines
+        yield None
+
+
+def _write(pages: Iterable[LogPage]) -> None:
+    for page in pages:
+        sys.stdout.buffer.write(msgspec.json.encode(page) + b"\n")
+        sys.stdout.buffer.flush()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,82 @@
+"""Reads one log in blocks of lines: forwards, backwards, or as it grows. Blocking."""
+
+from collections.abc import Iterator
+
+from agent.logs.files import OpenLog
+from agent.logs.lines import STDERR, STDOUT, LineAssembler, LogLine
+from agent.logs.query import assembler_at, find_record, next_record
+from shoal.model.log_search import LogSearch
+
+_STREAMS = (STDOUT, STDERR)
+# Small at first, because a page needs only a few lines of each of many logs.
+_FIRST_BLOCK, _MAX_BLOCK = 16 << 10, 512 << 10
+_FOLLOWED_BLOCK = 64 << 10
+MAX_LAG_BYTES = 16 << 20
+
+
+def blocks(log: OpenLog, size: int, search: LogSearch) -> Iterator[list[LogLine]]:
+    """Yield the lines that end in the first `size` bytes, in the direction of the search."""
+    end = find_record(log, size, lambda time: time >= search.before) if search.before else size
+    length = _FIRST_BLOCK
+    if search.after:
+        start = find_record(log, end, lambda time: time > search.after)
+        assembler = assembler_at(log, start, _STREAMS)
+        while start < end:
+            yield _read(log, assembler, start, min(start + length, end))
+            start, length = start + length, min(2 * length, _MAX_BLOCK)
+        return
+    while end > 0:
+        start, back = end, length
+        while start >= end:  # a power cut may have left a stretch without records
+            start, back = next_record(log, end - back, end)[0] if end > back else 0, 2 * back
+        yield _read(log, assembler_at(log, start, _STREAMS), start, end)[::-1]
+        end, length = start, min(2 * length, _MAX_BLOCK)
+
+
+def unfinished_lines(log: OpenLog, size: int) -> list[LogLine]:
+    """Return the lines that have no line break within the first `size` bytes."""
+    return assembler_at(log, size, _STREAMS).unfinished_lines
+
+
+def _read(log: OpenLog, assembler: LineAssembler, start: int, end: int) -> list[LogLine]:
+    lines: list[LogLine] = []
+    while start < end and (data := log.read(start, end - start)):
+        lines += assembler.feed(data)
+        start += len(data)
+    return lines
+
+
+class Tail:
+    """A follower's position in the log of a container, which may have `ended` meanwhile."""
+
+    def __init__(self, log: OpenLog, offset: int) -> None:
+        self.log = log
+        self.offset = offset
+        self.ended = False
+        self._assembler = assembler_at(log, offset, _STREAMS)
+
+    def read(self) -> list[LogLine] | None:
+        """Return the lines that the next block completes; None if nothing more was written."""
+        self.log.close_before(self.offset)
+        data = self.log.read(self.offset, _FOLLOWED_BLOCK)
+        self.offset += len(data)
+        return self._assembler.feed(data) if data else None
+
+    def catch_up(self) -> int:
+        """Open the files of rotations, and skip to the end if that is far; return how far."""
+        try:
+            while self.log.open_next():
+                continue
+        except FileNotFoundError:  # the container is being removed
+            self.ended = True
+        lag = self.log.end - self.offset
+        if lag <= MAX_LAG_BYTES:
+            return 0
+        self.offset += lag
+        self._assembler = assembler_at(self.log, self.offset, _STREAMS)
+        return lag
+
+    def close(self) -> list[LogLine]:
+        """Close the log; return its last lines without a line break."""
+        self.log.close()
+        return self._assembler.unfinished_lines

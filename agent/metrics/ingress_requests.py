@@ -1,0 +1,71 @@
+"""Counts the requests to this host's ingress, from the metrics of its Traefik."""
+
+import asyncio
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping
+
+import aiohttp
+import structlog
+
+from agent.engine.container import Container
+from agent.ingress.loopback import read_metrics
+from agent.metrics.readings import increase
+from shoal.model.ingress.traefik_source import PROXY_SERVICE, SOURCE_LABEL
+
+_log = structlog.get_logger(__name__)
+
+_SECONDS = 2.0
+# Managers call the routers of clients' requests `SCHEME-NAME.SERVICE`.
+_SERIES = re.compile(
+    r'(?P<series>traefik_router_requests_total\{code="(?P<code>\d+)",.*'
+    r'router="(?:https?|redirect)-[^@]*\.(?P<service>[\w-]+)@file".*\}) (?P<value>\S+)'
+)
+
+Series = Mapping[tuple[str, str, str], int]
+"""Traefik's counters by service, status and their whole name."""
+
+
+class IngressRequests:
+    """Counters that go on when Traefik is replaced, or forgets a router that has changed."""
+
+    def __init__(self) -> None:
+        self._last: Mapping[int, Series] = {}
+        self._totals = Counter[tuple[str, str]]()
+
+    async def read(self, running: Iterable[Container]) -> dict[tuple[str, str], int]:
+        """Return the requests so far, by service and status."""
+        pids = [
+            each.state.pid
+            for each in running
+            if each.service_name == PROXY_SERVICE and SOURCE_LABEL in each.record.config.labels
+        ]
+        return self.add({pid: await self._series(pid) for pid in pids})
+
+    def add(self, by_process: Mapping[int, Series]) -> dict[tuple[str, str], int]:
+        """Add what is new in the counters; forget the services that no Traefik knows."""
+        totals = Counter[tuple[str, str]]()
+        for pid, series in by_process.items():
+            before = self._last.get(pid, {})
+            for key, count in series.items():
+                totals[key[:2]] += int(increase(before.get(key, 0), count))
+        totals.update({key: self._totals[key] for key in totals})
+        self._last, self._totals = by_process, totals
+        return dict(totals)
+
+    async def _series(self, pid: int) -> Series:
+        try:
+            async with asyncio.timeout(_SECONDS):
+                text = await read_metrics(f"/proc/{pid}/ns/net")
+        except (OSError, aiohttp.ClientError) as error:
+            _log.debug("no metrics of Traefik", reason=str(error))
+            return self._last.get(pid, {})
+        return await asyncio.to_thread(parse_requests, text)
+
+
+def parse_requests(text: str) -> Series:
+    return {
+        (found["service"], found["code"], found["series"]): int(float(found["value"]))
+        for line in text.split("\n")
+        if (found := _SERIES.fullmatch(line))
+    }

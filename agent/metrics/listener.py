@@ -1,0 +1,31 @@
+"""Serves `GET /metrics`, and nothing else, at the host's `metrics_address`."""
+
+import asyncio
+
+import structlog
+
+from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.server import EngineServer
+from shoal.common.tcp_hosts import parse_metrics_address
+
+_log = structlog.get_logger(__name__)
+
+_RETRY_SECONDS = 5.0
+
+
+async def serve_metrics(address: str, api: Router) -> None:
+    """Serve until cancelled. A missing address or a taken port must not stop the agent."""
+    host, router, last_reason = parse_metrics_address(address), Router(), ""
+    for route in api:
+        if route.pattern == "/metrics":
+            router.add(route.method, route.pattern, route.handler, stream=route.stream)
+    async with EngineServer(router) as server:
+        while True:
+            try:
+                async with server.listening(host.address, host.port, None):
+                    await asyncio.Event().wait()
+            except OSError as error:
+                if str(error) != last_reason:
+                    _log.warning("metrics_address is not served yet", reason=str(error))
+                last_reason = str(error)
+            await asyncio.sleep(_RETRY_SECONDS)

@@ -1,0 +1,110 @@
+"""Reads the counters of this host, of its containers and of its ingress."""
+
+import asyncio
+import os
+import shutil
+from collections import Counter
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from agent.config import AgentConfig
+from agent.engine.container import Container
+from agent.engine.engine import Engine
+from agent.engine.stats_and_top import interface_counters
+from agent.metrics.ingress_requests import IngressRequests
+from agent.metrics.readings import ContainerReading, HostReading, Reading
+from shoal.common.clock import Clock
+from shoal.model.errors import Conflict, NotFound
+from shoal.model.stack_labels import APP_LABEL
+
+_FRESH_SECONDS = 1.0
+
+
+class Meter:
+    """Reads when it is asked, but at most once a second."""
+
+    def __init__(self, engine: Engine, config: AgentConfig, clock: Clock) -> None:
+        self._engine = engine
+        self._config = config
+        self._clock = clock
+        self._ingress = IngressRequests()
+        self._last: Reading | None = None
+        self._reading = asyncio.Lock()  # callers at the same time share one reading
+
+    async def read(self) -> Reading:
+        async with self._reading:
+            now = self._clock.now().timestamp()
+            if self._last is None or abs(now - self._last.at) >= _FRESH_SECONDS:
+                self._last = await self._read(now)
+            return self._last
+
+    async def _read(self, now: float) -> Reading:
+        containers = list(self._engine.registry)
+        running = [each for each in containers if each.state.running]
+        services = {each.service_name for each in containers if each.service_name}
+        return Reading(
+            at=now,
+            host=await asyncio.to_thread(_read_host, self._config),
+            containers={
+                each.id: reading
+                for each in running
+                if (reading := await self._read_container(each)) is not None
+            },
+            states=Counter[str](each.state.status for each in containers),
+            restarts=self._engine.restarts.read(services),
+            requests=await self._ingress.read(running),
+            archived_logs=self._engine.log_archive.size,
+        )
+
+    async def _read_container(self, container: Container) -> ContainerReading | None:
+        """Return None if it has ended meanwhile."""
+        record, health = container.record, container.health
+        try:
+            stats = await self._engine.runtime.stats(container.id)
+        except (Conflict, NotFound):
+            return None
+        received = sent = 0
+        if record.network not in ("host", "container"):  # whose traffic is not their own
+            interfaces = await asyncio.to_thread(interface_counters, record.state.pid)
+            received, sent = _traffic(interfaces.values())
+        return ContainerReading(
+            name=record.name,
+            service=container.service_name,
+            stack=record.config.labels.get(APP_LABEL, ""),
+            started_at=(record.state.started_at or record.created_at).timestamp(),
+            restarts=record.restart_count,
+            healthy=None if health is None else health.status == "healthy",
+            stats=stats,
+            received=received,
+            sent=sent,
+        )
+
+
+def _read_host(config: AgentConfig) -> HostReading:
+    ticks = map(int, Path("/proc/stat").read_text().split(maxsplit=8)[1:8])
+    user, nice, system, _idle, _waiting, interrupts, soft_interrupts = ticks
+    busy = user + nice + system + interrupts + soft_interrupts
+    rows = map(str.split, Path("/proc/meminfo").read_text().splitlines())
+    memory = {row[0]: int(row[1]) * 1024 for row in rows}
+    disk = shutil.disk_usage(config.state)
+    interfaces = interface_counters(os.getpid())
+    # Bridges, bonds and tunnels would count the same bytes again.
+    foreign = [name for name in interfaces if not name.startswith(config.link_prefix)]
+    physical = [name for name in interfaces if Path("/sys/class/net", name, "device").exists()]
+    received, sent = _traffic([interfaces[name] for name in physical or foreign])
+    return HostReading(
+        cpus=os.cpu_count() or 1,
+        cpu_seconds=busy / os.sysconf("SC_CLK_TCK"),
+        memory=memory["MemTotal:"],
+        memory_available=memory["MemAvailable:"],
+        disk=disk.total,
+        disk_available=disk.free,
+        received=received,
+        sent=sent,
+    )
+
+
+def _traffic(interfaces: Collection[Mapping[str, int]]) -> tuple[int, int]:
+    return sum(each["rx_bytes"] for each in interfaces), sum(
+        each["tx_bytes"] for each in interfaces
+    )

@@ -1,0 +1,105 @@
+"""The counters of a host at one moment, and what was used between two such moments. Pure."""
+
+from collections import defaultdict
+from collections.abc import Mapping
+
+import msgspec
+
+from agent.runtime.runtime import Stats
+from shoal.model.charts import Usage
+
+HOST = ""
+"""Stands for the whole host among the names of services."""
+
+
+class HostReading(msgspec.Struct, frozen=True, kw_only=True):
+    """The machine's own counters; all but the first two in bytes."""
+
+    cpus: int
+    cpu_seconds: float
+    memory: int
+    memory_available: int
+    disk: int
+    disk_available: int
+    received: int
+    sent: int
+
+
+class ContainerReading(msgspec.Struct, frozen=True, kw_only=True):
+    """A running container; `service` is empty for one of `docker run`."""
+
+    name: str
+    service: str
+    stack: str
+    started_at: float
+    restarts: int
+    healthy: bool | None
+    stats: Stats
+    received: int
+    sent: int
+
+    @property
+    def memory(self) -> int:
+        """The bytes that `docker stats` shows."""
+        counters = self.stats.memory_stat
+        inactive = counters.get("total_inactive_file", counters.get("inactive_file", 0))
+        return max(0, self.stats.memory_usage - inactive)
+
+
+class Reading(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything at the Unix time `at`.
+
+    Attributes:
+        containers: by id.
+        states: the number of containers in each state.
+        restarts: by service.
+        requests: to the ingress, by service and status.
+    """
+
+    at: float
+    host: HostReading
+    containers: Mapping[str, ContainerReading]
+    states: Mapping[str, int]
+    restarts: Mapping[str, int]
+    requests: Mapping[tuple[str, str], int]
+    archived_logs: int
+
+
+def increase(before: float, now: float) -> float:
+    """Return how much a counter has grown; one that has fallen has started again at zero."""
+    return now - before if now >= before else now
+
+
+def usage_between(before: Reading, now: Reading) -> dict[str, Usage]:
+    """Return what each service and the `HOST` have used; `now` must be the later reading."""
+    seconds = now.at - before.at
+    used = defaultdict[str, Usage](Usage)
+    # Traffic is a sum over interfaces: it falls, without starting again, when one is removed.
+    used[HOST] = Usage(
+        cpu=max(0, now.host.cpu_seconds - before.host.cpu_seconds) / seconds,
+        memory=now.host.memory - now.host.memory_available,
+        received=max(0, now.host.received - before.host.received) / seconds,
+        sent=max(0, now.host.sent - before.host.sent) / seconds,
+    )
+    for key, container in now.containers.items():
+        if not container.service:
+            continue
+        is_new = container.started_at > before.at
+        earlier = (0, 0, 0) if is_new else _counters(before.containers.get(key, container))
+        pairs = zip(earlier, _counters(container), strict=True)
+        cpu, received, sent = (max(0, new - old) / seconds for old, new in pairs)
+        used[container.service] += Usage(cpu, container.memory, received, sent)
+    for service, count in now.restarts.items():
+        if restarts := increase(before.restarts.get(service, 0), count):
+            used[service].restarts += restarts
+            used[HOST].restarts += restarts
+    for (service, code), count in now.requests.items():
+        if rate := increase(before.requests.get((service, code), 0), count) / seconds:
+            requests = Usage(requests=rate, errors=rate * code.startswith("5"))
+            used[service] += requests
+            used[HOST] += requests
+    return used
+
+
+def _counters(container: ContainerReading) -> tuple[float, float, float]:
+    return container.stats.cpu_total / 1e9, container.received, container.sent

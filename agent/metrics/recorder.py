@@ -1,0 +1,70 @@
+"""Writes what was used into the chart file, at the end of each minute."""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Protocol
+
+import structlog
+
+from agent.metrics.chart_file import ChartFile
+from agent.metrics.readings import HOST, Reading, usage_between
+from shoal.common.clock import Clock
+from shoal.model.charts import STEP_SECONDS, ChartQuery, Minutes, Usage
+
+_log = structlog.get_logger(__name__)
+
+
+class Counters(Protocol):
+    """Implemented by `agent.metrics.meter.Meter`."""
+
+    async def read(self) -> Reading: ...
+
+
+class ChartRecorder:
+    """The charts of this host."""
+
+    def __init__(self, meter: Counters, file: ChartFile, clock: Clock) -> None:
+        self.meter = meter
+        self._file = file
+        self._clock = clock
+        self._open: tuple[int, Reading] | None = None  # the present minute, and its start
+        self._failure = ""
+
+    async def run(self) -> None:
+        """Record until cancelled."""
+        await self._change_file(self._file.reserve)
+        while True:
+            minute = int(self._clock.now().timestamp() // STEP_SECONDS)
+            if self._open is None or self._open[0] != minute:
+                await self._begin(minute)
+            await asyncio.sleep(STEP_SECONDS - self._clock.now().timestamp() % STEP_SECONDS)
+
+    async def minutes(self, query: ChartQuery) -> Minutes:
+        """Return recorded minutes, and the present one so far."""
+        minutes = await asyncio.to_thread(self._file.read, query)
+        now = await self.meter.read()
+        if self._open is not None:
+            minute, start = self._open
+            if 0 <= minute - query.first < query.minutes and now.at > start.at:
+                used = usage_between(start, now)
+                wanted = (used[name] for name in query.services or (HOST,) if name in used)
+                minutes[minute - query.first] = sum(wanted, Usage())
+        return minutes
+
+    async def _begin(self, minute: int) -> None:
+        now = await self.meter.read()
+        if self._open is not None and now.at > self._open[1].at:  # clocks may be set back
+            ended, start = self._open
+            await self._change_file(partial(self._file.write, ended, usage_between(start, now)))
+        self._open = minute, now
+
+    async def _change_file(self, change: Callable[[], None]) -> None:
+        try:
+            await asyncio.to_thread(change)
+        except OSError as error:
+            if str(error) != self._failure:
+                _log.warning("charts are not recorded", reason=str(error))
+            self._failure = str(error)
+        else:
+            self._failure = ""

@@ -1,0 +1,52 @@
+"""`GET /shoal/v1/charts`: adds up the hosts' chart files."""
+
+import asyncio
+from contextlib import aclosing
+
+from manager.api.backend import Backend
+from manager.api.observability.host_query import HostQuery
+from manager.api.observability.selection import nodes_to_ask, selected_node, selected_services
+from shoal.common.engine_http.call import Call
+from shoal.model.charts import (
+    KEPT_MINUTES,
+    STEP_SECONDS,
+    ChartQuery,
+    Charts,
+    Minutes,
+    add_minutes,
+    charts_of,
+)
+from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.objects import Node
+
+_SETTLED_SECONDS = 3
+"""A minute is left out until all hosts have begun to measure it, or the sum would dip."""
+
+
+async def gather_charts(backend: Backend, call: Call) -> Charts:
+    view, count = backend.operations.memory, call.number("minutes", KEPT_MINUTES)
+    if not 1 <= count <= KEPT_MINUTES:
+        raise InvalidArgument(
+            f"minutes: {count} is not from 1 to {KEPT_MINUTES}", field="minutes"
+        )
+    last = int(backend.clock.now().timestamp() - _SETTLED_SECONDS) // STEP_SECONDS
+    query = ChartQuery(
+        first=last - count + 1, minutes=count, services=selected_services(view, call)
+    )
+    nodes = nodes_to_ask(view, selected_node(view, call))
+    hosts = HostQuery(backend, "/shoal/v1/host/charts")
+    total: Minutes = [None] * count
+    warnings = []
+
+    async def add(node: Node) -> None:
+        try:
+            async with aclosing(hosts.answers(node.id, query, Minutes)) as answers:
+                async for minutes in answers:
+                    total[:] = add_minutes(total, minutes)
+        except ClusterError as error:
+            warnings.append(f"The figures of {node.hostname or node.id} are missing: {error}")
+
+    async with asyncio.TaskGroup() as group:
+        for node in nodes:
+            group.create_task(add(node), name="charts")
+    return charts_of(query, total, tuple(sorted(warnings)))

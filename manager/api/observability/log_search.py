@@ -1,0 +1,171 @@
+"""`GET /shoal/v1/logs`: merges the hosts' pages of log lines, and then passes on new lines.
+
+The hosts do the searching. A manager never even compiles the pattern.
+"""
+
+import asyncio
+from contextlib import aclosing
+
+import msgspec
+from aiohttp import web
+
+from manager.api.backend import Backend
+from manager.api.observability.host_query import HostQuery
+from manager.api.observability.selection import nodes_to_ask, selected_node, selected_services
+from manager.control.lookup import find_task
+from manager.view import View
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.timestamps import (
+    format_nanoseconds,
+    parse_nanoseconds,
+    to_nanoseconds,
+)
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+from shoal.model.ids import NodeID
+from shoal.model.log_search import (
+    CONTENT_TYPE,
+    DEFAULT_LIMIT,
+    LEVELS,
+    MAX_LIMIT,
+    MAX_PATTERN_LENGTH,
+    LogPage,
+    LogSearch,
+    merge_pages,
+)
+from shoal.model.objects import Node
+
+_RETRY_SECONDS = 2.0
+
+
+async def serve_logs(backend: Backend, call: Call) -> web.StreamResponse:
+    view = backend.operations.memory
+    task, node = _selected_task(view, call.text("task"))
+    search = _search_of(backend, call, task)
+    try:
+        return await _ClusterSearch(backend, search, selected_node(view, call) or node).serve(
+            call
+        )
+    except ExceptionGroup as errors:
+        raise errors.exceptions[0] from errors
+
+
+def _selected_task(view: View, text: str) -> tuple[str, NodeID | None]:
+    """Return a task's id and node; any node may have one that the store has forgotten."""
+    if not text:
+        return "", None
+    try:
+        task = find_task(view, text)
+    except NotFound:
+        return text.rpartition(".")[2] or text, None
+    return task.id, task.node_id
+
+
+def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
+    def time(name: str) -> str:
+        text = call.text(name)
+        return text and format_nanoseconds(parse_nanoseconds(text, name, backend.clock.now()))
+
+    pattern, limit = call.text("search"), call.number("limit", DEFAULT_LIMIT)
+    level = call.text("level").lower().replace("warning", "warn")
+    if len(pattern) > MAX_PATTERN_LENGTH:
+        raise InvalidArgument(
+            f"search: a pattern has at most {MAX_PATTERN_LENGTH} characters", field="search"
+        )
+    if not 1 <= limit <= MAX_LIMIT:
+        raise InvalidArgument(f"limit: {limit} is not from 1 to {MAX_LIMIT}", field="limit")
+    if level not in LEVELS:
+        raise InvalidArgument(
+            f"level: {level!r} is none of {', '.join(LEVELS[1:])}", field="level"
+        )
+    if call.flag("follow") and (call.text("after") or call.text("before")):
+        raise InvalidArgument(
+            "follow starts with the last lines: leave out after and before", field="follow"
+        )
+    return LogSearch(
+        services=selected_services(backend.operations.memory, call),
+        task=task,
+        pattern=pattern,
+        ignore_case=call.flag("ignorecase"),
+        level=level,
+        after=time("after"),
+        before=time("before"),
+        limit=limit,
+        follow=call.flag("follow"),
+    )
+
+
+class _ClusterSearch:
+    """One request."""
+
+    def __init__(self, backend: Backend, search: LogSearch, node: NodeID | None) -> None:
+        self._memory = backend.operations.memory
+        self._hosts = HostQuery(backend, "/shoal/v1/host/logs")
+        self._search = search
+        self._node = node
+        self._started_at = format_nanoseconds(to_nanoseconds(backend.clock.now()))
+        self._pages = asyncio.Queue[LogPage](1)
+        self._first_page = LogPage()
+        self._awaited = {each.id for each in nodes_to_ask(self._memory, node)}
+        self._all_answered = asyncio.Event()
+
+    async def serve(self, call: Call) -> web.StreamResponse:
+        async with asyncio.TaskGroup() as group:
+            for node in nodes_to_ask(self._memory, self._node):
+                group.create_task(self._read(node, ""), name="log search")
+            if self._search.follow:
+                group.create_task(
+                    self._add_new_hosts(group, set(self._awaited)), name="new hosts"
+                )
+            if self._awaited:
+                await self._all_answered.wait()
+            stream = await call.stream(CONTENT_TYPE)
+            await stream.json(self._first_page)
+            while self._search.follow:
+                await stream.json(await self._pages.get())
+        return stream.response
+
+    async def _add_new_hosts(self, group: asyncio.TaskGroup, known: set[NodeID]) -> None:
+        with self._memory.woken_by(Node) as changed:
+            while True:
+                changed.clear()
+                for node in nodes_to_ask(self._memory, self._node):
+                    if node.id not in known and node.is_connected:
+                        known.add(node.id)
+                        group.create_task(self._read(node, self._started_at), name="log search")
+                await changed.wait()
+
+    async def _read(self, node: Node, reached: str) -> None:
+        """Read one host. A follower goes on after the time `reached` whenever that breaks."""
+        has_warned = False
+        while True:
+            search = msgspec.structs.replace(self._search, after=reached or self._search.after)
+            failure = ClusterError("its answer broke off")
+            try:
+                async with aclosing(self._hosts.answers(node.id, search, LogPage)) as pages:
+                    async for page in pages:
+                        await self._add(node, page)
+                        if not search.follow:
+                            return
+                        has_warned = False
+                        reached = max(reached, page.lines[-1].time if page.lines else "")
+            except ClusterError as error:
+                failure = error
+            is_refused = isinstance(failure, InvalidArgument)
+            if is_refused and node.id in self._awaited:
+                raise failure
+            if is_refused or not has_warned:
+                warning = f"The lines of {node.hostname or node.id} are missing: {failure}"
+                await self._add(node, LogPage(warnings=(warning,)))
+            if is_refused or not search.follow or self._memory.node(node.id) is None:
+                return
+            has_warned, reached = True, reached or self._started_at
+            await asyncio.sleep(_RETRY_SECONDS)
+
+    async def _add(self, node: Node, page: LogPage) -> None:
+        if node.id in self._awaited:
+            self._first_page = merge_pages(self._search, self._first_page, page)
+            self._awaited.remove(node.id)
+            if not self._awaited:
+                self._all_answered.set()
+        elif page.lines or page.warnings:
+            await self._pages.put(msgspec.structs.replace(page, next=""))

@@ -1,0 +1,106 @@
+"""The metrics of the cluster, the control loop and the store, for this host's agent."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Iterator
+from itertools import accumulate
+
+from manager.api.backend import Backend
+from manager.certificates.inventory import Inventory
+from manager.control.list_filters import count_tasks
+from manager.control.operations import Operations
+from manager.loops.statistics import PASS_BOUNDS, LoopStatistics
+from manager.loops.table import TABLE
+from manager.view import View
+from shoal.model.apps import app_of
+from shoal.model.defaults import mode_of
+from shoal.model.errors import Unavailable
+from shoal.model.metrics import Sample, sample
+from shoal.model.objects import Service
+from shoal.model.states import NodeState, TaskState
+
+_USAGE_SECONDS = 1.0
+
+
+async def manager_samples(backend: Backend) -> list[Sample]:
+    """Return the samples. Without a quorum, the cluster's are stale and left out."""
+    operations, view = backend.operations, backend.operations.memory
+    has_quorum = await _has_quorum(operations)
+    samples = [
+        sample("manager_has_quorum", has_quorum),
+        sample("manager_is_leader", has_quorum and backend.leader() == operations.me),
+        sample("store_revision", view.revision),
+        *await _store_samples(operations),
+        *_loop_samples(backend.loop_statistics),
+    ]
+    if not has_quorum:
+        return samples
+    states = Counter[TaskState]()
+    for service in list(view.services()):
+        samples += _service_samples(view, service)
+        states.update(task.status.state for task in view.tasks_of_service(service.id))
+        await asyncio.sleep(0)  # let other requests run in a large cluster
+    samples += [sample("cluster_tasks", states[state], state.api_name) for state in TaskState]
+    return [*samples, *_node_samples(view), *_certificate_samples(view)]
+
+
+async def _has_quorum(operations: Operations) -> bool:
+    try:
+        await operations.barrier.wait()
+    except Unavailable:
+        return False
+    return True
+
+
+async def _store_samples(operations: Operations) -> list[Sample]:
+    try:
+        async with asyncio.timeout(_USAGE_SECONDS):
+            usage = await operations.store_usage()
+    except (Unavailable, TimeoutError):
+        return []
+    return [
+        sample("store_used_bytes", usage.data),
+        sample("store_file_bytes", usage.file),
+        sample("store_quota_bytes", usage.quota),
+    ]
+
+
+def _loop_samples(loop: LoopStatistics) -> Iterator[Sample]:
+    duration, bounds = "control_loop_pass_duration_seconds", (*map(str, PASS_BOUNDS), "+Inf")
+    for bound, count in zip(bounds, accumulate(loop.passes), strict=True):
+        yield Sample(duration, count, (bound,), "_bucket")
+    yield Sample(duration, sum(loop.passes), suffix="_count")
+    yield Sample(duration, loop.pass_seconds, suffix="_sum")
+    for name in dict.fromkeys(row.name for row in TABLE):
+        yield sample("control_loop_decisions_total", loop.decisions[name], name)
+    yield sample("control_loop_conflicts_total", loop.conflicts)
+    yield sample("control_loop_errors_total", loop.errors)
+
+
+def _service_samples(view: View, service: Service) -> Iterator[Sample]:
+    if service.pending_delete:  # a new service may have its name already
+        return
+    labels, mode = (service.spec.name, app_of(service.spec.labels)), mode_of(service.spec).value
+    counts = count_tasks(view, service)
+    yield sample("service_desired_tasks", counts.desired, *labels, mode)
+    yield sample("service_running_tasks", counts.running, *labels, mode)
+    if service.update_status is not None:
+        yield sample("service_update_state", 1, *labels, service.update_status.state.value)
+
+
+def _node_samples(view: View) -> Iterator[Sample]:
+    for node in view.nodes():
+        labels, totals = (node.hostname, node.id), view.totals(node.id)
+        is_ready, availability = node.state is NodeState.READY, node.spec.availability
+        yield sample("cluster_node_ready", is_ready, *labels, node.role.value, availability)
+        yield sample("cluster_node_reserved_cpus", totals.nano_cpus / 1e9, *labels)
+        yield sample("cluster_node_reserved_memory_bytes", totals.memory_bytes, *labels)
+
+
+def _certificate_samples(view: View) -> Iterator[Sample]:
+    inventory = Inventory(view)
+    for name in sorted(inventory.names):
+        served = inventory.served(name)
+        if known := [served] if served is not None else inventory.covering(name):
+            end = max(each.not_after for each in known)
+            yield sample("certificate_expiry_time_seconds", end.timestamp(), name)

@@ -1,0 +1,5 @@
+"""The labels by which a container names its task and service, as in Swarm."""
+
+SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
+TASK_NAME_LABEL = "com.docker.swarm.task.name"
+"""`SERVICE.SLOT.ID`; a global service's tasks have their node's id as the slot."""
