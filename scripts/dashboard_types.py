@@ -13,7 +13,9 @@ from msgspec import Struct, inspect
 WIRE = Path(__file__).resolve().parents[1] / "manager/dashboard/web/src/api/wire"
 ROOTS = {
     "app_api": ("DeployEvent", "HistoryEntry"),
+    "charts": ("Charts",),
     "live_state": ("StateChange",),
+    "log_search": ("LogPage",),
     "service_api": ("Preview", "Source"),
 }
 """By module of `shoal.model`, the structs that the page reads; those inside them follow."""
@@ -52,6 +54,8 @@ def _type(info: inspect.Type, interfaces: dict[type[Struct], str]) -> str:
             return " | ".join(_type(each, interfaces) for each in info.types)
         case inspect.EnumType():
             return " | ".join(json.dumps(each.value) for each in info.cls)
+        case inspect.LiteralType():
+            return " | ".join(map(json.dumps, info.values))
         case inspect.CollectionType():
             item = _type(info.item_type, interfaces)
             return f"({item})[]" if "|" in item else f"{item}[]"

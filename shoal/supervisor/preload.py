@@ -54,6 +54,7 @@ SHARED_MODULES = (
     "shoal.model.objects",
     "shoal.model.registry_auth",
     "shoal.model.routes",
+    "shoal.model.stack_labels",
     "shoal.model.task_labels",
     "shoal.model.validate.cluster",
     "shoal.model.validate.mounts",

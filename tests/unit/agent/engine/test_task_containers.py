@@ -19,6 +19,7 @@ from agent.engine.engine import Engine
 from agent.engine.events import EventBus
 from agent.engine.lifecycle import Lifecycle
 from agent.engine.registry import Registry
+from agent.engine.restart_counts import RestartCounts
 from agent.runtime.runtime import Exit, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from agent.secrets_and_configs import SecretsAndConfigs
@@ -90,6 +91,7 @@ class Bench:
 
     def __init__(self, path: Path) -> None:
         self.process = Process()
+        self.restarts = RestartCounts(self.process.clock)
         self.execs = None  # the task has no hooks
         self.registry = Registry(random.Random(1))
         self.lifecycle = Lifecycle(
@@ -161,6 +163,7 @@ async def test_a_task_that_is_told_to_stop_stops_though_it_is_being_restarted(
     assert "docker service update --force web" in restarting.result()
     assert not bench.container.state.running
     assert bench.process.launched == 1
+    assert bench.restarts.read(()) == {}
 
 
 async def test_what_has_ended_is_not_started_by_hand(bench: Bench) -> None:
@@ -184,6 +187,8 @@ async def test_a_restart_that_fails_is_the_tasks_failure(bench: Bench) -> None:
         await asyncio.sleep(0)
         assert await _refused(bench.lifecycle.restart(bench.container)) == "exec: not found"
     assert waiting.result() == "task: non-zero exit (127)"
+    await _refused(bench.controller.wait())
+    assert bench.restarts.read(()) == {"web": 1}
 
 
 async def test_a_task_has_no_restart_policy_of_its_container(bench: Bench) -> None:

@@ -30,7 +30,10 @@ export const MENU: Record<string, View[]> = {
     { name: "", title: "Overview", icon: "pulse", component: Overview },
     view("services", "Services", "service", () => import("./services/Services")),
   ],
-  Activity: [],
+  Activity: [
+    view("logs", "Logs", "logs", () => import("./observe/LogsPage")),
+    view("charts", "Charts", "chart", () => import("./observe/ChartsPage")),
+  ],
   Resources: [],
   Settings: [],
 };

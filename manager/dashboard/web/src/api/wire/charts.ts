@@ -1,0 +1,8 @@
+// Generated from shoal/model/charts.py by `make dashboard`.
+
+export interface Charts {
+  Start: number;
+  Step: number;
+  Series: Record<string, (number | null)[]>;
+  Warnings: string[];
+}

@@ -1,0 +1,16 @@
+// Generated from shoal/model/log_search.py by `make dashboard`.
+
+export interface LogPage {
+  Lines: LogEntry[];
+  Next: string;
+  Warnings: string[];
+}
+
+export interface LogEntry {
+  Time: string;
+  Task: string;
+  Host: string;
+  Stream: string;
+  Level: "" | "debug" | "error" | "fatal" | "info" | "trace" | "warn";
+  Text: string;
+}

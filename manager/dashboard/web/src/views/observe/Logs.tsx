@@ -1,0 +1,129 @@
+// The logs of many tasks in one stream. The search, the level and the time are part of the link.
+import { useEffect, useMemo, useState } from "preact/hooks";
+import { useKey } from "@/keys";
+import { useQuery } from "@/router";
+import { useStore } from "@/store";
+import { Field, FormDialog, Notice, Search } from "@/ui";
+import { download } from "./download";
+import { LogLines } from "./LogLines";
+import { LogWindow } from "./logWindow";
+import { Choice, type Option, queryOf, type Scope, ScopeChoice, useScope } from "./scope";
+import "./logs.css";
+
+const LEVELS: Option[] = [
+  ["", "All lines"],
+  ["info", "Info and worse"],
+  ["warn", "Warnings and worse"],
+  ["error", "Errors"],
+];
+const TYPING_MS = 400;
+
+export default function Logs(page: Scope) {
+  const [search, setSearch] = useQuery("q");
+  const [level, setLevel] = useQuery("level");
+  const [matchCase, setMatchCase] = useQuery("case");
+  const [at, setAt] = useQuery("at");
+  const [asking, setAsking] = useState(false);
+  const log = useLog(
+    queryOf({ ...useScope(page), search, level, ignorecase: !matchCase }),
+    at,
+    search ? TYPING_MS : 0,
+  );
+  const { lines, live, warnings, error } = useStore(log);
+  const switchLive = () => (at ? setAt("") : live ? log.pause() : void log.follow());
+  const showAround = (time: string) => {
+    setSearch("");
+    setLevel("");
+    setAt(time);
+  };
+  const save = () =>
+    download(
+      "logs.txt",
+      new Blob(lines.map(({ Time, Task, Host, Text }) => `${Time} ${Task}@${Host} ${Text}\n`)),
+    );
+  useKey("f", "Follow the log, or stop that", switchLive);
+  useKey("@", "Jump to a time", () => setAsking(true));
+  return (
+    <div class="column logs">
+      <div class="row">
+        <Search label="Regular expression" />
+        <button
+          aria-label="Match case"
+          title="Match case"
+          aria-pressed={!!matchCase}
+          onClick={() => setMatchCase(matchCase ? "" : "1")}
+        >
+          Aa
+        </button>
+        <Choice name="level" label="Level" options={LEVELS} />
+        <ScopeChoice page={page} />
+        <button onClick={() => setAsking(true)}>Jump to a time</button>
+        <button aria-pressed={live} onClick={switchLive}>
+          Follow
+        </button>
+        <button disabled={!lines.length} onClick={save}>
+          Save
+        </button>
+      </div>
+      {error && <Notice tone="bad">{error}</Notice>}
+      {warnings.map((warning) => (
+        <Notice key={warning} tone="warn">
+          {warning}
+        </Notice>
+      ))}
+      <LogLines
+        key={log}
+        log={log}
+        at={at}
+        onJump={showAround}
+        empty={search || level ? "No line matches." : "Nothing was logged yet."}
+      />
+      {asking && <JumpDialog at={at} onJump={setAt} onClose={() => setAsking(false)} />}
+    </div>
+  );
+}
+
+function useLog(query: string, at: string, delay: number): LogWindow {
+  const log = useMemo(() => new LogWindow(`/shoal/v1/logs?${query}`), [query, at]);
+  useEffect(() => {
+    const time = Date.parse(at);
+    const timer = setTimeout(() => (Number.isNaN(time) ? log.follow() : log.jump(time)), delay);
+    return () => {
+      clearTimeout(timer);
+      log.pause();
+    };
+  }, [log]);
+  return log;
+}
+
+function JumpDialog({
+  at,
+  onJump,
+  onClose,
+}: {
+  at: string;
+  onJump: (time: string) => void;
+  onClose: () => void;
+}) {
+  const [start] = useState(() => new Date(Date.parse(at) || Date.now()));
+  const local = new Date(start.getTime() - start.getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+  return (
+    <FormDialog
+      title="Jump to a time"
+      submit="Jump"
+      onClose={onClose}
+      onSubmit={async (fields) => onJump(new Date(`${fields.get("time")}`).toISOString())}
+    >
+      <Field label="Time" hint={`In your time zone, ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`}>
+        <input
+          name="time"
+          type="datetime-local"
+          step={1}
+          max="9999-01-01T00:00"
+          defaultValue={local}
+          required
+        />
+      </Field>
+    </FormDialog>
+  );
+}

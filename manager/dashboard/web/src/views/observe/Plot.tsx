@@ -1,0 +1,154 @@
+// One chart. Its heading has the values under the pointer, or else the latest.
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import uPlot from "uplot";
+import "uplot/dist/uPlot.min.css";
+import { bytes, sum } from "@/format";
+import { Card, type Tone } from "@/ui";
+import "./plot.css";
+
+interface Unit {
+  format: (value: number) => string;
+  /** The axis reaches at least so far, so that noise looks small. */
+  least: number;
+  steps?: number[];
+}
+
+const rounded = (value: number) => Number(value.toFixed(value < 1 ? 2 : value < 100 ? 1 : 0));
+const BINARY = Array.from({ length: 50 }, (_, power) => 2 ** power);
+const WHOLE = [1, 10, 100, 1000, 10_000].flatMap((step) => [step, 2 * step, 5 * step]);
+const UNITS = {
+  cores: { format: (value) => `${rounded(100 * value)} %`, least: 0.01 },
+  bytes: { format: bytes, least: 2 ** 20, steps: BINARY },
+  traffic: { format: (value) => `${bytes(value)}/s`, least: 1024, steps: BINARY },
+  rate: { format: (value) => `${rounded(value)}/s`, least: 0.1 },
+  events: { format: (value) => `${value}`, least: 2, steps: WHOLE },
+} satisfies Record<string, Unit>;
+const HEIGHT = 170;
+
+export type Line = [label: string, tone: Tone, values: (number | null)[] | undefined];
+
+interface Props {
+  title: string;
+  unit: keyof typeof UNITS;
+  /** Unix times. */
+  times: number[];
+  lines: Line[];
+}
+
+export function Plot(props: Props) {
+  const { title, unit, times, lines } = props;
+  const box = useRef<HTMLDivElement>(null);
+  const plot = useRef<uPlot | undefined>(undefined);
+  const [pointed, setPointed] = useState<number | null>(null);
+  useLayoutEffect(() => {
+    const drawn = (plot.current = new uPlot(options(props, box.current!, setPointed), [], box.current!));
+    const stop = keepFitting(drawn, box.current!);
+    return () => {
+      stop();
+      drawn.destroy();
+    };
+  }, []);
+  useLayoutEffect(() => plot.current?.setData([times, ...lines.map(([, , values = []]) => values)]), [times]);
+  const text = (value?: number | null) => (value == null ? "–" : UNITS[unit].format(value));
+  const legend = lines.map(([label, tone, values = []]) => {
+    const usual = unit === "events" ? sum(values, Number) : values.at(-1);
+    return (
+      <span key={label} class={`plot-key ${tone}`}>
+        <i class="toned" /> <span class="muted">{label}</span>{" "}
+        <strong>{text(pointed === null ? usual : values[pointed])}</strong>
+      </span>
+    );
+  });
+  const peaks = lines.map(
+    ([label, , values = []]) => `${label} at most ${text(Math.max(0, ...values.map(Number)))}`,
+  );
+  return (
+    <Card title={title} actions={legend}>
+      <div class="plot">
+        <div ref={box} class="muted" role="img" aria-label={`${title}: ${peaks.join(", ")}`} />
+        {pointed !== null && (
+          <small>{timeOfDay(times[pointed] ?? 0, (times[1] ?? 0) - (times[0] ?? 0))}</small>
+        )}
+      </div>
+    </Card>
+  );
+}
+
+function timeOfDay(seconds: number, step: number): string {
+  return new Date(seconds * 1000).toTimeString().slice(0, step < 60 ? 8 : 5);
+}
+
+function options(
+  { unit, lines }: Props,
+  box: HTMLElement,
+  onPoint: (index: number | null) => void,
+): uPlot.Options {
+  const { format, least, steps }: Unit = UNITS[unit];
+  // A canvas knows no style sheet, so it borrows the colours of the legend.
+  const colour = (index: number) =>
+    getComputedStyle(box.closest(".card")?.querySelectorAll(".plot-key i")[index] ?? box).color;
+  const axis: uPlot.Axis = {
+    stroke: () => getComputedStyle(box).color,
+    grid: { stroke: () => getComputedStyle(box).borderTopColor, width: 1 },
+    ticks: { show: false },
+    font: "11px system-ui, sans-serif",
+  };
+  const series = lines.map((_, index): uPlot.Series => ({
+    stroke: () => colour(index),
+    fill: () => colour(index).replace(")", unit === "events" ? ", 0.7)" : ", 0.1)"),
+    width: 1.5,
+    points: { show: false, filter: unit === "events" ? null : lonePoints },
+    ...(unit === "events" && { paths: uPlot.paths.bars?.({ size: [0.7, 12, 2] }), width: 0 }),
+  }));
+  return {
+    width: box.clientWidth,
+    height: HEIGHT,
+    legend: { show: false },
+    cursor: { y: false, drag: { x: false }, sync: { key: "time" } },
+    scales: { y: { range: (_, __, most) => [0, 1.1 * Math.max(least, most)] } },
+    axes: [
+      {
+        ...axis,
+        size: 24,
+        space: 70,
+        grid: { show: false },
+        values: (_, ticks, __, ___, step) => ticks.map((tick) => timeOfDay(tick, step)),
+      },
+      {
+        ...axis,
+        size: 68,
+        space: 28,
+        ...(steps && { incrs: steps }),
+        values: (_, ticks) => ticks.map(format),
+      },
+    ],
+    series: [{}, ...series],
+    hooks: { setCursor: [({ cursor }) => onPoint(cursor.idx ?? null)] },
+  };
+}
+
+/** Values between two gaps, which no line would show. */
+function lonePoints(plot: uPlot, series: number): number[] {
+  const values = [...(plot.data[series] ?? [])];
+  return values.flatMap((value, at) =>
+    value != null && values[at - 1] == null && values[at + 1] == null ? [at] : [],
+  );
+}
+
+/** Draws again for another width or theme, until the returned function is called. */
+function keepFitting(plot: uPlot, box: HTMLElement): () => void {
+  const draw = () => plot.setSize({ width: box.clientWidth, height: HEIGHT });
+  const [size, theme, system] = [
+    new ResizeObserver(draw),
+    new MutationObserver(draw),
+    matchMedia("(prefers-color-scheme: dark)"),
+  ];
+  size.observe(box);
+  theme.observe(document.documentElement, { attributeFilter: ["data-theme"] });
+  system.onchange = draw;
+  return () => {
+    size.disconnect();
+    theme.disconnect();
+    system.onchange = null;
+  };
+}

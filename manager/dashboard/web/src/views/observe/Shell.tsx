@@ -1,0 +1,126 @@
+// A terminal in a container of any host: `docker exec -it`.
+import { FitAddon } from "@xterm/addon-fit";
+import { Terminal } from "@xterm/xterm";
+import "@xterm/xterm/css/xterm.css";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { get, path, post } from "@/api/client";
+import { openStream } from "@/api/socket";
+import { messageOf } from "@/format";
+import { Notice } from "@/ui";
+import "./shell.css";
+
+const BEST_SHELL = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"];
+const INPUT_BYTES = 16_384;
+
+interface Wanted {
+  command: string;
+  user: string;
+}
+
+export default function Shell({ container }: { container: string }) {
+  const box = useRef<HTMLDivElement>(null);
+  const button = useRef<HTMLButtonElement>(null);
+  const [wanted, setWanted] = useState<Wanted>({ command: "", user: "" });
+  const [end, setEnd] = useState("");
+  useEffect(() => {
+    const abort = new AbortController();
+    const terminal = openTerminal(box.current!, () => button.current?.focus(), abort.signal);
+    setEnd("");
+    void execute(container, wanted, terminal, abort.signal)
+      .catch(messageOf)
+      .then((reason) => abort.signal.aborted || setEnd(reason));
+    return () => abort.abort();
+  }, [container, wanted]);
+  const restart = (event: Event) => {
+    event.preventDefault();
+    const fields = new FormData(event.target as HTMLFormElement);
+    setWanted({ command: `${fields.get("command")}`.trim(), user: `${fields.get("user")}`.trim() });
+  };
+  return (
+    <div class="column">
+      <form class="row" onSubmit={restart}>
+        <input name="command" aria-label="Command" placeholder="bash, or else sh" autocapitalize="off" />
+        <input name="user" aria-label="User" placeholder="The container's user" autocapitalize="off" />
+        <button ref={button}>New shell</button>
+        <small class="muted minor">
+          <kbd>Shift</kbd> <kbd>Tab</kbd> leaves the terminal
+        </small>
+      </form>
+      {end && <Notice>{end}</Notice>}
+      <div class="shell">
+        <div ref={box} class="mono" />
+      </div>
+    </div>
+  );
+}
+
+function openTerminal(box: HTMLElement, leave: () => void, signal: AbortSignal): Terminal {
+  const { fontFamily, color, backgroundColor } = getComputedStyle(box);
+  const theme = { foreground: color, background: backgroundColor };
+  // In its mode for screen readers, the terminal ignores what the keyboards of phones insert.
+  const screenReaderMode = !matchMedia("(pointer: coarse)").matches;
+  const terminal = new Terminal({ fontFamily, fontSize: 13, theme, scrollback: 5000, screenReaderMode });
+  const fitter = new FitAddon();
+  const size = new ResizeObserver(() => fitter.fit());
+  terminal.loadAddon(fitter);
+  terminal.open(box);
+  terminal.attachCustomKeyEventHandler((event) => {
+    if (event.key !== "Tab" || !event.shiftKey) return true;
+    event.preventDefault();
+    leave();
+    return false;
+  });
+  fitter.fit();
+  terminal.focus();
+  size.observe(box);
+  signal.addEventListener("abort", () => {
+    size.disconnect();
+    terminal.dispose();
+  });
+  return terminal;
+}
+
+/** Splits at spaces, except within quotes: there may be no shell that could. */
+function wordsOf(command: string): string[] | undefined {
+  return command
+    .match(/(?:"[^"]*"|'[^']*'|\S)+/g)
+    ?.map((word) => word.replace(/"([^"]*)"|'([^']*)'/g, "$1$2"));
+}
+
+/** Runs the command in the terminal, and says how it has ended. */
+async function execute(
+  container: string,
+  { command, user }: Wanted,
+  terminal: Terminal,
+  signal: AbortSignal,
+): Promise<string> {
+  const tty = () => ({ Tty: true, ConsoleSize: [terminal.rows, terminal.cols] });
+  const { Id } = await post<{ Id: string }>(path`/containers/${container}/exec`, {
+    ...tty(),
+    Cmd: wordsOf(command) ?? BEST_SHELL,
+    User: user,
+    Env: ["TERM=xterm-256color"],
+    AttachStdin: true,
+    AttachStdout: true,
+    AttachStderr: true,
+  });
+  signal.throwIfAborted();
+  const start = { method: "POST", path: path`/exec/${Id}/start`, body: tty(), upgrade: true };
+  const stream = openStream(start, (bytes) => terminal.write(bytes), signal);
+  terminal.onData((text) => {
+    const bytes = new TextEncoder().encode(text);
+    for (let at = 0; at < bytes.length; at += INPUT_BYTES) stream.send(bytes.subarray(at, at + INPUT_BYTES));
+  });
+  // A resize fails only around the command's start and end, which the stream reports.
+  const resizing = terminal.onResize(({ rows, cols }) =>
+    post(path`/exec/${Id}/resize?h=${rows}&w=${cols}`).catch(console.debug),
+  );
+  await stream.ended.finally(() => resizing.dispose());
+  const { ExitCode } = await get<{ ExitCode: number | null }>(path`/exec/${Id}/json`, signal);
+  if (ExitCode === null) return "The connection to the command was lost.";
+  const hint =
+    ExitCode === 126 || ExitCode === 127
+      ? " If the image has no shell, name another command, or look at its files."
+      : "";
+  return `The command has ended with exit code ${ExitCode}.${hint}`;
+}

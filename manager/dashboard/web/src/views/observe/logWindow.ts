@@ -1,0 +1,132 @@
+// The lines of one search that the page holds: an unbroken stretch, which grows at either end.
+import { ApiError, get } from "@/api/client";
+import { follow } from "@/api/socket";
+import type { LogEntry, LogPage } from "@/api/wire/log_search";
+import { messageOf } from "@/format";
+import { Store } from "@/store";
+
+export type Direction = "before" | "after";
+
+export interface LogState {
+  lines: LogEntry[];
+  /** The times at which the stretch ends; empty where there is no more. */
+  before: string;
+  after: string;
+  live: boolean;
+  busy: boolean;
+  warnings: string[];
+  error: string;
+}
+
+const MOST_LINES = 2000;
+const MOST_WARNINGS = 5;
+const RETRY_MS = 2000;
+
+export class LogWindow extends Store<LogState> {
+  /** Whether the user looks at the newest lines, so that the oldest may go. */
+  atEnd = true;
+  private abort = new AbortController();
+
+  constructor(private readonly route: string) {
+    super({ lines: [], before: "", after: "", live: false, busy: true, warnings: [], error: "" });
+  }
+
+  /** Shows the last lines, and new ones until `pause`. */
+  async follow(): Promise<void> {
+    const signal = this.restart();
+    this.atEnd = true;
+    while (!signal.aborted) {
+      let pages = 0;
+      try {
+        await follow<LogPage>(
+          `${this.route}&follow=1`,
+          (page) => (pages++ ? this.addLive(page) : this.begin(page)),
+          signal,
+        );
+      } catch (error) {
+        this.change({ error: messageOf(error), busy: false, live: false });
+        if (error instanceof ApiError && error.status >= 400 && error.status < 500) return;
+      }
+      if (!signal.aborted && !this.atEnd) return this.pause();
+      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    }
+  }
+
+  /** Ends all requests; the lines stay. */
+  pause(): void {
+    this.restart();
+    const { after, lines } = this.value;
+    this.change({ live: false, busy: false, after: after || (lines.at(-1)?.Time ?? "") });
+  }
+
+  /** Shows the lines around a time in milliseconds. */
+  async jump(time: number): Promise<void> {
+    const signal = this.restart();
+    this.atEnd = false;
+    const after = new Date(time - 1).toISOString().replace("Z", "999999Z");
+    this.change({ before: new Date(time).toISOString(), after });
+    await this.extend("after");
+    if (!signal.aborted && !this.value.error) await this.extend("before");
+  }
+
+  /** Searches on until there are more lines, or the logs end. */
+  async extend(direction: Direction): Promise<void> {
+    const { signal } = this.abort;
+    this.change({ busy: true, error: "" });
+    try {
+      for (let found = 0; !found && this.value[direction];) {
+        const from = this.value[direction];
+        const page = await get<LogPage>(`${this.route}&${direction}=${from}`, signal);
+        if (from !== this.value[direction]) break; // new lines have pushed that end out
+        this.change({ [direction]: page.Next });
+        this.add(page, direction);
+        found = page.Lines.length;
+      }
+      this.change({ busy: false });
+    } catch (error) {
+      if (!signal.aborted) this.change({ error: messageOf(error), busy: false });
+    }
+  }
+
+  private begin({ Lines, Next, Warnings }: LogPage): void {
+    this.set({
+      lines: Lines,
+      before: Next,
+      after: "",
+      live: true,
+      busy: false,
+      warnings: Warnings,
+      error: "",
+    });
+    if (!Lines.length) void this.extend("before");
+  }
+
+  private addLive(page: LogPage): void {
+    if (!this.atEnd && this.value.lines.length + page.Lines.length > MOST_LINES) this.pause();
+    else this.add(page, "after");
+  }
+
+  /** Adds lines at one end, and drops the surplus at the other, never among lines of one time. */
+  private add(page: LogPage, direction: Direction): void {
+    const warnings = [...new Set([...this.value.warnings, ...page.Warnings])].slice(-MOST_WARNINGS);
+    const lines = [...this.value.lines, ...page.Lines].sort(
+      (a, b) => +(a.Time > b.Time) - +(a.Time < b.Time),
+    );
+    const edge = lines.at(direction === "after" ? -MOST_LINES - 1 : MOST_LINES)?.Time;
+    if (!edge) return this.change({ lines, warnings });
+    if (direction === "after")
+      return this.change({ lines: lines.filter(({ Time }) => Time >= edge), before: edge, warnings });
+    this.change({ lines: lines.filter(({ Time }) => Time <= edge), after: edge, warnings });
+    this.pause();
+  }
+
+  private restart(): AbortSignal {
+    this.abort.abort();
+    this.abort = new AbortController();
+    return this.abort.signal;
+  }
+
+  private change(fields: Partial<LogState>): void {
+    this.set({ ...this.value, ...fields });
+  }
+}
