@@ -26,6 +26,7 @@ from agent.api import app
 from agent.api.cluster import ClusterGateway
 from agent.api.observability import observe_host
 from agent.api.read_only_socket import ReadOnlyApi
+from agent.api.restore import RestoreHandlers
 from agent.api.system import HostInfo
 from agent.audit.host_log import HostLog
 from agent.audit.recorder import Recorder
@@ -172,6 +173,7 @@ async def _serve(
     gateway = ClusterGateway(config.manager_socket, membership)
     builds = await _builds(config, engine, images, stack)
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
+    RestoreHandlers(membership, engine.volumes, config.manager_socket).add_routes(router)
     server = await _api_server(config, engine, router, stack)
     coroutines = {
         "membership": membership.run(),

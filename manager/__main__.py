@@ -34,6 +34,7 @@ from manager.membership.force_new_cluster import force_new_cluster
 from manager.membership.secret_files import ManagerFiles
 from manager.store.etcd import connect, unix_target
 from manager.store.kv import KV
+from manager.store.memory import Memory
 from manager.upgrade.format_follower import follow_format
 from shoal.common import log
 from shoal.common.advertise import with_advertised_addresses
@@ -52,7 +53,9 @@ from shoal.common.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.common.known_managers import load_managers
 from shoal.common.process_memory import STARTUP_SECONDS, StartupMemory
 from shoal.common.random_values import SystemIds, random_bytes
+from shoal.common.restore_request import take_restore_request, unfinished_restore_path
 from shoal.common.supervisor_client import SupervisorClient
+from shoal.model.backup import HostState
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.spec.cluster import InitRequest
 
@@ -119,11 +122,17 @@ class Manager:
         private_socket(self._config).unlink(missing_ok=True)
         (Path(self._config.state) / "etcd").mkdir(mode=0o700, parents=True, exist_ok=True)
         async with connect(unix_target(Path(self._config.state) / "etcd")) as kv:
+            if (own := take_restore_request(self._config)) is not None:
+                await self._restore_and_serve(kv, own)
+                return
             try:
                 identity = self._store.load()
             except NotFound:
                 await self._create_cluster_and_serve(kv)
             else:
+                if unfinished_restore_path(self._config).exists():
+                    _log.error("a restore was interrupted: repeat `shoal restore --force`")
+                    await asyncio.Event().wait()
                 await wait_for_unlock(self._config, ManagerFiles(self._config))
                 await self._be_manager(identity, kv, entered=False)
 
@@ -146,6 +155,23 @@ class Manager:
         async with EngineServer(router) as server:
             await server.serve_unix(Path(self._config.run) / "founding.sock", mode=0o600)
             await self._be_manager(await founded, kv, entered=True)
+
+    async def _restore_and_serve(self, kv: KV, own: HostState) -> None:
+        # Imported late: few managers ever restore a backup.
+        from manager.restore.restorer import Restorer
+        from manager.restore.server import restore_and_serve
+
+        async def ready() -> Memory:
+            await self._ready.wait()
+            assert self._manager is not None  # noqa: S101 - it is made before it is ready
+            return self._manager.memory
+
+        restorer = Restorer(
+            self._config, self._host, kv, self._store, self._clock, self._ids, self._rng
+        )
+        await restore_and_serve(
+            restorer, own, lambda identity: self._be_manager(identity, kv, entered=False), ready
+        )
 
     async def _be_manager(self, identity: Identity, kv: KV, *, entered: bool) -> None:
         """Be a manager until cancelled, or until the others have removed this etcd member.
@@ -241,7 +267,7 @@ class Manager:
         )
 
         agents = AgentConnections(manager.memory, manager.current, self._config.agent_port)
-        return Backend(
+        backend = Backend(
             operations,
             lambda: manager.memory.leader,
             agents,
@@ -249,3 +275,5 @@ class Manager:
             self._clock,
             manager.loop_statistics,
         )
+        backend.backups = manager.backups
+        return backend

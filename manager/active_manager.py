@@ -11,6 +11,8 @@ from functools import cached_property, partial
 from pathlib import Path
 
 from manager.agent_connections import AgentConnections
+from manager.backup.backups import Backups
+from manager.backup.duty import ScheduledBackups
 from manager.ca.root_rotation import RootRotation
 from manager.ca.service import ACCESS as CA_ACCESS
 from manager.ca.service import CertificateService
@@ -110,6 +112,7 @@ class ActiveManager:
         self.barrier = ReadBarrier(kv, self.memory.wait_for, SoleWriter(self.memory, node))
         self.commit = Commit(kv, self.memory, ids)
         self.sealer = Sealer(data_key)
+        self.backups = Backups(config, kv, data_key, current.get().cluster_id, clock)
         self.feed = Feed(kv, self.memory, rng)
         self.authorities = Authorities(self.memory, self.sealer)
         self._autolock = AutolockFollower(self.memory, self.authorities, self._files, data_key)
@@ -186,6 +189,7 @@ class ActiveManager:
                 "certificates": partial(
                     keep_certificates, self.memory, self.sealer, self._clock
                 ),
+                "backups": ScheduledBackups(self.memory, self.backups.save, self._clock).run,
                 "demotions": Demotions(self.memory, self.managers).run,
                 "manager addresses": ManagerAddresses(self.memory, self._agents).run,
                 "image copies": ImageCopies(self.memory, self._image_hosts, self._agents).run,

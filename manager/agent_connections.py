@@ -1,6 +1,7 @@
 """Opens connections to the Engine APIs of agents, by node, with mutual TLS."""
 
 import asyncio
+import ssl
 
 from manager.api.backend import AgentConnection
 from manager.store.memory import Memory
@@ -25,15 +26,22 @@ class AgentConnections:
         if found is None or not found.addr:
             raise NotFound(f"node {node} has no address in this cluster")
         context = client_context(self._current.get())
-        try:
-            async with asyncio.timeout(OPEN_SECONDS):
-                reader, writer = await asyncio.open_connection(
-                    found.addr, self._port, ssl=context, server_hostname=node
-                )
-        except (OSError, TimeoutError) as error:
-            name = found.hostname or node
-            raise Unavailable(f"the agent of node {name} does not answer: {error}") from error
-        return AgentConnection(reader, writer)
+        name = found.hostname or node
+        return await connect_to_agent(node, name, (found.addr, self._port), context)
+
+
+async def connect_to_agent(
+    node: NodeID, name: str, address: tuple[str, int], context: ssl.SSLContext
+) -> AgentConnection:
+    """Connect to an agent that proves to be this node; errors call it `name`."""
+    try:
+        async with asyncio.timeout(OPEN_SECONDS):
+            reader, writer = await asyncio.open_connection(
+                *address, ssl=context, server_hostname=node
+            )
+    except (OSError, TimeoutError) as error:
+        raise Unavailable(f"the agent of node {name} does not answer: {error}") from error
+    return AgentConnection(reader, writer)
 
 
 class AgentLeaves:

@@ -3,6 +3,7 @@
 A manager whose host got another address writes it to the store. Agents learn it over their
 sessions. An agent without a session, whose managers have all moved, would go on asking at the
 old addresses; so the leader connects to such nodes and sends them the managers' addresses.
+The cluster's incarnation comes with them: an agent leaves managers of an earlier one.
 """
 
 import asyncio
@@ -62,8 +63,9 @@ class ManagerAddresses:
                 without_session = [
                     node.id for node in self._memory.nodes() if _lacks_session(node)
                 ]
-                for node in without_session:
-                    await self._send_addresses(node)
+                async with asyncio.TaskGroup() as group:  # lost hosts must not delay the others
+                    for node in without_session:
+                        group.create_task(self._send_addresses(node), name="manager addresses")
                 try:
                     async with asyncio.timeout(SEND_SECONDS if without_session else None):
                         await woken.wait()
@@ -78,10 +80,12 @@ class ManagerAddresses:
         )
         body = msgspec.json.encode(RemoteManagers(remote_managers=managers))
         headers = {"Content-Type": "application/json", "Content-Length": str(len(body))}
+        cluster = self._memory.cluster()
+        target = f"{PATH}?incarnation={cluster.incarnation if cluster is not None else 0}"
         try:
             connection = await self._agents.connect(node)
             try:
-                connection.writer.write(request_head("POST", PATH, headers) + body)
+                connection.writer.write(request_head("POST", target, headers) + body)
                 answer = await read_response_head(connection, node)
             finally:
                 connection.writer.close()

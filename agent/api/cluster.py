@@ -143,8 +143,8 @@ class Membership(Protocol):
 
     async def leave(self, *, force: bool) -> None: ...
 
-    def set_managers(self, managers: Sequence[RemoteManager]) -> None:
-        """Update the list of managers; one of them has sent it."""
+    async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
+        """Update the list of managers; one of them has sent it, with its incarnation or 0."""
         ...
 
     @property
@@ -191,7 +191,10 @@ class ClusterGateway:
                 return call.empty(200)
             case "POST", "/swarm/managers":
                 managers = await call.body(RemoteManagers)
-                self._membership.set_managers(managers.remote_managers)
+                incarnation = (
+                    call.number("incarnation", 0) if HOP in call.request.headers else 0
+                )
+                await self._membership.set_managers(managers.remote_managers, incarnation)
                 return call.empty(204)
             case "POST", "/swarm/unlock" if _is_locked(self._membership.swarm_section()):
                 return await pipe(call, self._socket.with_name("locked.sock"))

@@ -15,14 +15,16 @@ import msgspec
 import structlog
 
 from agent.cluster.images import NodeImages
+from agent.cluster.journal import without_secrets
 from agent.cluster.manager_choice import KnownManagers
 from agent.cluster.session import MessageStream, Session
 from agent.cluster.worker import Worker
 from shoal.common.background_loops import stoppable_group
 from shoal.common.backoff import Backoff
 from shoal.common.identity import CurrentIdentity, Identity
-from shoal.model.assignment import Assignments, ManagerAddress, Stamp
-from shoal.model.errors import ClusterError, Internal, PermissionDenied
+from shoal.model.assignment import Assignments, ManagerAddress, ManagerSet, Stamp
+from shoal.model.backup import HostState
+from shoal.model.errors import ClusterError, Internal, PermissionDenied, Unavailable
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import NodeReport
 from shoal.model.volume_locations import VolumeReport
@@ -147,6 +149,28 @@ class ClusterAgent:
         """Use these managers' addresses until the next assignments bring others."""
         self._first_managers = tuple(managers)
         self._managers.replace(managers)
+
+    async def follow(self, managers: Sequence[ManagerAddress], incarnation: int) -> None:
+        """Use these managers, unless their incarnation is over; 0 if they have named none."""
+        applied = self._worker.stamp.incarnation
+        if 0 < incarnation < applied:
+            return
+        self.set_managers(managers)
+        if 0 < applied < incarnation:
+            if self._session is not None:
+                self._session.end(Unavailable("the cluster was restored or forced anew"))
+            stamp = Stamp(incarnation=incarnation, epoch=0, revision=0)
+            await self._worker.raise_stamp(stamp, ManagerSet(managers=tuple(managers)))
+
+    def host_state(self) -> HostState:
+        """Return what this node runs, for a manager that restores a backup."""
+        return HostState(
+            stamp=self._worker.stamp,
+            assignments=without_secrets(self._worker.assignments),
+            statuses=self._worker.statuses(),
+            report=self._describe(),
+            manager=self._current_manager,
+        )
 
     def description_changed(self) -> None:
         """Tell the manager soon that this node's description has changed."""

@@ -17,10 +17,13 @@ import structlog
 
 from agent.cluster.certificate_renewal import CertificateClient
 from agent.cluster.cluster_agent import ClusterAgent
-from agent.cluster.local_manager import LocalManager, check_force_new_cluster
-from agent.cluster.manager_calls import ask_in_turn
+from agent.cluster.leave_calls import announce_leave, leave_managers
+from agent.cluster.local_manager import (
+    LocalManager,
+    check_force_new_cluster,
+    check_restore_in_place,
+)
 from agent.cluster.network_attachment import Attachment, AttachmentClient, AttachRequest
-from proto import dispatcher_pb2, dispatcher_pb2_grpc, members_pb2, members_pb2_grpc
 from shoal.common import advertise
 from shoal.common.background_loops import StoppableGroup, stoppable_group
 from shoal.common.certificate_renewal import RenewalLoop, follow_identity
@@ -33,9 +36,9 @@ from shoal.common.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.common.join_client import JoiningHost, join
 from shoal.common.known_managers import load_managers, save_managers
 from shoal.common.ports import AGENT_PORT, MANAGER_PORTS, check_free
-from shoal.common.rpc import channel, unary
 from shoal.common.supervisor_client import SupervisorClient
 from shoal.model.assignment import Assignments, ManagerAddress
+from shoal.model.backup import RESTORE_PATH, VERIFY_PATH, HostState
 from shoal.model.defaults import spec_of_init
 from shoal.model.errors import (
     ClusterError,
@@ -53,7 +56,6 @@ from shoal.model.validate.node import check_availability
 _log = structlog.get_logger(__name__)
 
 JOIN_SECONDS = 20.0
-LEAVE_SECONDS = 10.0
 ENDPOINT_SECONDS = 10.0
 FIRST_ASSIGNMENTS_SECONDS = 3.0
 ALREADY_IN_CLUSTER = (
@@ -65,11 +67,6 @@ MANAGER_LEAVES = (
     "You are attempting to leave the swarm on a node that is participating as a manager. "
     "The only way to restore a swarm that has lost consensus is to reinitialize it with "
     "`--force-new-cluster`. Use `--force` to suppress this message."
-)
-JOIN_TIMEOUT = (
-    "Timeout was reached before node joined. The attempt to join the swarm will continue in "
-    'the background. Use the "docker info" command to see the current swarm status of your '
-    "node."
 )
 
 
@@ -122,6 +119,7 @@ class HostCluster:
         self.routes: Callable[[], Sequence[str]] = tuple  # the host's own routes
         # One of init, join and leave at a time, since each changes what the others check.
         self._lock = asyncio.Lock()
+        self._journal_loading = asyncio.Lock()  # no session opens before the journal is read
 
     @property
     def config(self) -> HostConfig:
@@ -166,7 +164,8 @@ class HostCluster:
         self._use_identity(identity, self._join_addresses(identity))
         if self._agent is None:
             return
-        await self._agent.restore()
+        async with self._journal_loading:
+            await self._agent.restore()
         if identity.role is Role.MANAGER:  # the journal may have this manager's old address
             own = ManagerAddress(node_id=identity.node_id, address=self.config.manager_address)
             self._agent.set_managers((*self._agent.state().managers, own))
@@ -185,7 +184,8 @@ class HostCluster:
             await self._run_node()
 
     async def _run_node(self) -> None:
-        agent, renewal, current = self._agent, self._renewal, self._current
+        async with self._journal_loading:
+            agent, renewal, current = self._agent, self._renewal, self._current
         if agent is None or renewal is None or current is None:
             raise NotFound("no identity to live by")
         try:
@@ -322,28 +322,8 @@ class HostCluster:
             event = self._assignments_event
             self._use_identity(joined.identity, joined.managers)
         if joined.identity.role is Role.MANAGER:
-            await self._wait_for_manager()
+            await self._manager.wait_until_joined(JOIN_SECONDS)
         await _first_assignments(event)
-
-    async def _wait_for_manager(self) -> None:
-        try:
-            async with asyncio.timeout(JOIN_SECONDS):
-                while True:
-                    if await self._manager_is_ready():
-                        return
-                    await asyncio.sleep(0.1)  # the manager has no way to notify this process
-        except TimeoutError as error:
-            raise Unavailable(JOIN_TIMEOUT) from error
-
-    async def _manager_is_ready(self) -> bool:
-        try:
-            _, writer = await asyncio.open_unix_connection(
-                Path(self._config.run) / "manager.sock"
-            )
-        except OSError:
-            return False
-        writer.close()
-        return True
 
     async def leave(self, *, force: bool) -> None:
         """Remove this host's tasks, manager and identity."""
@@ -354,7 +334,7 @@ class HostCluster:
             if current.get().role is Role.MANAGER and not self._removed:
                 if not force:
                     raise Unavailable(MANAGER_LEAVES)
-                await self._leave_managers(agent, current.get())
+                await leave_managers(agent, current.get())
             if self.detach_all is not None:
                 await self.detach_all()
             self._has_identity.clear()
@@ -362,7 +342,7 @@ class HostCluster:
                 self._node_tasks.stop()
                 await self._ended.wait()
             if not self._removed:
-                await self._announce_leave(agent, current)
+                await announce_leave(agent, current)
             await self._manager.stop()
             await agent.leave()
             self._agent = self._current = self._renewal = self._attachments = None
@@ -372,33 +352,38 @@ class HostCluster:
             advertise.forget_addresses(self._config)
             _log.info("left the cluster", node=current.get().node_id)
 
-    async def _leave_managers(self, agent: ClusterAgent, identity: Identity) -> None:
-        """Remove this host's etcd member; if the others refuse, `--force` leaves anyway."""
-        for address in agent.manager_addresses():
-            try:
-                async with asyncio.timeout(LEAVE_SECONDS), channel(address, identity) as to:
-                    await unary(
-                        members_pb2_grpc.MembersStub(to).Remove,
-                        members_pb2.RemoveRequest(node_id=identity.node_id),
-                        seconds=LEAVE_SECONDS,
-                    )
-            except (ClusterError, TimeoutError) as error:
-                _log.warning("etcd member not removed", manager=address, reason=str(error))
-            else:
-                return
+    # -- backups
 
-    async def _announce_leave(self, agent: ClusterAgent, current: CurrentIdentity) -> None:
-        """Tell the managers that this node leaves, so that they need not wait for it."""
-        try:
-            async with asyncio.timeout(LEAVE_SECONDS):
-                await ask_in_turn(
-                    current,
-                    agent.manager_addresses(),
-                    lambda to: dispatcher_pb2_grpc.DispatcherStub(to).Leave,
-                    dispatcher_pb2.LeaveRequest(),
-                )
-        except (ClusterError, TimeoutError) as error:
-            _log.warning("managers not told that this node leaves", reason=str(error))
+    async def restore_backup(
+        self, snapshot: bytes, own: HostState, address: str, *, force: bool
+    ) -> bytes:
+        """Become the only manager of a snapshot's cluster; return the report as JSON."""
+        target = f"{RESTORE_PATH}?force={force:d}"
+        async with self._lock:
+            if self._current is not None:
+                check_restore_in_place(self._current.get().role, self._removed, force=force)
+                return await self._manager.restore_in_place(target, snapshot, own, address)
+            try:
+                answer = await self._manager.restore_anew(target, snapshot, own, address)
+            except ClusterError:
+                await asyncio.to_thread(self._store.remove)
+                raise
+            event = self._assignments_event
+            await self.restore()
+        await _first_assignments(event)
+        return answer
+
+    async def verify_backup(self, snapshot: bytes, own: HostState) -> bytes:
+        """Verify a snapshot on a host that runs no manager; return the result as JSON."""
+        async with self._lock:
+            if is_locked(self._config):
+                raise Unavailable(LOCKED_MESSAGE)
+            try:
+                return await self._manager.send_backup(VERIFY_PATH, snapshot, own)
+            finally:
+                await self._manager.stop_process()
+                if self.is_manager:  # it was promoted meanwhile
+                    await self._manager.start(())
 
     # -- users' containers on cluster networks
 
@@ -445,12 +430,11 @@ class HostCluster:
         known = assigned.networks.get(own.network_id)
         return Attachment(task=task, network=known, endpoint=own) if known is not None else None
 
-    def set_managers(self, managers: Sequence[RemoteManager]) -> None:
+    async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
         """Use these managers' addresses, which a manager has sent to this host."""
         if self._agent is not None:
-            self._agent.set_managers(
-                [ManagerAddress(node_id=NodeID(m.node_id), address=m.addr) for m in managers]
-            )
+            sent = [ManagerAddress(node_id=NodeID(m.node_id), address=m.addr) for m in managers]
+            await self._agent.follow(sent, incarnation)
 
     def _check_in_no_cluster(self) -> None:
         if self._agent is not None:

@@ -6,6 +6,7 @@
 
 import asyncio
 import contextlib
+import io
 import shutil
 from collections.abc import Sequence
 from pathlib import Path
@@ -15,7 +16,7 @@ import aiohttp
 import msgspec
 import structlog
 
-from shoal.common.advertise import DEFAULT_LISTEN
+from shoal.common import advertise
 from shoal.common.certificates import Role
 from shoal.common.config import HostConfig
 from shoal.common.data_key_files import LOCKED_MESSAGE, is_locked, remove_unlocked_key
@@ -26,9 +27,12 @@ from shoal.common.force_new_cluster_request import (
     request_force_new_cluster,
 )
 from shoal.common.known_managers import save_managers
+from shoal.common.ports import AGENT_PORT, MANAGER_PORTS, check_free
+from shoal.common.restore_request import request_restore, unfinished_restore_path
 from shoal.common.supervisor_client import SupervisorClient
+from shoal.model.backup import HostState
 from shoal.model.defaults import spec_of_init, with_cluster_defaults, with_init_settings
-from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.json_names import SwarmJSON
 from shoal.model.spec.cluster import ClusterSpec, InitRequest
 from shoal.model.validate.cluster import check_cluster
@@ -36,8 +40,14 @@ from shoal.model.validate.cluster import check_cluster
 _log = structlog.get_logger(__name__)
 
 CREATE_SECONDS = 60.0
+RESTORE_SECONDS = 600.0
 _POLL_SECONDS = 0.02
 _OK, _SERVER_ERROR = 200, 500
+JOIN_TIMEOUT = (
+    "Timeout was reached before node joined. The attempt to join the swarm will continue in "
+    'the background. Use the "docker info" command to see the current swarm status of your '
+    "node."
+)
 WORKER_CANNOT_FORCE = (
     "This node is not a swarm manager: only a manager has the state that a new cluster can be "
     "made of."
@@ -83,6 +93,54 @@ class LocalManager:
         except TimeoutError as error:
             raise Unavailable("founding the cluster took too long, see the log") from error
 
+    async def restore_anew(
+        self, target: str, snapshot: bytes, own: HostState, address: str
+    ) -> bytes:
+        """Restore on a host that is in no cluster, and stays so after a failure."""
+        wanted = advertise.RequestedAddresses(advertise=address)
+        config = await asyncio.to_thread(advertise.choose_addresses, self._config, wanted)
+        try:
+            await self.stop_removed()  # those of an interrupted attempt hold the ports
+            check_free(config, (*MANAGER_PORTS, AGENT_PORT))
+            return await self.send_backup(target, snapshot, own)
+        except ClusterError:
+            has_begun = unfinished_restore_path(self._config).exists()
+            await (self.stop() if has_begun else self.stop_removed())
+            advertise.forget_addresses(self._config)
+            raise
+
+    async def restore_in_place(
+        self, target: str, snapshot: bytes, own: HostState, address: str
+    ) -> bytes:
+        """Restore on a manager, which goes on with its store if the backup is refused."""
+        config = advertise.with_advertised_addresses(self._config)
+        if address not in ("", config.address, config.manager_address):
+            raise InvalidArgument(f"a manager keeps its address, {config.address}")
+        try:
+            return await self.send_backup(target, snapshot, own)
+        except ClusterError:
+            await self._host.stop_manager()
+            await self._host.start_manager()
+            raise
+
+    async def send_backup(self, target: str, snapshot: bytes, own: HostState) -> bytes:
+        """Start a manager that restores or verifies a snapshot; return its answer."""
+        await self._host.stop_manager()
+        await asyncio.to_thread(request_restore, self._config, own)
+        await self._host.start_manager()
+        try:
+            async with asyncio.timeout(RESTORE_SECONDS):
+                status, answer = await self._request("founding.sock", "POST", target, snapshot)
+        except TimeoutError as error:
+            raise Unavailable("reading the backup took too long, see the log") from error
+        if status != _OK:
+            raise _error(status, answer)
+        return answer
+
+    async def stop_process(self) -> None:
+        """Stop the manager, and keep all data."""
+        await self._host.stop_manager()
+
     async def force_new_cluster(self, wanted: ClusterSpec) -> None:
         """Have the manager go on alone after a lost quorum; return once it is ready.
 
@@ -113,9 +171,7 @@ class LocalManager:
             if status == _OK:
                 return
             if status < _SERVER_ERROR:
-                raise error_from_status(
-                    status, msgspec.json.decode(body, type=dict[str, str])["message"]
-                )
+                raise _error(status, body)
             # The manager does not lead yet, or the settings have just changed.
             await asyncio.sleep(_POLL_SECONDS)
 
@@ -127,6 +183,26 @@ class LocalManager:
             except OSError as error:  # only a manager that joins for the first time needs them
                 _log.warning("manager addresses not saved", reason=error.strerror)
         await self._host.start_manager()
+
+    async def wait_until_joined(self, seconds: float) -> None:
+        try:
+            async with asyncio.timeout(seconds):
+                while True:
+                    if await self._is_ready():
+                        return
+                    await asyncio.sleep(0.1)  # the manager has no way to notify this process
+        except TimeoutError as error:
+            raise Unavailable(JOIN_TIMEOUT) from error
+
+    async def _is_ready(self) -> bool:
+        try:
+            _, writer = await asyncio.open_unix_connection(
+                Path(self._config.run) / "manager.sock"
+            )
+        except OSError:
+            return False
+        writer.close()
+        return True
 
     async def stop_removed(self) -> None:
         """Stop manager and etcd of a node that was removed from the cluster; keep etcd's data.
@@ -155,7 +231,7 @@ class LocalManager:
                 async with (
                     aiohttp.ClientSession(connector=connector) as client,
                     client.request(
-                        method, f"http://manager{path}", data=body, headers=headers
+                        method, f"http://manager{path}", data=io.BytesIO(body), headers=headers
                     ) as answer,
                 ):
                     return answer.status, await answer.read()
@@ -177,7 +253,7 @@ def check_force_new_cluster(
     if is_locked(config):
         raise Unavailable(LOCKED_MESSAGE)
     own = (config.address, config.manager_address)
-    everywhere = (DEFAULT_LISTEN, f"0.0.0.0:{config.port}")
+    everywhere = (advertise.DEFAULT_LISTEN, f"0.0.0.0:{config.port}")
     refused = {
         "ListenAddr": request.listen_addr not in ("", *everywhere, own[1]),
         "AdvertiseAddr": request.advertise_addr not in ("", *own),
@@ -192,6 +268,24 @@ def check_force_new_cluster(
             f"what can be changed afterwards, with `docker node update`",
             field=field,
         )
+
+
+def check_restore_in_place(role: Role, removed: str, *, force: bool) -> None:
+    """Refuse to restore a backup on a node, unless it is a manager and the user insists."""
+    if role is not Role.MANAGER or removed:
+        raise FailedPrecondition(
+            "this host is in a cluster, and not as a manager: restore on a host that is in"
+            " none, and this one will follow with its containers"
+        )
+    if not force:
+        raise FailedPrecondition(
+            "this host is a manager: add --force to replace its cluster's state by the backup."
+            " Whatever was created or changed since is lost"
+        )
+
+
+def _error(status: int, body: bytes) -> ClusterError:
+    return error_from_status(status, msgspec.json.decode(body, type=dict[str, str])["message"])
 
 
 def _remove_tree(directory: Path) -> None:

@@ -99,6 +99,11 @@ class Session:
         """Send soon what is new: a status, a description."""
         self._woken.set()
 
+    def end(self, reason: ClusterError) -> None:
+        """Let `run` raise this."""
+        self._end_reason = reason
+        self._message_received.set()
+
     async def run(self) -> None:
         """Run until the stream ends; always raises.
 

@@ -26,6 +26,7 @@ from shoal.model.assignment import (
     AssignedTask,
     Assignments,
     IngressSet,
+    ManagerSet,
     MeshPart,
     NetworkEndpoint,
     NetworkService,
@@ -198,6 +199,12 @@ class Worker:
         if not self._strays_removed:
             self._strays_removed = True
             self._remove_unknown_containers()
+
+    async def raise_stamp(self, stamp: Stamp, managers: ManagerSet) -> None:
+        """Refuse earlier assignments and other managers from now on; tasks stay as they are."""
+        self._assignments = replace(self._assignments, managers=managers)
+        self._journal_content = replace(self._journal_content, stamp=stamp)
+        await self._save()
 
     async def release(self) -> None:
         """Forget mesh, ports and journal when leaving the cluster.

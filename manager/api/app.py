@@ -8,6 +8,7 @@ from manager.api.access import AccessHandlers
 from manager.api.apps import AppHandlers
 from manager.api.audit import AuditHandlers
 from manager.api.backend import Backend
+from manager.api.backups import BackupHandlers
 from manager.api.certificates import CertificateHandlers
 from manager.api.containers import ContainerHandlers
 from manager.api.events import EventHandlers
@@ -46,6 +47,7 @@ def cluster_api(backend: Backend) -> Router:
         NetworkHandlers(backend),
         AppHandlers(backend),
         LiveRoutes(backend),
+        BackupHandlers(backend),
         CertificateHandlers(backend),
         IngressHandlers(backend),
         AuditHandlers(backend),

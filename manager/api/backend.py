@@ -10,6 +10,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from manager.access.control import AccessControl
+from manager.backup.backups import Backups
 from manager.control.operations import Operations
 from manager.loops.statistics import LoopStatistics
 from shoal.common.clock import Clock
@@ -78,6 +79,7 @@ class Backend:
         self.membership = membership
         self.clock = clock
         self.loop_statistics = loop_statistics or LoopStatistics()
+        self.backups: Backups | None = None
 
     async def read(self, call: Call) -> Operations:
         """Return the operations once memory is up to date with the store.

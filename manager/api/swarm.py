@@ -10,6 +10,7 @@ from aiohttp import web
 from manager.api.backend import Backend
 from manager.api.services import version_of
 from manager.api.wire.swarm import info_json, swarm_json, warnings
+from manager.backup.status import overdue
 from manager.control.cluster import RotateFlags, cluster_tls
 from manager.control.networks import route_conflicts_of
 from shoal.common.engine_http.call import Call
@@ -96,4 +97,6 @@ class SwarmHandlers:
             *warnings(nodes, operations.memory.store_usages),
             *(f"WARNING: {each}" for each in conflicts),
         ]
+        if late := overdue(operations.memory, self._backend.clock.now()):
+            warned.append(f"WARNING: {late}")
         return call.json_bytes(msgspec.json.encode({"Swarm": swarm, "Warnings": warned}))

@@ -28,6 +28,7 @@ from shoal.common.config import HostConfig
 from shoal.common.etcd_known_bugs import find_version, known_bugs_of, version_text
 from shoal.common.identity import Identity, IdentityStore, identity_of
 from shoal.common.random_values import random_bytes
+from shoal.common.restore_request import unfinished_restore_path
 from shoal.common.unlock_key import KEY_BYTES, format_unlock_key
 from shoal.model.changes import Create, Group
 from shoal.model.defaults import spec_of_init, with_cluster_defaults
@@ -94,6 +95,7 @@ class ClusterInitializer:
             certificate_pem=root.sign(new_csr_pem(key), subject, now),
             roots_pem=root.roots_pem,
         )
+        unfinished_restore_path(self._config).unlink(missing_ok=True)
         store.save(identity)
         _log.info("cluster created", cluster=cluster_id, node=node_id)
         return identity

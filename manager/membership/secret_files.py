@@ -18,6 +18,7 @@ from shoal.common.data_key_files import (
     sealed_key_path,
     unlocked_key_path,
 )
+from shoal.common.restore_request import unfinished_restore_path
 from shoal.common.unlock_key import parse_unlock_key
 from shoal.model.errors import Internal, NotFound, Unauthenticated, Unavailable
 
@@ -32,6 +33,7 @@ class ManagerFiles:
         self._plain = plain_key_path(config)
         self._sealed = sealed_key_path(config)
         self._open = unlocked_key_path(config)
+        self._unfinished = unfinished_restore_path(config)
         self._lock = threading.Lock()  # two unlock requests may come at once
 
     @property
@@ -55,6 +57,9 @@ class ManagerFiles:
             (self.tls.ca, roots),
         ):
             _save(Path(path), data)
+
+    def mark_restore_unfinished(self) -> None:
+        _save(self._unfinished, b"")
 
     def data_key(self) -> bytes:
         """Return the key that encrypts secrets in the store.

@@ -74,13 +74,18 @@ def check_schedule(spec: ServiceSpec, now: datetime) -> None:
         raise invalid(
             path, "only jobs run by the clock: take the mode replicated-job or global-job"
         )
+    if why := why_no_schedule(schedule, now):
+        raise invalid(path, why)
+
+
+def why_no_schedule(schedule: str, now: datetime) -> str:
+    """Return why a text is invalid or never due; "" for a good schedule."""
     wanted = "give minute, hour, day of month, month and day of week, such as '0 3 * * *'"
     try:
         due = next_run(schedule, now)
     except ValueError as error:
-        raise invalid(path, f"{schedule!r} is no schedule ({error}): {wanted}") from error
-    if due is None:
-        raise invalid(path, f"{schedule!r} is never due: {wanted}")
+        return f"{schedule!r} is no schedule ({error}): {wanted}"
+    return f"{schedule!r} is never due: {wanted}" if due is None else ""
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

@@ -17,6 +17,7 @@ from shoal.model.objects import (
     EPOCH,
     NetworkAttachment,
     Node,
+    ServiceVersion,
     StoredObject,
     Task,
     TaskStatus,
@@ -90,6 +91,8 @@ def encode_object(obj: StoredObject) -> bytes:
     """Return the record for an object's main key."""
     if isinstance(obj, Task):
         return encode(TaskRecord(**{name: getattr(obj, name) for name in _TASK_FIELDS}))
+    if isinstance(obj, ServiceVersion):
+        return encode(obj.spec)
     bare = msgspec.structs.replace(obj, version=0, guard=0)
     if isinstance(bare, Node):
         bare = msgspec.structs.replace(

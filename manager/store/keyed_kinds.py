@@ -2,6 +2,7 @@
 
 from shoal.model.access.records import AccessSettings, EndedSession, OidcProvider, User
 from shoal.model.apps import AppVersion
+from shoal.model.backup import BackupSchedule, LastBackup
 from shoal.model.ingress.certificates import (
     AcmeAccount,
     Certificate,
@@ -20,6 +21,8 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     User,  # user/<name>
     OidcProvider,  # oidc/settings
     EndedSession,  # ended-session/<id>
+    BackupSchedule,  # backup-schedule/scheduled
+    LastBackup,  # last-backup/<scheduled or manual>
     NodeVolumes,  # node-volumes/<node>
     VolumeClaim,  # volume-claim/<service name>/<slot>.<volume>
     ExposedPorts,  # exposed-ports/<service>

@@ -2,7 +2,8 @@
 
 Until the verb is known, only argparse is imported. So `shoal --help` answers at once, and
 `shoal host` forks its children from a process without the client's libraries. A verb's module
-has `add_arguments(parser)` and `run(arguments) -> int`.
+has `add_arguments(parser)` and `run(arguments) -> int`, and may have
+`with_implied_command(words)`.
 """
 
 import argparse
@@ -38,6 +39,12 @@ VERBS = (
         "doctor", "shoal.cli.doctor.command", "say what is wrong with this host, and what helps"
     ),
     Verb("ingress", "shoal.cli.ingress.command", "HTTPS on every host: on, off, status"),
+    Verb("backup", "shoal.cli.backup.command", "back up the cluster, now or by a schedule"),
+    Verb(
+        "restore",
+        "shoal.cli.backup.restore",
+        "make this host the manager of a backup's cluster",
+    ),
     Verb("sandbox", "shoal.cli.sandbox.command", "several hosts on this machine, to try it on"),
     Verb("dial-stdio", "shoal.cli.client.dial_stdio", "this host's end of an ssh:// address"),
 )
@@ -60,6 +67,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             module = importlib.import_module(verb.module)
             module.add_arguments(subparser)
             run = module.run
+            words = getattr(module, "with_implied_command", list)(words)
     # Words after `--` belong to another program. argparse would also give it the options before
     # `--`.
     ours, theirs = _split(words)

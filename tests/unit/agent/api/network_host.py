@@ -138,7 +138,7 @@ class Membership:
     def agent(self) -> None:
         return None
 
-    def set_managers(self, managers: Sequence[RemoteManager]) -> None:
+    async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
         raise AssertionError(managers)
 
     def swarm_section(self) -> dict[str, Any]:

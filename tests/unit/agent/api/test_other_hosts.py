@@ -45,7 +45,7 @@ class Node:
     def agent(self) -> None:
         return None
 
-    def set_managers(self, managers: Sequence[RemoteManager]) -> None:
+    async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
         raise NotImplementedError
 
     def swarm_section(self) -> dict[str, Any]:

@@ -1,0 +1,76 @@
+"""Handles what a restore needs of a host; all of it works without a running manager."""
+
+import asyncio
+from pathlib import Path
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from agent.api.cluster import pipe
+from agent.cluster.join_and_leave import HostCluster
+from agent.cluster.journal import Journal
+from agent.volumes import Volumes
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.model.backup import HOST_STATE_PATH, RESTORE_PATH, VERIFY_PATH, HostState
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.objects import NodeDescription, NodeReport
+
+_SNAPSHOT_BYTES = 1 << 30
+
+
+class RestoreHandlers:
+    """Handlers for restoring and verifying a backup."""
+
+    def __init__(self, membership: HostCluster, volumes: Volumes, manager_socket: Path) -> None:
+        self._membership = membership
+        self._volumes = volumes
+        self._manager_socket = manager_socket
+
+    def add_routes(self, router: Router) -> None:
+        router.add("GET", HOST_STATE_PATH, self.host_state)
+        router.add("POST", RESTORE_PATH, self.restore)
+        router.add("POST", VERIFY_PATH, self.verify)
+
+    async def host_state(self, call: Call) -> web.StreamResponse:
+        if self._membership.removed:
+            raise FailedPrecondition(self._membership.removed)
+        return call.json(await self._state())
+
+    async def restore(self, call: Call) -> web.StreamResponse:
+        answer = await self._membership.restore_backup(
+            await _snapshot(call),
+            await self._state(),
+            call.text("advertise"),
+            force=call.flag("force"),
+        )
+        return call.json_bytes(answer)
+
+    async def verify(self, call: Call) -> web.StreamResponse:
+        if self._membership.is_manager:
+            return await pipe(call, self._manager_socket)
+        snapshot, state = await _snapshot(call), await self._state()
+        return call.json_bytes(await self._membership.verify_backup(snapshot, state))
+
+    async def _state(self) -> HostState:
+        agent, config = self._membership.agent, self._membership.config
+        if agent is not None:
+            state = agent.host_state()
+        else:  # a host that has lost its identity may still have its journal and containers
+            last = await asyncio.to_thread(Journal(Path(config.state)).load)
+            report = NodeReport(description=NodeDescription(hostname=config.hostname))
+            state = HostState(
+                stamp=last.stamp,
+                assignments=last.assignments,
+                statuses=last.statuses,
+                report=report,
+            )
+        return replace(state, volumes=tuple(volume.name for volume in self._volumes))
+
+
+async def _snapshot(call: Call) -> bytes:
+    """Read all of it first: no manager is stopped for an upload that breaks off."""
+    snapshot = await call.raw_body(_SNAPSHOT_BYTES)
+    if not snapshot.startswith(b"\x1f\x8b"):
+        raise InvalidArgument("the body must be the decrypted content of a backup file")
+    return snapshot

@@ -1,0 +1,48 @@
+"""What a node tells the managers when it leaves. It leaves even if none answers."""
+
+import asyncio
+
+import structlog
+
+from agent.cluster.cluster_agent import ClusterAgent
+from agent.cluster.manager_calls import ask_in_turn
+from proto import dispatcher_pb2, dispatcher_pb2_grpc, members_pb2, members_pb2_grpc
+from shoal.common.identity import CurrentIdentity, Identity
+from shoal.common.rpc import channel, unary
+from shoal.model.errors import (
+    ClusterError,
+)
+
+_log = structlog.get_logger(__name__)
+
+LEAVE_SECONDS = 10.0
+
+
+async def leave_managers(agent: ClusterAgent, identity: Identity) -> None:
+    """Remove this host's etcd member; if the others refuse, `--force` leaves anyway."""
+    for address in agent.manager_addresses():
+        try:
+            async with asyncio.timeout(LEAVE_SECONDS), channel(address, identity) as to:
+                await unary(
+                    members_pb2_grpc.MembersStub(to).Remove,
+                    members_pb2.RemoveRequest(node_id=identity.node_id),
+                    seconds=LEAVE_SECONDS,
+                )
+        except (ClusterError, TimeoutError) as error:
+            _log.warning("etcd member not removed", manager=address, reason=str(error))
+        else:
+            return
+
+
+async def announce_leave(agent: ClusterAgent, current: CurrentIdentity) -> None:
+    """Tell the managers that this node leaves, so that they need not wait for it."""
+    try:
+        async with asyncio.timeout(LEAVE_SECONDS):
+            await ask_in_turn(
+                current,
+                agent.manager_addresses(),
+                lambda to: dispatcher_pb2_grpc.DispatcherStub(to).Leave,
+                dispatcher_pb2.LeaveRequest(),
+            )
+    except (ClusterError, TimeoutError) as error:
+        _log.warning("managers not told that this node leaves", reason=str(error))

@@ -1,0 +1,90 @@
+"""Backups of the cluster: HTTP handlers over `manager.backup`."""
+
+from collections.abc import Callable
+
+from aiohttp import web
+
+from manager.api.backend import Backend
+from manager.backup import schedule
+from manager.backup.backups import Backups
+from manager.backup.status import backup_status, begun_backup, replacing
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.model.backup import (
+    BACKUP_PATH,
+    MANUAL,
+    RUN_PATH,
+    SCHEDULE_PATH,
+    VERIFY_PATH,
+    Credentials,
+    LastBackup,
+    ScheduleRequest,
+)
+from shoal.model.changes import Group
+from shoal.model.errors import Unimplemented
+
+
+class BackupHandlers:
+    """No answer has a passphrase or a key of an S3 store."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._memory = backend.operations.memory
+        self._now = backend.clock.now
+
+    def add_to(self, router: Router) -> None:
+        """Add the routes."""
+        router.add("GET", BACKUP_PATH, self.status)
+        router.add("POST", BACKUP_PATH, self.take, stream=True)
+        router.add("POST", VERIFY_PATH, self.verify, stream=True)
+        router.add("PUT", SCHEDULE_PATH, self.set_schedule)
+        router.add("DELETE", SCHEDULE_PATH, self.remove_schedule)
+        router.add("POST", RUN_PATH, self.run_now)
+
+    @property
+    def _backups(self) -> Backups:
+        if self._backend.backups is None:
+            raise Unimplemented("this manager has no store to back up")
+        return self._backend.backups
+
+    async def status(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        return call.json(backup_status(self._memory, self._now()))
+
+    async def take(self, call: Call) -> web.StreamResponse:
+        credentials = await call.body(Credentials)
+        schedule.check_passphrase(credentials)
+        await self._backend.read(call)
+        record = begun_backup(self._memory, MANUAL, self._now())
+        chunks = [chunk async for chunk in self._backups.content(credentials.passphrase)]
+
+        def taken() -> Group:
+            before = self._memory.keyed(LastBackup, MANUAL)
+            return Group((replacing(before, record),), "backup taken")
+
+        await self._write(taken)  # first: nobody gets the cluster's keys without an audit entry
+        stream = await call.stream("application/octet-stream", length=sum(map(len, chunks)))
+        for chunk in chunks:
+            await stream.write(chunk)
+        return stream.response
+
+    async def verify(self, call: Call) -> web.StreamResponse:
+        return call.json(await self._backups.verify(call.chunks(1 << 16), self._memory))
+
+    async def set_schedule(self, call: Call) -> web.StreamResponse:
+        request, sealer = await call.body(ScheduleRequest), self._backend.operations.sealer
+        await self._write(
+            lambda: schedule.set_schedule(self._memory, request, sealer, self._now())
+        )
+        return await self.status(call)
+
+    async def remove_schedule(self, call: Call) -> web.StreamResponse:
+        await self._write(lambda: schedule.remove_schedule(self._memory))
+        return call.empty()
+
+    async def run_now(self, call: Call) -> web.StreamResponse:
+        await self._write(lambda: schedule.run_now(self._memory, self._now()))
+        return await self.status(call)
+
+    async def _write(self, decide: Callable[[], Group]) -> None:
+        await self._backend.operations.writer.write(lambda: (decide(), None))

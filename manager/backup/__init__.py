@@ -1,0 +1,1 @@
+"""Backups of the store: taking, scheduling and verifying them. See docs/design/backup.md."""

@@ -1,0 +1,38 @@
+"""What a running manager does with backups. The code is loaded when it is first used."""
+
+from collections.abc import AsyncIterable, AsyncIterator
+
+from manager.store.kv import KV
+from manager.view import View
+from shoal.common.clock import Clock
+from shoal.common.config import HostConfig
+from shoal.model.backup import BackupSchedule, Verification
+from shoal.model.ids import ClusterID
+
+
+class Backups:
+    """Takes and verifies backups on this host."""
+
+    def __init__(
+        self, config: HostConfig, kv: KV, data_key: bytes, cluster: ClusterID, clock: Clock
+    ) -> None:
+        self._config = config
+        self._source = (kv, data_key, cluster, clock)
+
+    def content(self, passphrase: str) -> AsyncIterator[bytes]:
+        """Yield a backup file."""
+        from manager.backup.files import BackupFiles
+
+        return BackupFiles(*self._source).content(passphrase)
+
+    async def save(self, schedule: BackupSchedule) -> str:
+        """Write a backup to the schedule's destination, and say where it is."""
+        from manager.backup.files import BackupFiles
+
+        location = await BackupFiles(*self._source).save(schedule)
+        return f"{self._config.hostname}:{location}" if location.startswith("/") else location
+
+    async def verify(self, snapshot: AsyncIterable[bytes], running: View) -> Verification:
+        from manager.backup.verification import verify
+
+        return await verify(self._config, snapshot, running)

@@ -1,0 +1,81 @@
+"""The leader's duty to take backups when the schedule says so."""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable
+from datetime import datetime, timedelta
+
+import structlog
+from msgspec.structs import replace
+
+from manager.backup.status import begun_backup, due_at, replacing
+from manager.orchestrator.cron_jobs import next_run
+from manager.store.commit import Commit
+from manager.store.memory import Memory
+from shoal.common.clock import Clock
+from shoal.model.backup import SCHEDULED, BackupSchedule, LastBackup
+from shoal.model.changes import Change, Group, Update
+from shoal.model.errors import ClusterError
+from shoal.model.objects import Cluster
+
+_log = structlog.get_logger(__name__)
+
+RETRY = timedelta(minutes=1)
+_LONGEST_SLEEP = 60.0
+"""The wall clock may be set while the leader sleeps."""
+
+Save = Callable[[BackupSchedule], Awaitable[str]]
+"""Takes a backup and returns where it is."""
+
+
+class ScheduledBackups:
+    """All state is in the store, so a new leader makes up for a backup that was missed."""
+
+    def __init__(self, memory: Memory, save: Save, clock: Clock) -> None:
+        self._memory = memory
+        self._save = save
+        self._clock = clock
+
+    async def run(self, commit: Commit) -> None:
+        """Run until cancelled."""
+        with self._memory.woken_by(BackupSchedule, Cluster) as woken:
+            while True:
+                woken.clear()
+                schedule = self._memory.keyed(BackupSchedule, SCHEDULED)
+                if schedule is None:
+                    await woken.wait()
+                elif (seconds := self._seconds_left(schedule)) > 0:
+                    with contextlib.suppress(TimeoutError):
+                        async with asyncio.timeout(min(seconds, _LONGEST_SLEEP)):
+                            await woken.wait()
+                else:
+                    changes = await self._attempt(schedule)
+                    outcome = await commit.commit([Group(changes, "scheduled backup")])
+                    await self._memory.wait_for(outcome.revision)
+
+    def _seconds_left(self, schedule: BackupSchedule) -> float:
+        now, due = self._clock.now(), due_at(self._memory, schedule)
+        if schedule.updated_at > now + RETRY:  # the clock was set back
+            return 0
+        if schedule.error:
+            due = min(schedule.updated_at + RETRY, _next(schedule, schedule.updated_at))
+        return (due - now).total_seconds()
+
+    async def _attempt(self, schedule: BackupSchedule) -> tuple[Change, ...]:
+        record = begun_backup(self._memory, SCHEDULED, self._clock.now())
+        try:
+            location = await self._save(schedule)
+        except ClusterError as error:
+            _log.warning("scheduled backup failed", reason=str(error))
+            return (Update(replace(schedule, updated_at=self._clock.now(), error=str(error))),)
+        _log.info("backup taken", location=location)
+        now, before = self._clock.now(), self._memory.keyed(LastBackup, SCHEDULED)
+        return (
+            Update(replace(schedule, updated_at=now, due_at=_next(schedule, now), error="")),
+            replacing(before, replace(record, location=location)),
+        )
+
+
+def _next(schedule: BackupSchedule, after: datetime) -> datetime:
+    """A schedule that was accepted repeats; a year only stands in for what cannot happen."""
+    return next_run(schedule.spec.cron, after) or after + timedelta(days=365)

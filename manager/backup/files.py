@@ -1,0 +1,42 @@
+"""Makes backup files, and keeps the scheduled ones at their destination."""
+
+import re
+from collections.abc import AsyncIterator
+
+import msgspec
+
+from manager.backup.snapshot import take_snapshot
+from manager.store.encryption import Sealer
+from manager.store.kv import KV
+from shoal.common.backup.encryption import encrypt
+from shoal.common.backup.storage import open_storage
+from shoal.common.clock import Clock
+from shoal.model.backup import BackupSchedule, Credentials
+from shoal.model.ids import ClusterID
+
+
+class BackupFiles:
+    """Backups of one cluster's store."""
+
+    def __init__(self, kv: KV, data_key: bytes, cluster: ClusterID, clock: Clock) -> None:
+        self._kv = kv
+        self._data_key = data_key
+        self._prefix = f"shoal-{cluster[:12]}-"
+        self._clock = clock
+
+    def content(self, passphrase: str) -> AsyncIterator[bytes]:
+        return encrypt(take_snapshot(self._kv, self._data_key, self._clock.now()), passphrase)
+
+    async def save(self, schedule: BackupSchedule) -> str:
+        """Write a backup, then delete this cluster's oldest ones; return its location."""
+        opened = Sealer(self._data_key).open(schedule.sealed, schedule.id)
+        credentials = msgspec.json.decode(opened, type=Credentials)
+        destination = schedule.spec.destination
+        name = f"{self._prefix}{self._clock.now():%Y%m%dT%H%M%SZ}.backup"
+        own = re.compile(re.escape(self._prefix) + r"\d{8}T\d{6}Z\.backup")
+        async with open_storage(destination, credentials, self._clock) as storage:
+            await storage.write(name, self.content(credentials.passphrase))
+            others = set(filter(own.fullmatch, await storage.names(self._prefix))) - {name}
+            for old in sorted(others, reverse=True)[schedule.spec.keep - 1 :]:
+                await storage.delete(old)
+        return f"{destination.location.rstrip('/')}/{name}"

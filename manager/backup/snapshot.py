@@ -1,0 +1,155 @@
+"""The content of a backup: all lasting keys of the store at one revision, and the data key.
+
+Keys are copied as they are, so a backup also has the kinds that this version does not know.
+The format is gzip of JSON lines: a `Header`, then a `Record` for each key.
+"""
+
+import asyncio
+import zlib
+from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator, Sequence
+from datetime import datetime
+from itertools import islice
+
+import msgspec
+
+from manager.store import keys
+from manager.store.commit import MAX_BYTES, MAX_OPS
+from manager.store.kv import KV, MAX_REQUEST_BYTES, KeyValue, Prefix, Put, pages
+from manager.store.memory import Entry, Memory
+from shoal import __version__
+from shoal.model.backup import Contents
+from shoal.model.errors import Internal, InvalidArgument
+from shoal.model.objects import Cluster
+
+FORMAT = 1
+_GZIP = 31
+_LINE_BYTES = 2 * MAX_REQUEST_BYTES
+_KEYS_AT_ONCE = 200
+_NOT_A_BACKUP = "this is not a backup of a cluster"
+
+
+class Header(msgspec.Struct, frozen=True, kw_only=True):
+    """The first line."""
+
+    format: int
+    release: str
+    taken_at: datetime
+    data_key: bytes
+
+
+class Record(msgspec.Struct, frozen=True, gc=False):
+    """A key and its value."""
+
+    key: str
+    value: bytes
+
+
+class Snapshot(msgspec.Struct, frozen=True):
+    """A backup that was read; `memory` has the objects of its records."""
+
+    header: Header
+    records: Sequence[Record]
+    memory: Memory
+    cluster: Cluster
+
+    def contents(self) -> Contents:
+        memory = self.memory
+        kinds = (memory.nodes, memory.services, memory.networks, memory.secrets, memory.configs)
+        return Contents(
+            cluster_id=self.cluster.id,
+            taken_at=self.header.taken_at,
+            release=self.header.release,
+            keys=len(self.records),
+            objects={listed.__name__: len(list(listed())) for listed in kinds},
+        )
+
+
+async def take_snapshot(kv: KV, data_key: bytes, now: datetime) -> AsyncIterator[bytes]:
+    """Yield a snapshot of the store."""
+    compressor = zlib.compressobj(wbits=_GZIP)
+
+    def compress(lines: Iterable[Header | Record]) -> bytes:
+        return b"".join(compressor.compress(msgspec.json.encode(one) + b"\n") for one in lines)
+
+    header = Header(format=FORMAT, release=__version__, taken_at=now, data_key=data_key)
+    # All pages are read first: the revision may be compacted while a slow client reads.
+    chunks = [compress([header])]
+    async for page in pages(kv, Prefix(b"")):
+        chunks += [await asyncio.to_thread(compress, _lasting(page.kvs))]
+    for chunk in (*chunks, compressor.flush()):
+        yield chunk
+
+
+async def stored_records(kv: KV) -> list[Record]:
+    return [one async for page in pages(kv, Prefix(b"")) for one in _lasting(page.kvs)]
+
+
+def _lasting(stored: Iterable[KeyValue]) -> Iterator[Record]:
+    """Leave out keys with a lease: sessions, the leader and the like belong to processes."""
+    return (Record(one.key.decode(), one.value) for one in stored if not one.lease)
+
+
+async def read_snapshot(chunks: AsyncIterable[bytes], quota: int) -> Snapshot:
+    """Parse a snapshot that has to fit into a store of `quota` bytes."""
+    lines = _lines(chunks)
+    records, size = [], 0
+    try:
+        header = msgspec.json.decode(await anext(lines, b""), type=Header)
+        needs_release = f"install Shoal {header.release}, which has taken the backup"
+        if header.format != FORMAT:
+            raise InvalidArgument(f"the backup has format {header.format}: {needs_release}")
+        async for line in lines:
+            records.append(record := msgspec.json.decode(line, type=Record))
+            size += len(record.key) + len(record.value)
+            if size > quota:
+                raise InvalidArgument(
+                    f"the backup exceeds this host's store_quota of {quota} B"
+                )
+    except (msgspec.MsgspecError, zlib.error, UnicodeError) as error:
+        raise InvalidArgument(f"{_NOT_A_BACKUP}: {error}") from error
+    try:
+        memory = await memory_of(records)
+    except Internal as error:
+        raise InvalidArgument(f"{error}: {needs_release}") from error
+    if (cluster := memory.cluster()) is None:
+        raise InvalidArgument(f"{_NOT_A_BACKUP}: it lacks the key {keys.CLUSTER}")
+    return Snapshot(header, records, memory, cluster)
+
+
+async def _lines(chunks: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
+    decompressor, rest = zlib.decompressobj(_GZIP), b""
+    async for chunk in chunks:
+        while chunk and not decompressor.eof:
+            *lines, rest = (rest + decompressor.decompress(chunk, 1 << 20)).split(b"\n")
+            chunk = decompressor.unconsumed_tail
+            if len(rest) > _LINE_BYTES:
+                raise InvalidArgument(f"{_NOT_A_BACKUP}: a line is too long")
+            for line in lines:
+                yield line
+            await asyncio.sleep(0)  # let other requests run
+    if rest or not decompressor.eof:
+        raise InvalidArgument(f"{_NOT_A_BACKUP}, or it is incomplete")
+
+
+async def memory_of(records: Iterable[Record]) -> Memory:
+    """Return the objects of records that are sorted by key, which has specs before tasks."""
+    memory = Memory()
+    entries = (Entry(one.key, one.value, 1) for one in records if one.key.startswith(keys.ROOT))
+    while batch := list(islice(entries, _KEYS_AT_ONCE)):
+        memory.apply(batch, 1)
+        await asyncio.sleep(0)  # let other requests run
+    return memory
+
+
+async def write_records(kv: KV, records: Iterable[Record]) -> None:
+    """Fill a store that nobody uses yet."""
+    batch: list[Put] = []
+    size = 0
+    for record in records:
+        length = len(record.key) + len(record.value)
+        if len(batch) == MAX_OPS or size + length > MAX_BYTES:
+            await kv.txn((), tuple(batch))
+            batch, size = [], 0
+        batch.append(Put(record.key.encode(), record.value))
+        size += length
+    await kv.txn((), tuple(batch))

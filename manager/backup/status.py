@@ -1,0 +1,66 @@
+"""When a backup is due, and what to say if it is overdue. Pure."""
+
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from manager.view import View
+from shoal.model.backup import SCHEDULED, BackupSchedule, BackupStatus, LastBackup
+from shoal.model.changes import Change, Create, Update
+
+GRACE = timedelta(minutes=5)
+"""How long a backup that is due may take before it is overdue."""
+
+
+def due_at(view: View, schedule: BackupSchedule) -> datetime:
+    """Return when the leader takes the next backup: at once after a change of the CA."""
+    cluster, last = view.cluster(), view.keyed(LastBackup, SCHEDULED)
+    if cluster is not None and last is not None and last.root_ca != cluster.root_ca:
+        return min(schedule.due_at, cluster.updated_at)
+    return schedule.due_at
+
+
+def overdue(view: View, now: datetime) -> str:
+    """Return a sentence if a backup is overdue, otherwise ""."""
+    cluster, last = view.cluster(), _newest(view)
+    if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is not None:
+        due = due_at(view, schedule)
+        if not schedule.error and now < due + GRACE:
+            return ""
+        why = schedule.error or "the leader has not taken it"
+        return f"the backup of {due:%Y-%m-%d %H:%M} UTC is overdue: {why}"
+    if cluster is not None and last is not None and last.root_ca != cluster.root_ca:
+        return (
+            "a new backup is due: the CA has changed, and hosts would not follow a cluster"
+            " that is restored from an earlier one"
+        )
+    return ""
+
+
+def backup_status(view: View, now: datetime) -> BackupStatus:
+    status = BackupStatus(overdue=overdue(view, now))
+    if (last := _newest(view)) is not None:
+        status = replace(status, last_at=last.updated_at, last_location=last.location)
+    if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is None:
+        return status
+    due = due_at(view, schedule)
+    return replace(
+        status, schedule=schedule.spec, due_at=due, is_due=due <= now, error=schedule.error
+    )
+
+
+def begun_backup(view: View, kind: str, now: datetime) -> LastBackup:
+    """Return the record of a backup that begins now."""
+    cluster = view.cluster()
+    root_ca = cluster.root_ca if cluster is not None else ""
+    return LastBackup(id=LastBackup.id_for(kind), updated_at=now, root_ca=root_ca)
+
+
+def replacing(
+    before: LastBackup | BackupSchedule | None, new: LastBackup | BackupSchedule
+) -> Change:
+    return Create(new) if before is None else Update(replace(new, guard=before.guard))
+
+
+def _newest(view: View) -> LastBackup | None:
+    return max(view.all_keyed(LastBackup), key=lambda each: each.updated_at, default=None)

@@ -1,0 +1,58 @@
+"""Tells the operator what a restore has kept, and what it will change. Pure."""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from manager.orchestrator.slots import OutdatedTasks, name_of
+from manager.restore.takeover import States, lost_disk
+from manager.view import View
+from shoal.model.ids import NodeID
+from shoal.model.states import TaskState
+from shoal.model.volume_locations import VolumeClaim
+
+
+def kept_tasks(view: View, states: States) -> int:
+    return sum(
+        task.wanted and task.status.state is TaskState.RUNNING and task.node_id in states
+        for task in view.tasks()
+    )
+
+
+def notes(
+    backup: View, view: View, me: NodeID, states: States, failures: Mapping[NodeID, str]
+) -> Iterator[str]:
+    """Yield sentences; `view` is the restored store."""
+    others = [node for node in backup.nodes() if node.id != me and not node.left]
+    for node in others:
+        if node.id in failures:
+            yield f"{name_of(node)} {failures[node.id]}: none of its tasks is adopted"
+    found = [task for state in states.values() for task in state.assignments.tasks.values()]
+    lists: dict[str, Iterable[str]] = {
+        "former managers, workers now (`docker node promote` or `docker node rm`)": (
+            name_of(node) for node in others if node.manager is not None
+        ),
+        "joined since the backup, and are workers without labels": (
+            name_of(node)
+            for node in view.nodes()
+            if backup.node(node.id) is None and node.id != me
+        ),
+        "changed since the backup, and return to it by their update rules": (
+            service.spec.name
+            for service in view.services()
+            for task in view.tasks_of_service(service.id)
+            if task.wanted and not task.ended and OutdatedTasks(view, service).includes(task)
+        ),
+        "not in the backup; their containers are removed, their volumes stay": (
+            task.service_name for task in found if view.service(task.service_id) is None
+        ),
+        "volumes that this host lacks; their services wait for `shoal volume restore`": (
+            claim.volume
+            for claim in view.all_keyed(VolumeClaim)
+            if claim.node_id == lost_disk(me)
+        ),
+    }
+    for sentence, names in lists.items():
+        if listed := ", ".join(sorted(set(names) - {""})):
+            yield f"{sentence}: {listed}"
+    cluster = view.cluster()
+    if cluster is not None and cluster.spec.encryption_config.auto_lock_managers:
+        yield "autolock is on, with the key of the backup's time: see `docker swarm unlock-key`"

@@ -1,0 +1,1 @@
+"""`shoal backup`, `shoal restore` and `shoal volume`."""

@@ -1,0 +1,173 @@
+"""`shoal backup FILE`, and `shoal backup verify|schedule|now|status|off`."""
+
+import argparse
+import asyncio
+import difflib
+from collections.abc import AsyncIterator
+
+import msgspec
+
+from shoal.cli.backup import files
+from shoal.cli.backup.restore import describe
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.model.backup import (
+    BACKUP_PATH,
+    RUN_PATH,
+    SCHEDULE_PATH,
+    VERIFY_PATH,
+    BackupStatus,
+    Credentials,
+    ScheduleRequest,
+    ScheduleSpec,
+    Verification,
+)
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+
+_COMMANDS = {
+    "create": "write a backup; `shoal backup FILE` is short for this",
+    "verify": "restore a backup into a scratch store, and compare",
+    "schedule": "let the leader take backups regularly, the first one now",
+    "now": "take a scheduled backup now",
+    "status": "show the schedule and the last backup; fails if one is overdue",
+    "off": "remove the schedule; its files stay",
+}
+_POLL_SECONDS = 0.2
+
+
+def with_implied_command(words: list[str]) -> list[str]:
+    """Turn `backup FILE` into `backup create FILE`."""
+    if len(words) == 1 or set(words) & {*_COMMANDS, "-h", "--help"}:
+        return words
+    return [words[0], "create", *words[1:]]
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add_connection_arguments(parser)
+    subparsers = parser.add_subparsers(metavar="FILE | COMMAND", required=True)
+    commands = {
+        name: subparsers.add_parser(name, help=text) for name, text in _COMMANDS.items()
+    }
+    actions = (_create, _verify, _schedule, _now, _status, _off)
+    for command, action in zip(commands.values(), actions, strict=True):
+        add_connection_arguments(command)
+        command.set_defaults(action=action)
+    files.add_file_arguments(commands["create"])
+    files.add_file_arguments(commands["verify"])
+    schedule = commands["schedule"]
+    schedule.add_argument("cron", metavar="WHEN", help="such as '0 3 * * *' (UTC) or @hourly")
+    schedule.add_argument(
+        "--to",
+        required=True,
+        metavar="PLACE",
+        help="a directory of the leader, or s3://BUCKET/PATH",
+    )
+    schedule.add_argument(
+        "--keep", type=int, default=14, metavar="N", help="how many backups stay (default: 14)"
+    )
+    files.add_s3_arguments(schedule)
+    commands["status"].add_argument("--json", action="store_true", help="print JSON")
+
+
+def run(arguments: argparse.Namespace) -> int:
+    action = arguments.action
+    if action is _create:
+        _refuse_mistyped_command(arguments.file)
+    if action in (_create, _verify, _schedule):
+        arguments.passphrase = files.ask_passphrase(is_new=action is not _verify)
+    return run_with_client(arguments, action, needs_manager=action is not _verify)
+
+
+def _refuse_mistyped_command(file: str) -> None:
+    words = (*_COMMANDS, "list", "ls", "restore")
+    if file.isalpha() and difflib.get_close_matches(file.lower(), words, cutoff=0.8):
+        raise InvalidArgument(
+            f"{file} is not one of {', '.join(_COMMANDS)}; for a file of that name say ./{file}"
+        )
+
+
+async def _create(client: Client, arguments: argparse.Namespace) -> int:
+    body = Credentials(passphrase=arguments.passphrase)
+
+    async def content() -> AsyncIterator[bytes]:
+        """Asks only once the file is open, since the cluster counts the backup as taken."""
+        yield await client.send("POST", BACKUP_PATH, body=body)
+
+    await files.write_file(arguments, content())
+    return 0
+
+
+async def _verify(client: Client, arguments: argparse.Namespace) -> int:
+    snapshot = await files.read_cluster_backup(arguments)
+    result = await client.call("POST", VERIFY_PATH, Verification, body=snapshot)
+    print(describe(result.contents))
+    print(f"Restored into a scratch member: all {result.contents.keys} keys are the same.")
+    if result.differences is None:
+        print("Not compared with the running cluster: this host is none of its managers.")
+    elif result.differences:
+        print("Since then:", *result.differences, sep="\n  ")
+    else:
+        print(
+            "The running cluster has the same nodes, services, networks, secrets and configs."
+        )
+    if result.has_old_ca:
+        raise FailedPrecondition(
+            "the CA has changed since, so hosts would not follow: take a new backup"
+        )
+    return 0
+
+
+async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
+    destination, credentials = files.access_to(arguments.to, arguments)
+    spec = ScheduleSpec(
+        cron=arguments.cron.strip(), destination=destination, keep=arguments.keep
+    )
+    request = ScheduleRequest(spec=spec, credentials=credentials)
+    return await _wait_for_backup(
+        client, await client.call("PUT", SCHEDULE_PATH, BackupStatus, body=request)
+    )
+
+
+async def _now(client: Client, _: argparse.Namespace) -> int:
+    return await _wait_for_backup(client, await client.call("POST", RUN_PATH, BackupStatus))
+
+
+async def _wait_for_backup(client: Client, before: BackupStatus) -> int:
+    status = before
+    while status.is_due and status.due_at == before.due_at and not status.error:
+        if status.overdue and not before.overdue:
+            break
+        await asyncio.sleep(_POLL_SECONDS)
+        status = await client.get(BACKUP_PATH, BackupStatus)
+    return _print(status)
+
+
+async def _status(client: Client, arguments: argparse.Namespace) -> int:
+    status = await client.get(BACKUP_PATH, BackupStatus)
+    if not arguments.json:
+        return _print(status)
+    print(msgspec.json.encode(status).decode())
+    return 1 if status.overdue else 0
+
+
+async def _off(client: Client, _: argparse.Namespace) -> int:
+    await client.send("DELETE", SCHEDULE_PATH)
+    print("No backups are scheduled.")
+    return 0
+
+
+def _print(status: BackupStatus) -> int:
+    if (spec := status.schedule) is None:
+        print("Schedule: none")
+    else:
+        print(f"Schedule: {spec.cron}, to {spec.destination.location}, keeping {spec.keep}")
+        print(f"Next:     {status.due_at:%Y-%m-%d %H:%M:%S} UTC")
+    if status.last_at is None:
+        print("Last:     never")
+    else:
+        print(
+            f"Last:     {status.last_at:%Y-%m-%d %H:%M:%S} UTC, {status.last_location or 'by hand'}"
+        )
+    if status.overdue:
+        raise FailedPrecondition(status.overdue)
+    return 0

@@ -1,0 +1,138 @@
+"""Backup files as users name them: a path, `-` or `s3://BUCKET/KEY`, with a passphrase."""
+
+import argparse
+import asyncio
+import getpass
+import os
+import posixpath
+import sys
+import zlib
+from collections.abc import AsyncIterable, AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+
+from shoal.cli.ingress.certificates import read_pem_files
+from shoal.common.backup import s3
+from shoal.common.backup.chunks import ChunkReader
+from shoal.common.backup.encryption import decrypt
+from shoal.common.backup.storage import open_storage
+from shoal.common.clock import SystemClock
+from shoal.model.backup import Credentials, Destination
+from shoal.model.errors import InvalidArgument
+
+PASSPHRASE = "SHOAL_BACKUP_PASSPHRASE"  # noqa: S105 - the name of a variable
+
+
+def add_file_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("file", metavar="FILE", help="a path, s3://BUCKET/KEY, or - for a pipe")
+    add_s3_arguments(parser)
+
+
+def add_s3_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.epilog = (
+        f"The passphrase is asked for, or read from {PASSPHRASE}. The keys of an S3 store are"
+        " read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
+    )
+    for flag, metavar, text in (
+        ("--s3-endpoint", "URL", "the S3 store's address (default: AWS_ENDPOINT_URL)"),
+        ("--s3-region", "NAME", "its region (default: AWS_REGION, us-east-1)"),
+        ("--s3-ca", "FILE", "trust this CA for it"),
+    ):
+        parser.add_argument(flag, metavar=metavar, default="", type=str.strip, help=text)
+
+
+def ask_passphrase(*, is_new: bool) -> str:
+    """Return the passphrase. Call it outside of the event loop, where Ctrl-C ends the question."""
+    passphrase = os.environ.get(PASSPHRASE, "").rstrip("\r\n")
+    if not passphrase and (sys.stdin.isatty() or sys.stderr.isatty()):
+        try:
+            passphrase = getpass.getpass("Passphrase: ")
+            if passphrase and is_new and getpass.getpass("Passphrase again: ") != passphrase:
+                raise InvalidArgument("the passphrases differ")
+        except (EOFError, KeyboardInterrupt, UnicodeError) as error:
+            raise InvalidArgument("no passphrase was read") from error
+    if not passphrase:
+        raise InvalidArgument(
+            f"a passphrase is needed: type it at a terminal, or set {PASSPHRASE}"
+        )
+    try:
+        passphrase.encode()
+    except UnicodeError as error:
+        raise InvalidArgument("the passphrase is not UTF-8 text") from error
+    return passphrase
+
+
+def access_to(location: str, arguments: argparse.Namespace) -> tuple[Destination, Credentials]:
+    """Return a directory or S3 prefix, with what flags and environment say about it."""
+    if not s3.is_url(location):
+        if arguments.s3_endpoint or arguments.s3_region or arguments.s3_ca:
+            raise InvalidArgument(
+                "the flags --s3-... need a place of the form s3://BUCKET/PATH"
+            )
+        return Destination(location=location), Credentials(passphrase=arguments.passphrase)
+    destination = Destination(
+        location=location,
+        endpoint=arguments.s3_endpoint or _variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
+        region=arguments.s3_region or _variable("AWS_REGION", "AWS_DEFAULT_REGION"),
+        ca=read_pem_files([arguments.s3_ca]) if arguments.s3_ca else "",
+    )
+    return destination, Credentials(
+        passphrase=arguments.passphrase,
+        access_key=_variable("AWS_ACCESS_KEY_ID"),
+        secret_key=_variable("AWS_SECRET_ACCESS_KEY"),
+        session_token=_variable("AWS_SESSION_TOKEN"),
+    )
+
+
+async def write_file(arguments: argparse.Namespace, encrypted: AsyncIterable[bytes]) -> None:
+    """Write FILE, and say so."""
+    if arguments.file == "-":
+        if sys.stdout.isatty():
+            raise InvalidArgument("a backup is not written to a terminal: name a file")
+        async for chunk in encrypted:
+            await asyncio.to_thread(sys.stdout.buffer.write, chunk)
+        return
+    directory, name = _split(arguments.file)
+    async with open_storage(*access_to(directory, arguments), SystemClock()) as storage:
+        await storage.write(name, encrypted)
+    print(f"Wrote {arguments.file}")
+
+
+@asynccontextmanager
+async def open_file(arguments: argparse.Namespace) -> AsyncIterator[ChunkReader]:
+    """Yield the decrypted content of FILE; a wrong passphrase shows on entry."""
+    directory, name = _split("/dev/stdin" if arguments.file == "-" else arguments.file)
+    async with (
+        open_storage(*access_to(directory, arguments), SystemClock()) as storage,
+        aclosing(storage.read(name)) as encrypted,
+    ):
+        content = ChunkReader(decrypt(encrypted, arguments.passphrase, arguments.file))
+        await content.peek(1)
+        yield content
+
+
+async def is_of_cluster(content: ChunkReader) -> bool:
+    """Whether it is the backup of a cluster, rather than of a volume."""
+    try:
+        return zlib.decompressobj(31).decompress(await content.peek(4096), 2) == b'{"'
+    except zlib.error as error:
+        raise InvalidArgument("the file opens, but is not a backup of Shoal") from error
+
+
+async def read_cluster_backup(arguments: argparse.Namespace) -> bytes:
+    async with open_file(arguments) as content:
+        if not await is_of_cluster(content):
+            raise InvalidArgument(
+                f"{arguments.file} is the backup of a volume: see `shoal volume restore`"
+            )
+        return b"".join([chunk async for chunk in content])
+
+
+def _split(file: str) -> tuple[str, str]:
+    directory, name = posixpath.split(file)
+    if not name or (s3.is_url(file) and not s3.is_url(directory)):
+        raise InvalidArgument(f"{file!r} lacks the name of a file")
+    return directory, name
+
+
+def _variable(*names: str) -> str:
+    return next(filter(None, (os.environ.get(name, "").strip() for name in names)), "")

@@ -1,0 +1,1 @@
+"""Backup files: their encryption, and the places where they are kept."""

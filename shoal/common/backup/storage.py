@@ -1,0 +1,40 @@
+"""The places where backup files are kept: a directory, or a prefix in an S3 bucket."""
+
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Protocol
+
+from shoal.common.backup import s3
+from shoal.common.backup.directory import Directory
+from shoal.common.clock import Clock
+from shoal.common.http_client import http_session
+from shoal.model.backup import Credentials, Destination
+
+
+class Storage(Protocol):
+    """Files by name. Raises only `shoal.model.errors`."""
+
+    async def write(self, name: str, content: AsyncIterable[bytes]) -> None:
+        """Create or replace a file, completely or not at all."""
+        ...
+
+    def read(self, name: str) -> AsyncGenerator[bytes, None]: ...
+
+    async def names(self, prefix: str) -> list[str]:
+        """Return the names that begin with `prefix`, in any order."""
+        ...
+
+    async def delete(self, name: str) -> None: ...
+
+
+@asynccontextmanager
+async def open_storage(
+    destination: Destination, credentials: Credentials, clock: Clock
+) -> AsyncIterator[Storage]:
+    if not s3.is_url(destination.location):
+        yield Directory(Path(destination.location))
+        return
+    s3.check_settings(destination, credentials)
+    async with http_session(s3.TIMEOUT, extra_roots=destination.ca) as session:
+        yield s3.Bucket(session, destination, credentials, clock)

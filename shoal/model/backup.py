@@ -1,0 +1,132 @@
+"""Backups of the cluster: routes, their bodies, and what managers store about backups."""
+
+from collections.abc import Mapping
+from datetime import datetime
+
+import msgspec
+
+from shoal.model.app_api import API_VERSION
+from shoal.model.assignment import Assignments, Stamp
+from shoal.model.ids import TaskID
+from shoal.model.json_names import FullJSON, SwarmJSON
+from shoal.model.objects import KeyedObject, NodeReport, TaskStatus
+
+BACKUP_PATH = f"/shoal/{API_VERSION}/backup"
+SCHEDULE_PATH = f"{BACKUP_PATH}/schedule"
+RUN_PATH = f"{SCHEDULE_PATH}/run"
+VERIFY_PATH = f"{BACKUP_PATH}/verify"
+RESTORE_PATH = f"/shoal/{API_VERSION}/restore"
+HOST_STATE_PATH = f"/shoal/{API_VERSION}/host/assignments"
+
+SCHEDULED, MANUAL = "scheduled", "manual"
+
+
+class Destination(SwarmJSON, frozen=True, kw_only=True):
+    """A directory, or `s3://BUCKET/PREFIX` at `endpoint`, which may have a private `ca`."""
+
+    location: str = ""
+    endpoint: str = ""
+    region: str = ""
+    ca: str = ""
+
+
+class Credentials(SwarmJSON, frozen=True, kw_only=True):
+    """The passphrase of backup files, and the keys of an S3 store."""
+
+    passphrase: str = ""
+    access_key: str = ""
+    secret_key: str = ""
+    session_token: str = ""
+
+
+class ScheduleSpec(SwarmJSON, frozen=True, kw_only=True):
+    """When backups are taken, where they go, and how many stay there."""
+
+    cron: str
+    destination: Destination
+    keep: int
+
+
+class ScheduleRequest(SwarmJSON, frozen=True, kw_only=True):
+    """The body of `PUT SCHEDULE_PATH`."""
+
+    spec: ScheduleSpec
+    credentials: Credentials
+
+
+class BackupSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The one schedule, named `SCHEDULED`.
+
+    Attributes:
+        sealed: its `Credentials`, encrypted with the data key.
+        due_at: when the next backup is due; it stays until one has succeeded.
+        error: why the last attempt has failed.
+    """
+
+    table = "backup-schedule"
+    spec: ScheduleSpec
+    sealed: bytes
+    due_at: datetime
+    error: str = ""
+
+
+class LastBackup(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The last `SCHEDULED` or `MANUAL` backup, taken at `updated_at` under `root_ca`."""
+
+    table = "last-backup"
+    root_ca: str
+    location: str = ""
+
+
+class BackupStatus(FullJSON, frozen=True, kw_only=True):
+    """The answer to `GET BACKUP_PATH`. `overdue` is a sentence, empty if all is well."""
+
+    schedule: ScheduleSpec | None = None
+    due_at: datetime | None = None
+    is_due: bool = False
+    last_at: datetime | None = None
+    last_location: str = ""
+    error: str = ""
+    overdue: str = ""
+
+
+class Contents(FullJSON, frozen=True, kw_only=True):
+    """What a backup holds; `objects` counts them by kind."""
+
+    cluster_id: str
+    taken_at: datetime
+    release: str
+    keys: int
+    objects: Mapping[str, int]
+
+
+class Verification(FullJSON, frozen=True, kw_only=True):
+    """A backup that could be restored, and how the running cluster differs from it.
+
+    `differences` is None on a host that does not manage the backup's cluster.
+    """
+
+    contents: Contents
+    differences: tuple[str, ...] | None = None
+    has_old_ca: bool = False
+
+
+class HostState(msgspec.Struct, frozen=True, kw_only=True):
+    """What a host runs, without secrets. `manager` is the address of its session, if any."""
+
+    stamp: Stamp
+    assignments: Assignments
+    statuses: Mapping[TaskID, TaskStatus]
+    report: NodeReport = NodeReport()
+    volumes: tuple[str, ...] = ()
+    manager: str = ""
+
+
+class RestoreReport(FullJSON, frozen=True, kw_only=True):
+    """The result of a restore. `notes` are sentences about what the operator should know."""
+
+    contents: Contents
+    node_id: str
+    incarnation: int
+    kept_tasks: int
+    notes: tuple[str, ...]

@@ -1,0 +1,92 @@
+"""A backup is restored under running hosts, after the cluster has gone on and lost its manager."""
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.backup_client import shoal
+from tests.e2e.cluster import Cluster, container_of, eventually
+
+
+@pytest.fixture
+def hosts(images: None) -> Iterator[Cluster]:
+    found = Cluster(f"r{os.getpid() % 100000}")
+    try:
+        found.up(1, 2, "--bare")
+        found.load("busybox-latest")
+        yield found
+    finally:
+        found.sandbox("down")
+
+
+def create(hosts: Cluster, name: str, *flags: str) -> None:
+    hosts.docker("m1", "service", "create", "-d", "--no-resolve-image", "--name", name, "--init",
+                 "--constraint", "node.role==worker", *flags, "busybox", "sleep", "9999")  # fmt: skip
+
+
+def await_replaced(hosts: Cluster, manager: str, service: str, before: dict[str, str]) -> None:
+    """Wait until as many other containers run on w1, and the manager knows it."""
+    listing = ("ps", "-q", "--no-trunc", "--filter", f"name={service}.")
+    eventually(
+        lambda: set(hosts.docker("w1", *listing).split()),
+        lambda now: len(now) == len(before) and now.isdisjoint(before),
+    )
+    hosts.await_running(manager, service, len(before))
+
+
+def back_up_and_go_on(hosts: Cluster, file: Path) -> None:
+    address = hosts.hosts["m1"]["address"]
+    hosts.docker("m1", "swarm", "init", "--autolock", "--advertise-addr", address)
+    token = hosts.docker("m1", "swarm", "join-token", "-q", "worker")
+    hosts.docker("w1", "swarm", "join", "--token", token, address)
+    hosts.docker("m1", "network", "create", "-d", "overlay", "back")
+    hosts.docker("m1", "secret", "create", "token", "-", stdin="hunter2")
+    create(hosts, "untouched", "--network=back")
+    create(hosts, "replaced", "--network=back", "--secret=token", "-e", "N={{.Task.Name}}")
+    create(hosts, "changed", "-e", "PASSWORD=before")
+    for service in ("untouched", "replaced", "changed"):
+        hosts.await_running("m1", service, 1)
+    shoal(hosts, "m1", "backup", str(file))
+    create(hosts, "later")
+    for service, flag in (("replaced", "--force"), ("changed", "--env-add=PASSWORD=after")):
+        before = hosts.containers_on("w1", service)
+        hosts.docker("m1", "service", "update", "-d", flag, service)
+        await_replaced(hosts, "m1", service, before)
+    hosts.await_running("m1", "later", 1)
+
+
+def test_no_container_of_an_unchanged_service_restarts(hosts: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "cluster.backup"
+    back_up_and_go_on(hosts, file)
+    said = shoal(hosts, "m1", "backup", "verify", str(file))
+    assert "service changed: changed" in said
+    assert "service later: created" in said
+    kept = {name: hosts.containers_on("w1", name) for name in ("untouched", "replaced")}
+    changed = hosts.containers_on("w1", "changed")
+    lost = hosts.call("m1", "/info")["Swarm"]["NodeID"]
+    unlock_key = hosts.docker("m1", "swarm", "unlock-key", "-q")
+    assert "still runs (m1)" in shoal(hosts, "w2", "restore", str(file), status=1)
+
+    hosts.sandbox("kill", "m1")
+    assert f"this host is manager {lost}" in shoal(hosts, "w2", "restore", str(file))
+    await_replaced(hosts, "w2", "changed", changed)
+    environment = hosts.docker("w2", "exec", container_of(hosts, "w1", "changed"), "env")
+    assert "PASSWORD=before" in environment
+    eventually(
+        lambda: hosts.docker("w1", "ps", "-aq", "-f", "name=later."), lambda ids: not ids
+    )
+    assert hosts.docker("w2", "swarm", "unlock-key", "-q") == unlock_key
+    assert not (hosts.etcd_directory("w2").with_name("manager") / "data.key").exists()
+
+    # The same file again, on the running manager.
+    kept["changed"] = hosts.containers_on("w1", "changed")
+    assert "taken over: 3" in shoal(hosts, "w2", "restore", "--force", str(file))
+    hosts.docker("w2", "service", "scale", "-d", "replaced=2")
+    hosts.await_running("w2", "replaced", 2)
+    for service, containers in kept.items():
+        assert containers.items() <= hosts.containers_on("w1", service).items()
+    for container in hosts.containers_on("w1", "replaced"):
+        script = "ping -c1 tasks.untouched >/dev/null && cat /run/secrets/token"
+        assert hosts.docker("w1", "exec", container, "sh", "-c", script) == "hunter2"
