@@ -66,7 +66,8 @@ def differences(backup: View, running: View) -> tuple[str, ...]:
     """Say what users have created, changed and removed since the backup."""
     before, now = _definitions(backup), _definitions(running)
     return tuple(
-        f"{name}: {'created' if name not in before else 'changed' if name in now else 'removed'}"
+        f"{name}: "
+        + ("created" if name not in before else "changed" if name in now else "removed")
         for name in sorted(before.keys() | now.keys())
         if before.get(name) != now.get(name)
     )

@@ -37,7 +37,7 @@ def free_slots_and_addresses(
 
 
 def remove_surplus(view: View, states: States, known: Container[TaskID]) -> Iterator[Change]:
-    """Scale back to the backup's replicas: keep those that are seen running, the old ones first."""
+    """Scale back to the backup's replicas: keep running ones, the old ones first."""
 
     def rank(tasks: list[Task]) -> tuple[bool, bool]:
         runs = (t.node_id in states and t.status.state is TaskState.RUNNING for t in tasks)

@@ -1,4 +1,4 @@
-"""Asks the hosts of a backup what they run now, before the restored cluster decides anything."""
+"""Asks the hosts of a backup what they run now, before the restored cluster decides."""
 
 import asyncio
 import ssl

@@ -1,4 +1,4 @@
-"""The cluster and its nodes after a restore, and the volumes of the node that was taken. Pure."""
+"""The cluster, its nodes and its volume claims after a restore. Pure."""
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime
@@ -65,7 +65,7 @@ def mark_ready(view: View, states: States) -> Iterator[Change]:
 
 
 def correct_claims(view: View, me: NodeID, states: States, now: datetime) -> Iterator[Change]:
-    """A node's id comes without its disk: services must wait for their data, not start empty."""
+    """A node's id comes without its disk: services must wait for data, not start empty."""
     own = states[me]
     for claim in view.all_keyed(VolumeClaim):
         is_here = claim.volume in own.volumes

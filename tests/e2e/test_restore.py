@@ -1,4 +1,4 @@
-"""A backup is restored under running hosts, after the cluster has gone on and lost its manager."""
+"""A backup is restored under running hosts, whose tasks have changed since."""
 
 import os
 from collections.abc import Iterator
@@ -22,8 +22,9 @@ def hosts(images: None) -> Iterator[Cluster]:
 
 
 def create(hosts: Cluster, name: str, *flags: str) -> None:
-    hosts.docker("m1", "service", "create", "-d", "--no-resolve-image", "--name", name, "--init",
-                 "--constraint", "node.role==worker", *flags, "busybox", "sleep", "9999")  # fmt: skip
+    common = ("-d", "--no-resolve-image", "--init", "--constraint=node.role==worker")
+    program = ("busybox", "sleep", "9999")
+    hosts.docker("m1", "service", "create", *common, "--name", name, *flags, *program)
 
 
 def await_replaced(hosts: Cluster, manager: str, service: str, before: dict[str, str]) -> None:

@@ -165,9 +165,8 @@ def _print(status: BackupStatus) -> int:
     if status.last_at is None:
         print("Last:     never")
     else:
-        print(
-            f"Last:     {status.last_at:%Y-%m-%d %H:%M:%S} UTC, {status.last_location or 'by hand'}"
-        )
+        where = status.last_location or "by hand"
+        print(f"Last:     {status.last_at:%Y-%m-%d %H:%M:%S} UTC, {where}")
     if status.overdue:
         raise FailedPrecondition(status.overdue)
     return 0

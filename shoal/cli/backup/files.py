@@ -41,7 +41,7 @@ def add_s3_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def ask_passphrase(*, is_new: bool) -> str:
-    """Return the passphrase. Call it outside of the event loop, where Ctrl-C ends the question."""
+    """Return the passphrase. Call it before the event loop runs, so that Ctrl-C works."""
     passphrase = os.environ.get(PASSPHRASE, "").rstrip("\r\n")
     if not passphrase and (sys.stdin.isatty() or sys.stderr.isatty()):
         try:

@@ -1,18 +1,13 @@
 """Check whether subnets of the cluster overlap with networks that this host has routes to."""
 
-import contextlib
 import json
-import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from http.client import HTTPConnection, HTTPException
 from ipaddress import ip_network
-from pathlib import Path
 from typing import Any
 
+from shoal.cli.doctor.agent_api import ask_agent
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem
 from shoal.model.routes import RouteConflicts, specific_routes
-
-_SECONDS = 3.0
 
 
 def addresses(host: CheckedHost) -> Iterable[Finding]:
@@ -21,7 +16,7 @@ def addresses(host: CheckedHost) -> Iterable[Finding]:
     for family in ("-4", "-6"):
         listed = host.run(("ip", "-j", family, "route", "show", "table", "all"))
         routes += json.loads(listed.output or "[]") if listed.status == 0 else []
-    networks = _networks(Path(host.config.run) / "docker.sock")
+    networks = ask_agent(host, "/networks") or []
     yield from judge_routes(routes, networks, host.config.link_prefix)
 
 
@@ -60,17 +55,3 @@ def judge_routes(
         )
     if not conflicts:
         yield ok("no network of the cluster lies where this host reaches others by itself")
-
-
-def _networks(path: Path) -> list[Mapping[str, Any]]:
-    """Return the networks that the agent knows; none if it does not run."""
-    connection = HTTPConnection("docker", timeout=_SECONDS)
-    with contextlib.closing(socket.socket(socket.AF_UNIX)) as connection.sock:
-        connection.sock.settimeout(_SECONDS)
-        try:
-            connection.sock.connect(str(path))
-            connection.request("GET", "/networks")
-            found: list[Mapping[str, Any]] = json.loads(connection.getresponse().read())
-        except (OSError, HTTPException, ValueError):
-            return []
-    return found

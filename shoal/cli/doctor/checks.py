@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from shoal.cli.doctor import (
     addresses,
+    backup,
     cgroups,
     clock,
     kernel,
@@ -48,6 +49,7 @@ CHECKS = (
     Check("disk", storage.space),
     Check("disk", storage.sync),
     Check("store", storage.store),
+    Check("backup", backup.backup),
     Check("certificate", clock.certificate),
     Check("certificate", remote_access.certificates),
     Check("clock", clock.skew),

@@ -1,0 +1,25 @@
+"""Check that no backup of the cluster is overdue."""
+
+from collections.abc import Iterable
+
+import msgspec
+
+from shoal.cli.doctor.agent_api import ask_agent
+from shoal.cli.doctor.finding import CheckedHost, Finding, ok, warning
+from shoal.model.backup import BACKUP_PATH, BackupStatus
+
+
+def backup(host: CheckedHost) -> Iterable[Finding]:
+    answer = ask_agent(host, BACKUP_PATH)
+    if answer is None:
+        return [ok("no manager answers on this host, and only managers know of backups")]
+    return [judge_backup(msgspec.convert(answer, BackupStatus))]
+
+
+def judge_backup(status: BackupStatus) -> Finding:
+    if status.overdue:
+        command = "now" if status.schedule is not None else "FILE"
+        return warning(status.overdue, f"take one: `shoal backup {command}`")
+    if status.last_at is None:
+        return ok("no backup was taken yet: see `shoal backup --help`")
+    return ok(f"the last backup is of {status.last_at:%Y-%m-%d %H:%M} UTC")
