@@ -37,7 +37,7 @@ class BackupHandlers:
         router.add("GET", BACKUP_PATH, self.status)
         router.add("POST", BACKUP_PATH, self.take, stream=True)
         router.add("POST", VERIFY_PATH, self.verify, stream=True)
-        router.add("PUT", SCHEDULE_PATH, self.set_schedule)
+        router.add("POST", SCHEDULE_PATH, self.set_schedule)
         router.add("DELETE", SCHEDULE_PATH, self.remove_schedule)
         router.add("POST", RUN_PATH, self.run_now)
 

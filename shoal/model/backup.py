@@ -48,7 +48,7 @@ class ScheduleSpec(SwarmJSON, frozen=True, kw_only=True):
 
 
 class ScheduleRequest(SwarmJSON, frozen=True, kw_only=True):
-    """The body of `PUT SCHEDULE_PATH`."""
+    """The body of `POST SCHEDULE_PATH`."""
 
     spec: ScheduleSpec
     credentials: Credentials

@@ -14,6 +14,7 @@ from agent.api.volumes import VolumeCreate
 from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.execs import ExecCreate
+from shoal.model import backup
 from shoal.model.access import api as access
 from shoal.model.app_api import DeployRequest, RollbackRequest
 from shoal.model.container import ContainerConfig, ContainerCreate
@@ -152,6 +153,16 @@ CLUSTER = (
     _get("/swarm/unlockkey"),
     _get("/shoal/v1/audit", query=("limit", "since", "until")),
     _get("/shoal/v1/timeline", query=("limit", "since", "until")),
+    _get(backup.BACKUP_PATH),
+    _post(backup.BACKUP_PATH, body={}),
+    _post(backup.VERIFY_PATH),
+    _post(backup.RUN_PATH),
+    _post(
+        backup.SCHEDULE_PATH,
+        model=backup.ScheduleRequest,
+        body={"Spec": {"Cron": "never", "Destination": {}, "Keep": 0}, "Credentials": {}},
+    ),
+    _delete(backup.SCHEDULE_PATH, backup.SCHEDULE_PATH),
     _get("/shoal/v1/upgrade"),
     _post("/shoal/v1/upgrade/finish"),
     _get("/shoal/v1/ingress"),

@@ -124,7 +124,7 @@ async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
     )
     request = ScheduleRequest(spec=spec, credentials=credentials)
     return await _wait_for_backup(
-        client, await client.call("PUT", SCHEDULE_PATH, BackupStatus, body=request)
+        client, await client.call("POST", SCHEDULE_PATH, BackupStatus, body=request)
     )
 
 
