@@ -14,6 +14,7 @@ WIRE = Path(__file__).resolve().parents[1] / "manager/dashboard/web/src/api/wire
 ROOTS = {
     "app_api": ("DeployEvent", "HistoryEntry"),
     "charts": ("Charts",),
+    "host_api": ("HostForecast", "Inventory", "Pruned"),
     "live_state": ("StateChange",),
     "log_search": ("LogPage",),
     "service_api": ("Preview", "Source"),

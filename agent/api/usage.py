@@ -6,6 +6,7 @@ from pathlib import Path
 
 from aiohttp import web
 
+from shoal import __version__
 from shoal.common.disk_space import full_disk_warning
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
@@ -38,4 +39,5 @@ def _measure(directory: str) -> HostUsage:
         free_inodes=disk.f_favail,
         is_disk_full=bool(full_disk_warning(directory)),
         used_memory_bytes=memory["MemTotal:"] - memory["MemAvailable:"],
+        release=__version__,
     )

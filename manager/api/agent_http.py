@@ -6,6 +6,7 @@ response may be a hijacked connection (`attach`, `exec`) whose bytes belong to t
 """
 
 from collections.abc import AsyncIterator, Mapping
+from functools import partial
 
 from manager.api.backend import AgentConnection, AgentConnector
 from shoal.common.engine_http.callers import CALLER, caller_line
@@ -76,7 +77,8 @@ async def _read_exactly(connection: AgentConnection, size: int) -> AsyncIterator
         yield chunk
 
 
-async def get(
+async def ask(
+    method: str,
     agents: AgentConnector,
     node: NodeID,
     target: str,
@@ -84,7 +86,7 @@ async def get(
     *,
     limit: int = 1 << 20,
 ) -> tuple[int, bytes]:
-    """GET a small resource and return the status and the body.
+    """Send a request without a body; return the status and the body of its small answer.
 
     Raises:
         Unavailable: the agent does not answer, or answers more than `limit` bytes.
@@ -92,7 +94,7 @@ async def get(
     connection = await agents.connect(node)
     try:
         connection.writer.write(
-            request_head("GET", target, {**(headers or {}), "Connection": "close"})
+            request_head(method, target, {**(headers or {}), "Connection": "close"})
         )
         await connection.writer.drain()
         response = await read_response_head(connection, node)
@@ -106,3 +108,6 @@ async def get(
     finally:
         connection.writer.close()
     return response.status, body
+
+
+get = partial(ask, "GET")

@@ -21,7 +21,7 @@ from manager.compose.conversion import convert
 from manager.control.operations import Operations
 from manager.control.store_writer import ATTEMPTS
 from manager.store.codec import encode_object
-from manager.store.tables import Tables
+from manager.store.tables import Tables, tables_of
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.uninterrupted import uninterrupted
@@ -130,9 +130,7 @@ class Deployer:
         sealer, ids = self._operations.sealer, self._operations.ids
 
         def plan() -> tuple[Tables, DeployPlan]:
-            copy = Tables()
-            for one in objects:
-                copy.put(one)
+            copy = tables_of(objects)
             return copy, Planner(copy, target, sealer, now, ids).plan()
 
         return await asyncio.to_thread(plan)

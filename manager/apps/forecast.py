@@ -37,23 +37,29 @@ def forecast(
     today: Tables, plan: DeployPlan, now: datetime, ids: IdSource
 ) -> tuple[PlannedChange, ...]:
     """Return what the plan would do to the cluster; `today` is not changed."""
-    services = [
-        change.object for change in plan.all_changes if isinstance(change.object, Service)
-    ]
+    objects = (
+        PlannedChange(kind=one.kind, name=one.name, action=one.action) for one in plan.objects
+    )
+    return (*objects, *service_forecast(today, plan.services, plan.all_changes, now, ids))
+
+
+def service_forecast(
+    today: Tables,
+    steps: Sequence[ServiceStep],
+    changes: Sequence[Change],
+    now: datetime,
+    ids: IdSource,
+) -> tuple[PlannedChange, ...]:
+    """Return what the changes would do to the service of each step."""
+    services = [change.object for change in changes if isinstance(change.object, Service)]
     if (tasks := sum(readiness_of(today, one).desired for one in services)) > MAX_TASKS:
         raise InvalidArgument(
             f"a dry run follows at most {MAX_TASKS} tasks, and this one has {tasks}; name"
             " fewer services"
         )
     simulation = Simulation(today, now, ids)
-    simulation.run([_without_pauses(today, change) for change in plan.all_changes])
-    return (
-        *(
-            PlannedChange(kind=one.kind, name=one.name, action=one.action)
-            for one in plan.objects
-        ),
-        *(_service_change(step, today, simulation.view) for step in plan.services),
-    )
+    simulation.run([_without_pauses(today, change) for change in changes])
+    return tuple(_service_change(step, today, simulation.view) for step in steps)
 
 
 def _without_pauses(view: Tables, change: Change) -> Change:

@@ -74,6 +74,22 @@ def _id(ids: Mapping[str, str], kind: str, name: str) -> str:
     return ids[name]
 
 
+def with_network_names(spec: ServiceSpec, names: Mapping[str, str]) -> ServiceSpec:
+    """Return a stored spec with names in the place of its networks' ids."""
+    networks = tuple(
+        replace(one, target=names.get(one.target, one.target))
+        for one in spec.task_template.networks
+    )
+    return replace(spec, task_template=replace(spec.task_template, networks=networks))
+
+
+def without_platforms(spec: ServiceSpec) -> ServiceSpec:
+    """Forget the platforms that a client has copied from the image, before that changes."""
+    template = spec.task_template
+    placement = template.placement and replace(template.placement, platforms=())
+    return replace(spec, task_template=replace(template, placement=placement))
+
+
 def with_force_update(spec: ServiceSpec, count: int) -> ServiceSpec:
     """Return the spec with the counter whose change replaces all tasks."""
     return replace(spec, task_template=replace(spec.task_template, force_update=count))

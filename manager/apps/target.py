@@ -7,6 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.external_volumes import named_volumes
+from manager.apps.service_specs import with_network_names
 from manager.apps.versions import current_specs
 from manager.compose.app_spec import AppService, AppSpec, Condition, Dependency
 from manager.control.lookup import visible_networks
@@ -118,9 +119,11 @@ def version_target(view: View, version: AppVersion) -> Target:
         order = list(TopologicalSorter(waits).static_order())
     except CycleError:  # deploys of single services from different files can leave a circle
         order, waits = list(waits), {name: {} for name in waits}
+    # By name, because a network that was created again has another id.
+    names = {identity: network.name for identity, network in version.networks.items()}
     services = {
         name: AppService(
-            spec=_with_network_names(version.services[name], version),
+            spec=with_network_names(version.services[name], names),
             depends_on=tuple(
                 # An old migration often fails on a newer database; the rest still goes back.
                 Dependency(
@@ -146,16 +149,6 @@ def version_target(view: View, version: AppVersion) -> Target:
         removed=tuple(sorted(current.keys() - services.keys())),
         restores=version.number,
     )
-
-
-def _with_network_names(spec: ServiceSpec, version: AppVersion) -> ServiceSpec:
-    """Name the networks, because one that was created again has another id."""
-    names = {identity: network.name for identity, network in version.networks.items()}
-    networks = tuple(
-        replace(one, target=names.get(one.target, one.target))
-        for one in spec.task_template.networks
-    )
-    return replace(spec, task_template=replace(spec.task_template, networks=networks))
 
 
 def _volume_notices(specs: list[ServiceSpec]) -> tuple[str, ...]:

@@ -9,7 +9,10 @@ from shoal.model.stack_labels import APP_LABEL
 
 
 class Document(msgspec.Struct, frozen=True):
-    """A loaded Compose document, and the contents of the files that it names."""
+    """A loaded Compose document, and the contents of the files that it names.
+
+    `app` is empty when a service of no app is edited.
+    """
 
     app: str
     root: Element
@@ -17,7 +20,7 @@ class Document(msgspec.Struct, frozen=True):
 
     def labels(self, given: Element) -> dict[str, str]:
         """Return the given labels and the one that makes an object part of the app."""
-        return {**given.text_map(), APP_LABEL: self.app}
+        return given.text_map() | ({APP_LABEL: self.app} if self.app else {})
 
     def name_of(self, section: str, key: str) -> str:
         """Return the name in the cluster of a top-level network, volume, secret or config."""
@@ -25,7 +28,7 @@ class Document(msgspec.Struct, frozen=True):
         name, external = declared["name"].text(), declared["external"]
         if isinstance(external.value, Mapping):
             name = external["name"].text() or name
-        return name or (key if is_external(declared) else f"{self.app}_{key}")
+        return name or (key if is_external(declared) or not self.app else f"{self.app}_{key}")
 
     def check_declared(self, section: str, key: str, user: Element) -> bool:
         """Whether a top-level section has the key; if not, `user` is refused."""

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from manager.apps.readiness import IN_PROGRESS, update_state
-from manager.apps.service_specs import with_force_update
+from manager.apps.service_specs import with_force_update, without_platforms
 from manager.control.credentials import seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.secrets_and_configs import new_secret
@@ -148,12 +148,6 @@ def _with_image(spec: ServiceSpec, wanted: ServiceChange) -> ServiceSpec:
     if IMAGE_LABEL in spec.labels:
         spec = replace(spec, labels={**spec.labels, IMAGE_LABEL: image.partition("@")[0]})
     return _with_container(without_platforms(spec), image=image)
-
-
-def without_platforms(spec: ServiceSpec) -> ServiceSpec:
-    """Forget the platforms that a client has copied from the image, before that changes."""
-    placement = spec.task_template.placement
-    return _with_template(spec, placement=placement and replace(placement, platforms=()))
 
 
 def _with_resources(spec: ServiceSpec, wanted: ServiceChange) -> ServiceSpec:

@@ -367,3 +367,11 @@ def _add_exclusive(totals: NodeTotals, task: Task, sign: int) -> None:
     for port in host_ports(task.service_spec):
         if port.published_port:
             add_count(totals.host_ports, (port.protocol or "tcp", port.published_port), sign)
+
+
+def tables_of(objects: Iterable[StoredObject]) -> Tables:
+    """Return tables of their own with these objects, as a thread needs them."""
+    made = Tables()
+    for one in objects:
+        made.put(one)
+    return made

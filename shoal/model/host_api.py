@@ -8,6 +8,7 @@ DELETE /shoal/v1/nodes/ID/KIND/NAME    removes one of its images, volumes or net
 GET    /shoal/v1/inventory/KIND        Inventory of those, or of secrets or configs
 """
 
+from collections.abc import Mapping
 from datetime import datetime
 
 from shoal.model.json_names import FullJSON
@@ -40,7 +41,7 @@ class ServiceForecast(FullJSON, frozen=True, kw_only=True):
 
     name: str
     tasks: int
-    moves: tuple[tuple[str, int], ...]
+    moves: Mapping[str, int]
     unplaced: int
     reason: str
     left: int
@@ -60,13 +61,14 @@ class InventoryItem(FullJSON, frozen=True, kw_only=True):
 
     Attributes:
         nodes: ids of the hosts that have it; none if it belongs to the cluster.
-        detail: further names of an image, or driver and subnets.
+        detail: such as driver and subnets.
         containers: those that belong to no service.
     """
 
     id: str
     name: str
     nodes: tuple[str, ...] = ()
+    tags: tuple[str, ...] = ()
     detail: str = ""
     size: int | None = None
     created_at: datetime | None = None

@@ -17,3 +17,4 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     free_inodes: int = 0
     is_disk_full: bool = False
     used_memory_bytes: int = 0
+    release: str = ""

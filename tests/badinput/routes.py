@@ -18,9 +18,10 @@ from shoal.model import backup
 from shoal.model.access import api as access
 from shoal.model.app_api import DeployRequest, RollbackRequest
 from shoal.model.container import ContainerConfig, ContainerCreate
+from shoal.model.host_api import AvailabilityChange
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import CA_ROUTE, CERTIFICATES_ROUTE, OwnCertificate
-from shoal.model.service_api import SecretChange, ServiceChange
+from shoal.model.service_api import SecretChange, ServiceChange, Source
 from shoal.model.spec.cluster import ClusterSpec, InitRequest, UnlockRequest
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec
@@ -182,6 +183,29 @@ CLUSTER = (
     _post(access.DASHBOARD_PATH, body={"user": "nosuch"}),
     _delete(access.DASHBOARD_PATH, access.DASHBOARD_PATH),
     _post(access.TUNNEL_PATH),
+    _get("/shoal/v1/services/{id}/source", "/shoal/v1/services/nosuch/source"),
+    _get("/shoal/v1/apps/{app}/source", "/shoal/v1/apps/nosuch/source"),
+    _post(
+        "/shoal/v1/apps/{app}/preview",
+        "/shoal/v1/apps/nosuch/preview",
+        model=Source,
+        body={"Text": "a"},
+    ),
+    _get(
+        "/shoal/v1/apps/{app}/versions/{number}/preview",
+        "/shoal/v1/apps/nosuch/versions/1/preview",
+    ),
+    _get("/shoal/v1/nodes/{id}/forecast", "/shoal/v1/nodes/nosuch/forecast", query=("event",)),
+    _post(
+        "/shoal/v1/nodes/{id}/availability",
+        "/shoal/v1/nodes/nosuch/availability",
+        model=AvailabilityChange,
+        body={"Availability": "active"},
+    ),
+    _post("/shoal/v1/nodes/{id}/remove", "/shoal/v1/nodes/nosuch/remove"),
+    _post("/shoal/v1/nodes/{id}/prune", "/shoal/v1/nodes/nosuch/prune"),
+    _delete("/shoal/v1/nodes/{id}/{kind}/{name*}", "/shoal/v1/nodes/nosuch/volumes/nosuch"),
+    _get("/shoal/v1/inventory/{kind}", "/shoal/v1/inventory/secrets"),
     _get("/shoal/v1/problems"),
     _get("/shoal/v1/state", "/shoal/v1/state?follow=0"),
     *(
@@ -193,6 +217,7 @@ CLUSTER = (
         )
         for verb, model, body in (
             *((verb, None, None) for verb in ("pause", "resume", "rollback", "restart")),
+            ("preview", Source, {"Text": "a"}),
             ("change", ServiceChange, {"Replicas": 1}),
             ("secret", SecretChange, {"Name": "a", "Value": "b"}),
         )

@@ -23,6 +23,21 @@ _ROUTES = {
         ("POST", "/services/{id}/change", "change"),
         ("POST", "/services/{id}/secret", "secret"),
     ),
+    "sources.SourceHandlers": (
+        ("GET", "/services/{id}/source", "service"),
+        ("POST", "/services/{id}/preview", "preview"),
+        ("GET", "/apps/{app}/source", "app"),
+        ("POST", "/apps/{app}/preview", "preview"),
+        ("GET", "/apps/{app}/versions/{number}/preview", "preview_rollback"),
+    ),
+    "hosts.HostHandlers": (
+        ("GET", "/nodes/{id}/forecast", "forecast"),
+        ("POST", "/nodes/{id}/availability", "availability"),
+        ("POST", "/nodes/{id}/remove", "remove"),
+        ("POST", "/nodes/{id}/prune", "prune"),
+        ("DELETE", "/nodes/{id}/{kind}/{name*}", "remove_item"),
+        ("GET", "/inventory/{kind}", "inventory"),
+    ),
 }
 
 

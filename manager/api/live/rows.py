@@ -33,7 +33,7 @@ def node_row(view: View, node: Node, usage: HostUsage | None) -> NodeRow:
         availability=node.spec.availability,
         message=node.message,
         platform=f"{described.platform.os}/{described.platform.architecture}".strip("/"),
-        release=described.engine.engine_version,
+        release=usage.release,
         labels=node.spec.labels,
         tasks=totals.tasks,
         nano_cpus=described.resources.nano_cpus,

@@ -219,6 +219,15 @@ def _scalar(event: Any) -> Any:
     text = event.value
     if event.tag in _TEXT_TAGS or (event.style and event.tag not in _TYPE_TAGS):
         return text
+    return _unquoted(text)
+
+
+def is_plain_text(text: str) -> bool:
+    """Whether this is read as a text without quotes too, and not as a number or the like."""
+    return isinstance(_unquoted(text), str)
+
+
+def _unquoted(text: str) -> Any:
     if text in _WORDS:
         return _WORDS[text]
     digits = text[0] + text[1:].replace("_", "")

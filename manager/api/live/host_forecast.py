@@ -1,0 +1,96 @@
+"""What a drain or the loss of a host would do: the leader's deciders try it on a copy."""
+
+from collections import Counter
+from collections.abc import Iterator
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.forecast import Simulation
+from manager.orchestrator.slots import name_of
+from manager.problems.quorum import quorum_of
+from manager.serving import gets_requests
+from manager.store.tables import Tables
+from manager.view import View
+from shoal.model.changes import Update
+from shoal.model.defaults import ingress_ports, is_job, update_rule
+from shoal.model.host_api import HostForecast, ServiceForecast
+from shoal.model.ids import IdSource
+from shoal.model.objects import Node, Service, Task
+from shoal.model.states import Availability, NodeState, TaskState, UpdateOrder
+
+
+def drain_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> HostForecast:
+    """Return what `--availability drain` would do."""
+    drained = replace(node, spec=replace(node.spec, availability=Availability.DRAIN.value))
+    simulation = Simulation(today, now, ids)
+    simulation.run([Update(drained)])
+    notice = "Containers that belong to no service keep running."
+    notices = (notice, "It stays a manager.") if node.manager else (notice,)
+    services = _services(today, simulation.view, drained)
+    return HostForecast(services=services, loses_quorum=False, notices=notices)
+
+
+def loss_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> HostForecast:
+    """Return what would follow if the host died now."""
+    down = replace(node, state=NodeState.DOWN, session=None, lost_since=now, down_since=now)
+    simulation, loses_quorum = (
+        Simulation(today, now, ids),
+        quorum_of(today, {node.id}).spare < 0,
+    )
+    if loses_quorum:
+        simulation.view.apply([Update(down)])
+    else:
+        simulation.run([Update(down)])
+    services = _services(today, simulation.view, down)
+    if loses_quorum:
+        reason = "without a quorum no task is replaced"
+        services = tuple(replace(one, unplaced=one.tasks, reason=reason) for one in services)
+    notices = tuple(_loss_notices(today, node))
+    return HostForecast(services=services, loses_quorum=loses_quorum, notices=notices)
+
+
+def _loss_notices(view: View, node: Node) -> Iterator[str]:
+    if node.manager is not None:
+        yield f"It is a manager. {quorum_of(view, {node.id}).sentence}."
+    if any(ingress_ports(service.endpoint.ports) for service in view.services()):
+        yield f"Published ports no longer answer at {node.addr}."
+
+
+def _services(today: View, later: View, node: Node) -> tuple[ServiceForecast, ...]:
+    counts = Counter(task.service_id for task in today.tasks_of_node(node.id) if _lives(task))
+    services = filter(None, map(today.service, counts))
+    found = (_service(today, later, node, one, counts[one.id]) for one in services)
+    return tuple(sorted(found, key=lambda f: (f.left > 0, not f.unplaced, not f.gap, f.name)))
+
+
+def _lives(task: Task) -> bool:
+    return task.wanted and not task.ended
+
+
+def _service(
+    today: View, later: View, node: Node, service: Service, count: int
+) -> ServiceForecast:
+    tasks = [t for t in later.tasks_of_service(service.id) if t.wanted and t.node_id != node.id]
+    new = [task for task in tasks if today.task(task.id) is None]
+    waiting = [task for task in new if task.status.state <= TaskState.PENDING]
+    hosts = (
+        later.node(t.node_id) for t in new if t.node_id and t.status.state > TaskState.PENDING
+    )
+    stay = [
+        task
+        for task in later.tasks_of_service(service.id)
+        if today.task(task.id) is not None and gets_requests(later, task)
+    ]
+    moves = Counter(name_of(host) for host in hosts if host)
+    starts_first = update_rule(service.spec).order is UpdateOrder.START_FIRST
+    is_seamless = starts_first and bool(moves) and node.state is not NodeState.DOWN
+    return ServiceForecast(
+        name=service.spec.name,
+        tasks=count,
+        moves=dict(sorted(moves.items())),
+        unplaced=len(waiting),
+        reason=waiting[0].status.err if waiting else "",
+        left=len(stay) + moves.total(),
+        gap=not (stay or is_seamless or is_job(service.spec)),
+    )

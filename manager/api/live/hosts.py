@@ -1,0 +1,138 @@
+"""`/shoal/v1/nodes` and `/shoal/v1/inventory`; `shoal.model.host_api` lists the routes."""
+
+import asyncio
+from urllib.parse import quote, urlencode
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from manager.api import agent_http
+from manager.api.backend import Backend
+from manager.api.live import inventory
+from manager.api.live.host_forecast import drain_forecast, loss_forecast
+from manager.control.lookup import find_node
+from manager.orchestrator.slots import name_of
+from manager.problems.quorum import is_lost
+from manager.store.tables import tables_of
+from shoal.common.engine_http.call import Call
+from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound, Unavailable
+from shoal.model.host_api import AvailabilityChange, Inventory, Pruned
+from shoal.model.objects import Node
+from shoal.model.states import NodeRole
+
+_FORECASTS = {"drain": drain_forecast, "loss": loss_forecast}
+_LISTS = {"images": "/images/json", "volumes": "/volumes", "networks": "/networks"}
+_PRUNES = (
+    "/build/prune?all=1",
+    "/images/prune?" + urlencode({"filters": '{"dangling":["false"]}'}),
+)
+_LIST_SECONDS, _REMOVAL_SECONDS = 5.0, 300.0
+_ANSWER_BYTES = 16 << 20
+
+
+class HostHandlers:
+    """The handlers of hosts and of what they have. Those that only read need no quorum."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._view = backend.operations.memory
+        self._nodes = backend.operations.nodes
+
+    async def _node(self, call: Call) -> Node:
+        return find_node((await self._backend.read(call)).memory, call.parts["id"])
+
+    async def forecast(self, call: Call) -> web.StreamResponse:
+        if (forecast := _FORECASTS.get(event := call.text("event"))) is None:
+            raise InvalidArgument(f"event: give drain or loss, not {event!r}", field="event")
+        node = find_node(self._view, call.parts["id"])
+        today = await asyncio.to_thread(tables_of, self._view.objects())
+        now, ids = self._backend.clock.now(), self._backend.operations.ids
+        return call.json(await asyncio.to_thread(forecast, today, node, now, ids))
+
+    async def availability(self, call: Call) -> web.StreamResponse:
+        wanted, node = await call.body(AvailabilityChange), await self._node(call)
+        spec = replace(node.spec, availability=wanted.availability)
+        await self._nodes.update(node.id, spec, node.version)
+        return call.empty(204)
+
+    async def remove(self, call: Call) -> web.StreamResponse:
+        node = await self._node(call)
+        if node.is_connected and not node.left:
+            raise Conflict(f"host {name_of(node)} is up: run `docker swarm leave` there first")
+        if node.spec.role == NodeRole.MANAGER:
+            spec = replace(node.spec, role=NodeRole.WORKER.value)
+            await self._nodes.update(node.id, spec, node.version)
+        await self._nodes.remove(node.id, force=True)
+        return call.empty(204)
+
+    async def prune(self, call: Call) -> web.StreamResponse:
+        node, freed = await self._node(call), 0
+        for target in _PRUNES:
+            status, body = await self._ask(node, "POST", target)
+            if status != 200:
+                return call.json_bytes(body, status)
+            freed += msgspec.json.decode(body, type=Pruned).space_reclaimed
+        return call.json(Pruned(space_reclaimed=freed))
+
+    async def remove_item(self, call: Call) -> web.StreamResponse:
+        if (kind := call.parts["kind"]) not in _LISTS:
+            raise NotFound(f"hosts have no {kind}, only {', '.join(_LISTS)}")
+        node, name = await self._node(call), call.parts["name"]
+        is_image_id = kind == "images" and name.startswith("sha256:")
+        # An image with several names goes by its id only with force, which would also take
+        # the last copy of an image that a service needs.
+        for one in [*(await self._tags(node, name) if is_image_id else [])[1:], name]:
+            status, body = await self._ask(node, "DELETE", f"/{kind}/{quote(one, safe='')}")
+            if status >= 400:
+                return call.json_bytes(body, status)
+        return call.empty(204)
+
+    async def _tags(self, node: Node, image: str) -> list[str]:
+        _, body = await self._ask(node, "GET", f"/images/{quote(image, safe='')}/json")
+        return list(msgspec.json.decode(body).get("RepoTags") or ())
+
+    async def inventory(self, call: Call) -> web.StreamResponse:
+        if (kind := call.parts["kind"]) not in inventory.KINDS:
+            raise NotFound(
+                f"there is no inventory of {kind}, only of {', '.join(inventory.KINDS)}"
+            )
+        answers: list[inventory.HostAnswer] = []
+        notices: list[str] = []
+
+        async def ask(node: Node) -> None:
+            try:
+                items = await self._list(node, _LISTS[kind])
+                containers = await self._list(node, "/containers/json?all=1")
+                answers.append(inventory.HostAnswer(node.id, items, containers))
+            except ClusterError as error:
+                notices.append(f"The {kind} of {name_of(node)} are missing: {error}")
+
+        async with asyncio.TaskGroup() as group:
+            for node in list(self._view.nodes()) if kind in _LISTS else ():
+                group.create_task(ask(node), name="inventory")
+                await asyncio.sleep(0)  # setting up TLS takes a millisecond or two
+        copy = await asyncio.to_thread(tables_of, self._view.objects())
+        items = await asyncio.to_thread(inventory.items_of, kind, copy, answers)
+        return call.json(Inventory(items=items, notices=tuple(sorted(notices))))
+
+    async def _list(self, node: Node, target: str) -> bytes:
+        status, body = await self._ask(node, "GET", target)
+        if status != 200:
+            raise Unavailable(f"its agent answers with status {status}")
+        return body
+
+    async def _ask(self, node: Node, method: str, target: str) -> tuple[int, bytes]:
+        if is_lost(node):
+            raise Unavailable(f"host {name_of(node)} is down")
+        seconds = _LIST_SECONDS if method == "GET" else _REMOVAL_SECONDS
+        try:
+            async with asyncio.timeout(seconds):
+                agents = self._backend.agents
+                return await agent_http.ask(
+                    method, agents, node.id, target, limit=_ANSWER_BYTES
+                )
+        except TimeoutError as error:
+            raise Unavailable(
+                f"host {name_of(node)} gave no answer in {seconds:.0f} s"
+            ) from error

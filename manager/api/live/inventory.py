@@ -1,0 +1,184 @@
+"""Joins what the hosts and the store have with the services and containers that use it."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.external_volumes import named_volumes
+from manager.control.lookup import visible_networks
+from manager.view import View
+from shoal.model.defaults import image_of, ingress_ports, secret_and_config_ids
+from shoal.model.host_api import InventoryItem
+from shoal.model.ids import NodeID
+from shoal.model.objects import Config, Secret
+from shoal.model.spec.network import PREDEFINED_IDS
+from shoal.model.spec.service import ServiceSpec
+
+_SERVICE_LABEL = "com.docker.swarm.service.name"
+_BUILT_IN = ("bridge", "host", "none", "docker_gwbridge")
+_Json = Mapping[str, Any]
+
+
+class HostAnswer(msgspec.Struct, frozen=True):
+    """A host's lists of one kind of object and of its containers, from its Engine API."""
+
+    node: NodeID
+    items: bytes
+    containers: bytes
+
+
+class _Users:
+    """Who uses what. Specs name objects for the whole cluster, containers for their host."""
+
+    def __init__(self, view: View, of_spec: Callable[[ServiceSpec], Iterable[str]]) -> None:
+        self._services: dict[tuple[str, str], set[str]] = defaultdict(set)
+        self._containers: dict[tuple[str, str], set[str]] = defaultdict(set)
+        for service in view.services():
+            tasks = view.tasks_of_service(service.id)
+            running = {task.spec_version: task.service_spec for task in tasks if not task.ended}
+            for key in {
+                key for spec in (service.spec, *running.values()) for key in of_spec(spec)
+            }:
+                self._services["", key].add(service.spec.name)
+
+    def add(
+        self, answers: Iterable[HostAnswer], keys: Callable[[_Json], Iterable[str]]
+    ) -> None:
+        for answer in answers:
+            for container in msgspec.json.decode(answer.containers):
+                service = (container["Labels"] or {}).get(_SERVICE_LABEL)
+                users = self._services if service else self._containers
+                for key in keys(container):
+                    users[answer.node, key].add(service or container["Names"][0].lstrip("/"))
+
+    def of(self, item: InventoryItem, nodes: Iterable[str], *keys: str) -> InventoryItem:
+        """Return the item with the users of any of its keys."""
+        places = [(node, key) for node in ("", *nodes) for key in keys]
+        services, containers = (
+            tuple(sorted({name for place in places for name in users.get(place, ())}))
+            for users in (self._services, self._containers)
+        )
+        return replace(item, services=services, containers=containers)
+
+
+def _images(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryItem]:
+    users = _Users(view, lambda spec: [image_of(spec).rpartition("@")[2]])
+    users.add(answers, lambda container: [container["ImageID"]])
+    copies: dict[str, dict[NodeID, _Json]] = defaultdict(dict)
+    for answer in answers:
+        for image in msgspec.json.decode(answer.items):
+            copies[image["Id"]][answer.node] = image
+    for identity, by_node in copies.items():
+        tags = sorted({tag for one in by_node.values() for tag in one["RepoTags"] or ()})
+        pinned = sorted({name for one in by_node.values() for name in one["RepoDigests"] or ()})
+        image = next(iter(by_node.values()))
+        item = InventoryItem(
+            id=identity,
+            name=(*tags, *pinned, identity)[0],
+            nodes=tuple(by_node),
+            tags=tuple(tags),
+            size=image["Size"],
+            created_at=datetime.fromtimestamp(image["Created"], UTC)
+            if image["Created"] > 0
+            else None,
+        )
+        names = (*tags, *(tag.removesuffix(":latest") for tag in tags))
+        yield users.of(
+            item, by_node, identity, *names, *(one.partition("@")[2] for one in pinned)
+        )
+
+
+def _volumes(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryItem]:
+    users = _Users(view, named_volumes)
+    users.add(answers, lambda container: [one.get("Name", "") for one in container["Mounts"]])
+    for answer in answers:
+        for volume in msgspec.json.decode(answer.items)["Volumes"] or ():
+            name, created = volume["Name"], volume.get("CreatedAt")
+            item = InventoryItem(
+                id=f"{answer.node}/{name}",
+                name=name,
+                nodes=(answer.node,),
+                detail=volume["Driver"],
+                created_at=_time(created),
+            )
+            yield users.of(item, item.nodes, name)
+
+
+def _time(text: str | None) -> datetime | None:
+    try:
+        return datetime.fromisoformat(text or "")
+    except ValueError:  # the drivers of volumes write what they like
+        return None
+
+
+def _networks(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryItem]:
+    users = _Users(view, lambda spec: [one.target for one in spec.task_template.networks])
+    users.add(answers, lambda container: container["NetworkSettings"]["Networks"] or ())
+    publishing = sorted(s.spec.name for s in view.services() if ingress_ports(s.endpoint.ports))
+    for network in visible_networks(view):
+        item = InventoryItem(
+            id=network.id,
+            name=network.name,
+            detail=", ".join((network.spec.driver, *(pool.subnet for pool in network.pools))),
+            created_at=network.created_at,
+            built_in=network.spec.ingress,
+        )
+        item = users.of(item, (one.node for one in answers), network.id, network.name)
+        yield replace(item, services=tuple(publishing)) if network.spec.ingress else item
+    for item in _local_networks(answers):
+        yield users.of(item, item.nodes, item.name, PREDEFINED_IDS.get(item.name, item.name))
+
+
+def _local_networks(answers: Sequence[HostAnswer]) -> Iterable[InventoryItem]:
+    """The networks that every host has are one item each."""
+    found: dict[str, InventoryItem] = {}
+    for answer in answers:
+        for one in msgspec.json.decode(answer.items):
+            if one["Scope"] == "swarm":
+                continue
+            name, is_built_in = one["Name"], one["Name"] in _BUILT_IN
+            key = name if is_built_in else f"{answer.node}/{name}"
+            pools = () if is_built_in else one["IPAM"]["Config"] or ()
+            found[key] = InventoryItem(
+                id=key,
+                name=name,
+                nodes=(*(found[key].nodes if key in found else ()), answer.node),
+                detail=", ".join((one["Driver"], *(pool.get("Subnet", "") for pool in pools))),
+                created_at=None if is_built_in else _time(one["Created"]),
+                built_in=is_built_in,
+            )
+    return found.values()
+
+
+def _payloads(view: View, payloads: Iterable[Secret | Config]) -> Iterator[InventoryItem]:
+    users = _Users(view, lambda spec: secret_and_config_ids(spec.task_template))
+    for one in payloads:
+        item = InventoryItem(
+            id=one.id,
+            name=one.name,
+            detail="earlier content" if one.replaced else "",
+            size=len(one.data) if isinstance(one, Config) else None,
+            created_at=one.created_at,
+        )
+        item = users.of(item, (), one.id)
+        if item.services or not one.replaced:
+            yield item
+
+
+KINDS: Mapping[str, Callable[[View, Sequence[HostAnswer]], Iterable[InventoryItem]]] = {
+    "images": _images,
+    "volumes": _volumes,
+    "networks": _networks,
+    "secrets": lambda view, _: _payloads(view, view.secrets()),
+    "configs": lambda view, _: _payloads(view, view.configs()),
+}
+
+
+def items_of(kind: str, view: View, answers: Iterable[HostAnswer]) -> tuple[InventoryItem, ...]:
+    """Return the items of one of `KINDS`, by name."""
+    items = KINDS[kind](view, sorted(answers, key=lambda answer: answer.node))
+    return tuple(sorted(items, key=lambda item: (item.name, item.id)))

@@ -1,0 +1,39 @@
+// Generated from shoal/model/host_api.py by `make dashboard`.
+
+export interface HostForecast {
+  Services: ServiceForecast[];
+  LosesQuorum: boolean;
+  Notices: string[];
+}
+
+export interface ServiceForecast {
+  Name: string;
+  Tasks: number;
+  Moves: Record<string, number>;
+  Unplaced: number;
+  Reason: string;
+  Left: number;
+  Gap: boolean;
+}
+
+export interface Inventory {
+  Items: InventoryItem[];
+  Notices: string[];
+}
+
+export interface InventoryItem {
+  ID: string;
+  Name: string;
+  Nodes: string[];
+  Tags: string[];
+  Detail: string;
+  Size: number | null;
+  CreatedAt: string | null;
+  BuiltIn: boolean;
+  Services: string[];
+  Containers: string[];
+}
+
+export interface Pruned {
+  SpaceReclaimed: number;
+}

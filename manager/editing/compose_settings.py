@@ -1,0 +1,160 @@
+"""The settings of a spec in Compose's words, as far as they name no other object. Pure.
+
+A setting that has its default is empty, false or None here.
+"""
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from shoal.model.container import HealthConfig
+from shoal.model.defaults import Mode, job_size, mode_of, replicas_of
+from shoal.model.spec.service import ServiceSpec, UpdateConfig
+from shoal.model.spec.task import (
+    ContainerSpec,
+    DNSConfig,
+    Limit,
+    Placement,
+    Privileges,
+    ResourceRequirements,
+    Resources,
+    RestartPolicy,
+)
+from shoal.model.stack_labels import APP_LABEL, IMAGE_LABEL
+from shoal.model.units import go_duration
+
+_PINNED = re.compile(r"(:[^/@]+)@.*")
+
+
+def own_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels without those that clients add by themselves."""
+    return {key: labels[key] for key in sorted(labels.keys() - {APP_LABEL, IMAGE_LABEL})}
+
+
+def container_settings(container: ContainerSpec) -> dict[str, Any]:
+    """Return the elements of a service that describe its container."""
+    dns, privileges = container.dns_config or DNSConfig(), container.privileges
+    variables = (one.partition("=") for one in sorted(container.env))
+    hosts = [line.split() for line in container.hosts]
+    return {
+        "image": _PINNED.sub(r"\1", container.image),
+        "entrypoint": container.command,
+        "command": container.args,
+        "environment": {name: value if equals else None for name, equals, value in variables},
+        "labels": own_labels(container.labels),
+        "hostname": container.hostname,
+        "working_dir": container.dir,
+        "user": container.user,
+        "group_add": container.groups,
+        "init": container.init,
+        "tty": container.tty,
+        "stdin_open": container.open_stdin,
+        "read_only": container.read_only,
+        "stop_signal": container.stop_signal,
+        "stop_grace_period": _duration(container.stop_grace_period),
+        "healthcheck": _healthcheck(container.healthcheck or HealthConfig()),
+        "extra_hosts": [f"{name}={line[0]}" for line in hosts for name in line[1:]],
+        "dns": dns.nameservers,
+        "dns_search": dns.search,
+        "dns_opt": dns.options,
+        "sysctls": container.sysctls,
+        "cap_add": container.capability_add,
+        "cap_drop": container.capability_drop,
+        "security_opt": privileges and _security_options(privileges),
+        "ulimits": {
+            one.name: {"soft": one.soft, "hard": one.hard} for one in container.ulimits
+        },
+        "oom_score_adj": container.oom_score_adj or None,
+    }
+
+
+def _security_options(privileges: Privileges) -> list[str]:
+    options = {
+        "no-new-privileges:true": privileges.no_new_privileges,
+        "seccomp=unconfined": privileges.seccomp and privileges.seccomp.mode == "unconfined",
+        "apparmor=unconfined": privileges.app_armor and privileges.app_armor.mode == "disabled",
+    }
+    return [option for option, is_set in options.items() if is_set]
+
+
+def _healthcheck(check: HealthConfig) -> dict[str, Any]:
+    is_shell = len(check.test) == 2 and check.test[0] == "CMD-SHELL"
+    times = ("interval", "timeout", "start_period", "start_interval")
+    return {
+        "test": check.test[1] if is_shell else check.test,
+        **{name: _duration(getattr(check, name) or None) for name in times},
+        "retries": check.retries or None,
+    }
+
+
+def deploy_settings(spec: ServiceSpec) -> dict[str, Any]:
+    """Return a service's element `deploy`."""
+    template, mode = spec.task_template, mode_of(spec)
+    placement, restart = (
+        template.placement or Placement(),
+        template.restart_policy or RestartPolicy(),
+    )
+    counts = {
+        Mode.REPLICATED: replicas_of(spec),
+        Mode.REPLICATED_JOB: job_size(spec).completions,
+    }
+    spreads = (one.spread.spread_descriptor for one in placement.preferences if one.spread)
+    return {
+        "mode": mode is not Mode.REPLICATED and mode.value,
+        "replicas": counts.get(mode),
+        "endpoint_mode": spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr" and "dnsrr",
+        "labels": own_labels(spec.labels),
+        "placement": {
+            "constraints": placement.constraints,
+            "preferences": [{"spread": one} for one in spreads],
+            "max_replicas_per_node": placement.max_replicas or None,
+        },
+        "resources": _resources(template.resources or ResourceRequirements()),
+        "restart_policy": {
+            "condition": restart.condition != "any" and restart.condition,
+            "delay": _duration(restart.delay),
+            "max_attempts": restart.max_attempts or None,
+            "window": _duration(restart.window or None),
+        },
+        "update_config": spec.update_config and _update(spec.update_config),
+        "rollback_config": spec.rollback_config and _update(spec.rollback_config),
+    }
+
+
+def _resources(resources: ResourceRequirements) -> dict[str, Any]:
+    limits, reserved = resources.limits or Limit(), resources.reservations or Resources()
+    generic = filter(None, (one.discrete_resource_spec for one in reserved.generic_resources))
+    return {
+        "limits": {**_amounts(limits), "pids": limits.pids or None},
+        "reservations": {
+            **_amounts(reserved),
+            "generic_resources": [
+                {"discrete_resource_spec": {"kind": one.kind, "value": one.value}}
+                for one in generic
+            ],
+        },
+    }
+
+
+def _amounts(amounts: Limit | Resources) -> dict[str, Any]:
+    memory, units = (
+        amounts.memory_bytes,
+        (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10), ("B", 1)),
+    )
+    text = next(f"{memory // size}{unit}" for unit, size in units if not memory % size)
+    return {"cpus": amounts.nano_cpus / 1e9, "memory": memory > 0 and text}
+
+
+def _update(config: UpdateConfig) -> dict[str, Any]:
+    return {
+        "parallelism": config.parallelism != 1 and config.parallelism,
+        "delay": _duration(config.delay or None),
+        "order": config.order != "stop-first" and config.order,
+        "failure_action": config.failure_action != "pause" and config.failure_action,
+        "monitor": _duration(config.monitor or None),
+        "max_failure_ratio": float(config.max_failure_ratio),
+    }
+
+
+def _duration(nanoseconds: int | None) -> str:
+    return "" if nanoseconds is None else go_duration(nanoseconds / 1e9)

@@ -1,0 +1,199 @@
+"""Writes services as the Compose file that a person would write for them. Pure.
+
+No file is stored, so this is the same whichever client made a service. Defaults are left out,
+and so is what Compose has no word for: `edits` keeps that as it is.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+import yaml
+from typing_extensions import override
+
+from manager.editing.compose_settings import container_settings, deploy_settings, own_labels
+from shoal.model.apps import app_of, short_name
+from shoal.model.compose.yaml_documents import is_plain_text
+from shoal.model.container import BindOptions, DriverConfig, Mount, TmpfsOptions, VolumeOptions
+from shoal.model.defaults import endpoint_of, is_host_port, protocol_of
+from shoal.model.spec.network import PREDEFINED_IDS
+from shoal.model.spec.service import PortConfig, ServiceSpec
+from shoal.model.spec.task import ContainerSpec, ReferenceFile
+
+_READABLE = 0o444
+_USERS_MAPS = (
+    "environment",
+    "labels",
+    "options",
+    "driver_opts",
+    "sysctls",
+    "networks",
+    "ulimits",
+)
+"""In these an empty value means something."""
+
+
+class _Dumper(yaml.SafeDumper):
+    """Indents lists, and writes texts so that Compose reads them back unchanged."""
+
+    @override
+    def increase_indent(self, flow: bool = False, indentless: bool = False) -> None:
+        super().increase_indent(flow, indentless=False)
+
+    @override
+    def represent_data(self, data: Any) -> yaml.Node:
+        if data is None:
+            return self.represent_scalar("tag:yaml.org,2002:null", "")
+        if isinstance(data, str):
+            style = "|" if "\n" in data else None if is_plain_text(data) else '"'
+            style = style if data.replace("\n", "").isprintable() else '"'
+            return self.represent_scalar("tag:yaml.org,2002:str", str(data), style)
+        if isinstance(data, Mapping):
+            return self.represent_mapping("tag:yaml.org,2002:map", data)
+        if isinstance(data, list):
+            return self.represent_sequence("tag:yaml.org,2002:seq", data)
+        return super().represent_data(data)
+
+
+def compose_text(specs: Iterable[ServiceSpec]) -> str:
+    """Return the file for services of one app, or of none; their networks go by name."""
+    sections: dict[str, dict[str, Any]] = {
+        key: {} for key in ("services", "networks", "volumes", "secrets", "configs")
+    }
+    for spec in sorted(specs, key=lambda spec: spec.name):
+        sections["services"][short_name(spec)] = _given(_Service(spec, sections).elements())
+    document = _escaped({key: section for key, section in sections.items() if section})
+    return yaml.dump(
+        document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30
+    )
+
+
+def _given(elements: Mapping[str, Any]) -> dict[str, Any]:
+    """Leave out what is empty or false; the number 0 stays."""
+    found = {}
+    for key, value in elements.items():
+        kept = _given(value) if isinstance(value, dict) and key not in _USERS_MAPS else value
+        if kept or type(kept) is int:
+            found[key] = kept
+    return found
+
+
+def _escaped(value: Any) -> Any:
+    if isinstance(value, Mapping):
+        return {key: _escaped(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [_escaped(each) for each in value]
+    return value.replace("$", "$$") if isinstance(value, str) else value
+
+
+class _Service:
+    """Writes one service, and declares what it uses in the top-level sections."""
+
+    def __init__(self, spec: ServiceSpec, sections: dict[str, dict[str, Any]]) -> None:
+        self._spec = spec
+        self._sections = sections
+        self._prefix = f"{app}_" if (app := app_of(spec.labels)) else ""
+
+    def elements(self) -> dict[str, Any]:
+        template = self._spec.task_template
+        container, logs = template.container_spec or ContainerSpec(), template.log_driver
+        secrets = [(one.secret_name, one.file) for one in container.secrets if one.file]
+        configs = [(one.config_name, one.file) for one in container.configs if one.file]
+        return {
+            **container_settings(container),
+            "ports": [_port(port) for port in endpoint_of(self._spec).ports],
+            "volumes": [self._mount(mount) for mount in container.mounts],
+            **self._networks(),
+            "secrets": [self._file("secrets", name, file) for name, file in secrets],
+            "configs": [self._file("configs", name, file) for name, file in configs],
+            "logging": logs and {"driver": logs.name, "options": logs.options},
+            "deploy": deploy_settings(self._spec),
+        }
+
+    def _declare(self, section: str, name: str, **settings: object) -> str:
+        """Return the key of an object. The app's own go by their short names."""
+        declared, key = self._sections[section], name.removeprefix(self._prefix) or name
+        entry = _given(settings)
+        if section in ("secrets", "configs") or not (entry or name.startswith(self._prefix)):
+            entry["external"] = True
+        while True:
+            implied = key if "external" in entry else self._prefix + key
+            named = entry if implied == name else {**entry, "name": name}
+            if declared.setdefault(key, named or None) == (named or None):
+                return key
+            key += "_"
+
+    def _networks(self) -> dict[str, Any]:
+        attachments, own = self._spec.task_template.networks, short_name(self._spec)
+        if len(attachments) == 1 and attachments[0].target in PREDEFINED_IDS:
+            return {"network_mode": attachments[0].target}
+        found = {}
+        for one in attachments:
+            aliases = [alias for alias in one.aliases if alias != own]
+            settings = _given({"aliases": aliases, "driver_opts": one.driver_opts})
+            if (
+                len(attachments) == 1
+                and not settings
+                and self._prefix
+                and one.target == f"{self._prefix}default"
+            ):
+                return {}
+            found[self._declare("networks", one.target)] = settings or None
+        return {"networks": found if any(found.values()) else list(found)}
+
+    def _file(self, section: str, name: str, file: ReferenceFile) -> object:
+        key = self._declare(section, name)
+        settings = {
+            "target": file.name != key and file.name,
+            "uid": file.uid != "0" and file.uid,
+            "gid": file.gid != "0" and file.gid,
+            "mode": file.mode != _READABLE and f"0{file.mode:o}",
+        }
+        return _given({"source": key, **settings}) if any(settings.values()) else key
+
+    def _mount(self, mount: Mount) -> object:
+        kind, source = mount.type or "bind", mount.source
+        volume, bind = (
+            mount.volume_options or VolumeOptions(),
+            mount.bind_options or BindOptions(),
+        )
+        driver, tmpfs = (
+            volume.driver_config or DriverConfig(),
+            mount.tmpfs_options or TmpfsOptions(),
+        )
+        if kind == "volume" and source:
+            labels = own_labels(volume.labels)
+            source = self._declare(
+                "volumes", source, driver=driver.name, driver_opts=driver.options, labels=labels
+            )
+        options = {
+            "volume": {"nocopy": volume.no_copy, "subpath": volume.subpath},
+            "bind": {
+                "propagation": bind.propagation,
+                "create_host_path": bind.create_mountpoint,
+            },
+            "tmpfs": {
+                "size": tmpfs.size_bytes or None,
+                "mode": tmpfs.mode > 0 and f"0{tmpfs.mode:o}",
+            },
+        }
+        is_plain = len(source) > 1 and ":" not in source + mount.target and not _given(options)
+        if is_plain and kind in ("volume", "bind"):
+            return f"{source}:{mount.target}{':ro' if mount.read_only else ''}"
+        place = {"type": kind, "source": source, "target": mount.target}
+        return _given({**place, "read_only": mount.read_only, **options})
+
+
+def _port(port: PortConfig) -> object:
+    protocol = protocol_of(port)
+    if not port.name and not is_host_port(port) and port.target_port:
+        text = f"{port.published_port}:{port.target_port}/{protocol}"
+        return text.removeprefix("0:").removesuffix("/tcp")
+    return _given(
+        {
+            "name": port.name,
+            "target": port.target_port,
+            "published": port.published_port or None,
+            "protocol": protocol != "tcp" and protocol,
+            "mode": is_host_port(port) and "host",
+        }
+    )

@@ -1,0 +1,220 @@
+"""Services as Compose files: what is shown, and that an edit changes only what it says."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given, strategies
+
+from manager.editing.compose_text import compose_text
+from manager.editing.edits import edited
+from tests.badinput.routes import SERVICE
+from tests.builders import make_spec
+from tests.unit.manager.api.control_loop import assigned, control_loop
+from tests.unit.manager.api.manager_api import Client, Manager, manager_api
+
+WEB, SHOP = "/shoal/v1/services/web", "/shoal/v1/apps/shop"
+DIGEST = "@sha256:" + "a" * 64
+IN_SHOP = {"com.docker.stack.namespace": "shop"}
+WRITTEN = """\
+services:
+  web:
+    image: app:1
+    entrypoint:
+      - sh
+    command:
+      - -c
+      - |
+        echo $$HOME
+        exit
+    environment:
+      EMPTY: ""
+      INHERITED:
+      NUMBER: "1e3"
+    user: "1000"
+    init: true
+    stop_grace_period: 1m30s
+    healthcheck:
+      test: curl -f localhost
+      interval: 5s
+    extra_hosts:
+      - db=192.0.2.1
+    cap_drop:
+      - ALL
+    security_opt:
+      - no-new-privileges:true
+    ports:
+      - target: 53
+        published: 53
+        protocol: udp
+        mode: host
+      - 8080:80
+    volumes:
+      - data:/data
+      - /etc/ssl:/ssl:ro
+      - type: tmpfs
+        target: /tmp
+        tmpfs:
+          size: 1048576
+    networks:
+      back:
+        aliases:
+          - www
+    secrets:
+      - source: key
+        mode: "0400"
+    deploy:
+      replicas: 0
+      placement:
+        constraints:
+          - node.role==worker
+      resources:
+        limits:
+          cpus: 0.5
+          memory: 64M
+      restart_policy:
+        delay: 0s
+      update_config:
+        parallelism: 0
+        order: start-first
+networks:
+  back:
+volumes:
+  data:
+secrets:
+  key:
+    external: true
+"""
+
+
+@pytest.fixture
+async def api(tmp_path: Path) -> AsyncIterator[tuple[Manager, Client]]:
+    async with manager_api(tmp_path) as made:
+        yield made
+
+
+@pytest.fixture
+def client(api: tuple[Manager, Client]) -> Client:
+    return api[1]
+
+
+async def create(client: Client, name: str = "web", **more: Any) -> None:
+    template = {"ContainerSpec": {"Image": f"app:1{DIGEST}"}}
+    spec = {"Name": name, "TaskTemplate": template, **more}
+    status, answer = await client.ask("POST", "/services/create", spec)
+    assert status == 201, answer
+
+
+async def preview(client: Client, path: str, old: str, new: str) -> Any:
+    """Replace a part of the file, or without `old` all of it."""
+    source = await client.get(f"{path}/source")
+    assert old in source["Text"]
+    source["Text"] = source["Text"].replace(old, new, 1) if old else new
+    return (await client.ask("POST", f"{path}/preview", source))[1]
+
+
+async def send(client: Client, shown: Any) -> None:
+    assert "Requests" in shown, shown
+    for request in shown["Requests"]:
+        status, answer = await client.ask(request["Method"], request["Path"], request["Body"])
+        assert status < 300, answer
+
+
+@pytest.mark.parametrize(
+    "text", [WRITTEN, "\ufeff" + WRITTEN.replace("\n", "\r\n")], ids=["plain", "windows"]
+)
+async def test_a_file_is_shown_as_it_was_written(client: Client, text: str) -> None:
+    await create(client)
+    await client.ask("POST", "/networks/create", {"Name": "back", "Driver": "overlay"})
+    await client.ask("POST", "/secrets/create", {"Name": "key", "Data": "YQ=="})
+    await send(client, await preview(client, WEB, "", text))
+    assert (await client.get(f"{WEB}/source"))["Text"] == WRITTEN
+    spec = (await client.get("/services/web"))["Spec"]
+    assert spec["TaskTemplate"]["ContainerSpec"]["Image"] == f"app:1{DIGEST}"
+    assert "com.docker.stack" not in str(spec)
+    assert (await preview(client, WEB, "", WRITTEN))["Requests"] == []
+    assert "ports" not in (await client.get(f"{WEB}/source?version=previous"))["Text"]
+
+
+@given(
+    strategies.text(strategies.characters(exclude_categories=["Cs"], exclude_characters="\0"))
+)
+def test_any_text_is_read_back_unchanged(text: str) -> None:
+    (spec,) = edited([make_spec()], compose_text([make_spec(args=(text,))])).specs
+    assert spec == make_spec(args=(text,))
+
+
+async def test_what_the_file_does_not_show_stays(client: Client) -> None:
+    mount = {
+        "Type": "bind",
+        "Source": "/a",
+        "Target": "/x",
+        "BindOptions": {"NonRecursive": True},
+    }
+    template = SERVICE["TaskTemplate"] | {"ForceUpdate": 3}
+    template["ContainerSpec"] = template["ContainerSpec"] | {"Mounts": [mount]}
+    await create(client, **SERVICE | {"TaskTemplate": template})
+    wanted = (await client.get("/services/web"))["Spec"]
+    await send(client, await preview(client, WEB, "/a:/x", "/b:/x"))
+    wanted["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["Source"] = "/b"
+    assert (await client.get("/services/web"))["Spec"] == wanted
+
+
+async def test_a_preview_counts_restarts_and_tasks_without_room(
+    api: tuple[Manager, Client],
+) -> None:
+    manager, client = api
+    async with control_loop(manager):
+        await create(client)
+        await assigned(manager, "web", 1)
+    scaled = await preview(client, WEB, "replicas: 1", "replicas: 2")
+    assert scaled["Difference"][-2:] == ["-      replicas: 1", "+      replicas: 2"]
+    assert "Restarts" not in scaled["Changes"][0]
+    large = "resources: {reservations: {memory: 5G}}"
+    (change,) = (await preview(client, WEB, "replicas: 1", large))["Changes"]
+    assert (change["Restarts"], change["Unplaced"]) == (1, 1)
+    assert "not enough memory" in change["Reason"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "said"),
+    [
+        ("", "", "must be one YAML document"),
+        ("    deploy", "\tdeploy", "line 4: invalid YAML"),
+        ("replicas: 1", "replicas: many", "line 5: services.web.deploy.replicas"),
+        ("replicas", "replcas", "did you mean"),
+        ("app:1", "app:$TAG", "TAG has no value here"),
+        ("app:1", "app:1\n    build: .", "use `shoal deploy`"),
+        ("services:", "configs: {a: {content: b}}\nservices:", "use `shoal deploy`"),
+        ("web:", "www:", "must have web, and no other"),
+        ("replicas: 1", "mode: global", "mode change is not allowed"),
+    ],
+)
+async def test_a_wrong_edit_is_refused(client: Client, old: str, new: str, said: str) -> None:
+    await create(client)
+    assert said in (await preview(client, WEB, old, new))["message"]
+
+
+async def test_an_edit_does_not_undo_what_somebody_did_meanwhile(client: Client) -> None:
+    await create(client)
+    source = await client.get(f"{WEB}/source")
+    await client.ask("POST", f"{WEB}/change", {"Replicas": 5})
+    assert (await client.ask("POST", f"{WEB}/preview", source))[0] == 409
+
+
+async def test_a_stack_gains_and_loses_services_and_shows_the_way_back(client: Client) -> None:
+    await client.ask("POST", "/networks/create", {"Name": "shop_default", "Driver": "overlay"})
+    for name in ("shop_db", "shop_web"):
+        await create(client, name, Labels=IN_SHOP)
+    await client.ask("POST", "/shoal/v1/services/shop_web/change", {"Replicas": 2})
+    shown = await preview(client, SHOP, "db:", "cache:")
+    assert {c["Name"]: c["Action"] for c in shown["Changes"]} == {
+        "db": "remove",
+        "cache": "create",
+    }
+    await send(client, shown)
+    assert "db:" in (await client.get(f"{SHOP}/source?version=1"))["Text"]
+    back = await client.get(f"{SHOP}/versions/1/preview")
+    assert {"-  cache:", "+  db:", "-      replicas: 2"} <= set(back["Difference"])
+    assert back["Requests"][0]["Body"] == {"Version": 1}
