@@ -24,17 +24,29 @@ function view(
   return { name, title, icon, component: lazy(load), needs };
 }
 
+function resource(title: keyof typeof import("./resources/Resources"), icon: IconName): View {
+  const load = async () => ({ default: (await import("./resources/Resources"))[title] });
+  return view(title.toLowerCase(), title, icon, load);
+}
+
 /** By the heading that they stand under. */
 export const MENU: Record<string, View[]> = {
   Cluster: [
     { name: "", title: "Overview", icon: "pulse", component: Overview },
     view("services", "Services", "service", () => import("./services/Services")),
+    view("hosts", "Hosts", "host", () => import("./hosts/Hosts")),
   ],
   Activity: [
     view("logs", "Logs", "logs", () => import("./observe/LogsPage")),
     view("charts", "Charts", "chart", () => import("./observe/ChartsPage")),
   ],
-  Resources: [],
+  Resources: [
+    resource("Images", "image"),
+    resource("Volumes", "volume"),
+    resource("Networks", "network"),
+    resource("Secrets", "secret"),
+    resource("Configs", "file"),
+  ],
   Settings: [],
 };
 

@@ -1,0 +1,66 @@
+// What the scheduler would do if a host were drained or lost.
+import { path } from "@/api/client";
+import { useGet } from "@/api/useGet";
+import type { HostForecast, ServiceForecast } from "@/api/wire/host_api";
+import type { NodeRow } from "@/api/wire/live_state";
+import { plural } from "@/format";
+import { link } from "@/router";
+import { Badge, Loaded, Notice, type Tone } from "@/ui";
+
+export function Forecast({ node, event }: { node: NodeRow; event: "drain" | "loss" }) {
+  const forecast = useGet<HostForecast>(path`/shoal/v1/nodes/${node.ID}/forecast?event=${event}`);
+  return (
+    <Loaded from={forecast}>
+      {(found) => {
+        const [tone, verdict] = verdictOf(found);
+        return (
+          <>
+            <Notice tone={tone}>
+              <span>
+                <strong>{verdict}</strong> {found.Notices.join(" ")}
+              </span>
+            </Notice>
+            {found.Services.map((service) => (
+              <Outcome key={service.Name} service={service} />
+            ))}
+          </>
+        );
+      }}
+    </Loaded>
+  );
+}
+
+function verdictOf({ Services, LosesQuorum }: HostForecast): [Tone, string] {
+  const down = Services.filter(({ Left }) => !Left).length;
+  const short = Services.filter(({ Unplaced }) => Unplaced).length;
+  const interrupted = Services.filter(({ Gap }) => Gap).length;
+  if (LosesQuorum) return ["bad", "The managers would lose their quorum."];
+  if (down) return ["bad", `${plural(down, "service")} would be down.`];
+  if (short) return ["warn", `${plural(short, "service")} could not move all tasks.`];
+  if (interrupted) return ["warn", `${plural(interrupted, "service")} would be interrupted briefly.`];
+  return ["good", Services.length ? "Every service would keep running." : "No service has a task here."];
+}
+
+function effectOf({ Left, Unplaced, Gap }: ServiceForecast): [Tone, string] {
+  if (!Left) return ["bad", "down"];
+  if (Unplaced) return ["warn", `${plural(Left, "task")} left`];
+  return Gap ? ["warn", "short gap"] : ["good", "keeps running"];
+}
+
+function Outcome({ service }: { service: ServiceForecast }) {
+  const { Name, Tasks, Moves, Unplaced, Reason } = service;
+  const [tone, effect] = effectOf(service);
+  const steps = Object.entries(Moves).map(
+    ([host, count]) => `${plural(count, "task")} would move to ${host}`,
+  );
+  if (Unplaced) steps.push(`${plural(Unplaced, "task")} could not move: ${Reason}`);
+  return (
+    <div role="group" aria-label={Name}>
+      <div class="row">
+        <a href={link("services", Name)}>{Name}</a>
+        <Badge tone={tone}>{effect}</Badge>
+      </div>
+      <p class="muted">{steps.join("; ") || `${plural(Tasks, "task")} would end and not be replaced`}</p>
+    </div>
+  );
+}

@@ -1,0 +1,89 @@
+// The page of one host.
+import { useMemo } from "preact/hooks";
+import { useLive } from "@/api/live";
+import type { NodeRow } from "@/api/wire/live_state";
+import { bytes, cpus } from "@/format";
+import { link } from "@/router";
+import { Card, Facts, lazy, Meter, Page, Tabs } from "@/ui";
+import { ProblemList } from "@/views/overview/ProblemList";
+import { TaskTable } from "@/views/services/TaskTable";
+import { Forecast } from "./Forecast";
+import { HostActions, HostSettings, labelLines } from "./HostActions";
+import { HostState } from "./HostState";
+
+const Charts = lazy(() => import("@/views/observe/Charts"));
+const Logs = lazy(() => import("@/views/observe/Logs"));
+const TABS = { "": "Overview", "what-if": "What if", charts: "Charts", logs: "Logs" };
+
+export function Host({ node, tab }: { node: NodeRow; tab: string }) {
+  const current = Object.hasOwn(TABS, tab) ? tab : "";
+  return (
+    <Page
+      title={node.Name}
+      parents={[["Hosts", link("hosts")]]}
+      status={<HostState node={node} />}
+      subtitle={node.Message}
+      actions={<HostActions node={node} />}
+    >
+      <Tabs base={link("hosts", node.ID)} tabs={TABS} current={current} />
+      {current === "" && <Summary node={node} />}
+      {current === "what-if" && (
+        <div class="grid">
+          <Card title="If this host dies">
+            <Forecast node={node} event="loss" />
+          </Card>
+          <Card title="If it is drained">
+            <Forecast node={node} event="drain" />
+          </Card>
+        </div>
+      )}
+      {current === "charts" && <Charts node={node.ID} />}
+      {current === "logs" && <Logs node={node.ID} />}
+    </Page>
+  );
+}
+
+function Summary({ node }: { node: NodeRow }) {
+  const { cluster, problems, tasks } = useLive();
+  const own = useMemo(() => tasks.filter(({ NodeID }) => NodeID === node.ID), [tasks, node.ID]);
+  const size = (label: string, used: number, total: number) => (
+    <Meter
+      label={label}
+      value={used}
+      max={total}
+      text={total ? `${bytes(used)} of ${bytes(total)}` : "unknown"}
+    />
+  );
+  const labels = labelLines(node);
+  return (
+    <>
+      <div class="grid">
+        <Card title="Resources">
+          <Meter
+            label="CPU reserved"
+            value={node.ReservedNanoCPUs}
+            max={node.NanoCPUs}
+            text={`${node.ReservedNanoCPUs / 1e9} of ${cpus(node.NanoCPUs)}`}
+          />
+          {size("Memory reserved", node.ReservedMemoryBytes, node.MemoryBytes)}
+          {size("Memory used", node.UsedMemoryBytes, node.DiskBytes && node.MemoryBytes)}
+          {size("Disk used", node.UsedDiskBytes, node.DiskBytes)}
+        </Card>
+        <Card title="Details" actions={<HostSettings node={node} />}>
+          <Facts
+            facts={{
+              Role: node.ID === cluster?.Leader ? "manager, leader" : node.Role,
+              Address: node.Address,
+              Platform: node.Platform,
+              Shoal: node.Release,
+              ID: <span class="mono">{node.ID}</span>,
+              Labels: labels.length ? labels.map((line) => <div class="mono">{line}</div>) : "none",
+            }}
+          />
+        </Card>
+      </div>
+      <ProblemList problems={problems.filter(({ Hosts }) => Hosts.includes(node.Name))} />
+      <TaskTable tasks={own} />
+    </>
+  );
+}

@@ -1,0 +1,103 @@
+// What an admin can do with a host.
+import { get, path, post } from "@/api/client";
+import type { NodeRow } from "@/api/wire/live_state";
+import { link, navigate } from "@/router";
+import { ActionButton, Field } from "@/ui";
+import { Forecast } from "./Forecast";
+
+export function HostActions({ node }: { node: NodeRow }) {
+  const { ID, Name, State, Availability } = node;
+  const set = (wanted: string) => () =>
+    post(path`/shoal/v1/nodes/${ID}/availability`, { Availability: wanted });
+  const remove = () => post(path`/shoal/v1/nodes/${ID}/remove`).then(() => navigate(link("hosts")));
+  return (
+    <>
+      {Availability !== "active" && (
+        <ActionButton
+          label="Activate"
+          needs="admin"
+          kind="primary"
+          run={set("active")}
+          done={`${Name} takes tasks again`}
+        />
+      )}
+      {Availability === "active" && (
+        <ActionButton
+          label="Pause"
+          needs="admin"
+          run={set("pause")}
+          done={`${Name} keeps its tasks, but gets no new ones`}
+        />
+      )}
+      {Availability !== "drain" && (
+        <ActionButton
+          label="Drain"
+          title={`Drain ${Name}`}
+          needs="admin"
+          shortcut="d"
+          confirm={<Forecast node={node} event="drain" />}
+          run={set("drain")}
+          done={`Draining ${Name}`}
+        />
+      )}
+      {State !== "ready" && (
+        <ActionButton
+          label="Remove"
+          title={`Remove ${Name}`}
+          needs="admin"
+          kind="danger"
+          confirm={<p>It can come back only by joining again. Its volumes stay on its disk.</p>}
+          run={remove}
+          done={`Removed ${Name}`}
+        />
+      )}
+    </>
+  );
+}
+
+export function labelLines({ Labels }: NodeRow): string[] {
+  return Object.entries(Labels).map(([key, value]) => `${key}=${value}`);
+}
+
+function parseLabels(text: string): Record<string, string> {
+  const lines = text
+    .split("\n")
+    .filter((line) => line.trim())
+    .map((line) => line.split("="));
+  return Object.fromEntries(lines.map(([key = "", ...value]) => [key.trim(), value.join("=").trim()]));
+}
+
+export function HostSettings({ node }: { node: NodeRow }) {
+  const shown = labelLines(node).join("\n");
+  const save = async (fields: FormData) => {
+    const { Spec, Version } = await get<{ Spec: object; Version: { Index: number } }>(
+      path`/nodes/${node.ID}`,
+    );
+    const text = String(fields.get("labels"));
+    const spec = { ...Spec, Role: fields.get("role"), ...(text !== shown && { Labels: parseLabels(text) }) };
+    await post(path`/nodes/${node.ID}/update?version=${Version.Index}`, spec);
+  };
+  const form = (
+    <>
+      <Field label="Role" hint="Keep an odd number of managers.">
+        <select name="role">
+          <option>{node.Role}</option>
+          <option>{node.Role === "manager" ? "worker" : "manager"}</option>
+        </select>
+      </Field>
+      <Field label="Labels" hint="One KEY=VALUE a line. Tasks whose constraints no longer hold move away.">
+        <textarea name="labels" class="mono" rows={5} spellcheck={false} defaultValue={shown} />
+      </Field>
+    </>
+  );
+  return (
+    <ActionButton
+      label="Change"
+      title={`Change ${node.Name}`}
+      needs="admin"
+      confirm={form}
+      run={save}
+      done={`Changed ${node.Name}`}
+    />
+  );
+}

@@ -1,0 +1,90 @@
+import { useLive } from "@/api/live";
+import type { NodeRow } from "@/api/wire/live_state";
+import { bytes, cpus } from "@/format";
+import { link, type ViewProps } from "@/router";
+import { type Column, Empty, Meter, Page, Search, Table, useSearch } from "@/ui";
+import { AddHost } from "./AddHost";
+import { Host } from "./Host";
+import { HostState } from "./HostState";
+
+export default function Hosts({ parts: [wanted, tab = ""] }: ViewProps) {
+  const { nodes } = useLive();
+  if (!wanted) return <HostList />;
+  const node = nodes.find(({ ID, Name }) => wanted === ID || wanted === Name);
+  if (node) return <Host key={node.ID} node={node} tab={tab} />;
+  return (
+    <Page title="No such host" parents={[["Hosts", link("hosts")]]}>
+      <Empty>The cluster has no host {wanted}.</Empty>
+    </Page>
+  );
+}
+
+function fullness(
+  title: string,
+  amounts: (node: NodeRow) => [number, number],
+  unit = bytes,
+): Column<NodeRow> {
+  return {
+    title,
+    minor: true,
+    sort: (node) => amounts(node)[0] / (amounts(node)[1] || 1),
+    cell: (node) => {
+      const [used, total] = amounts(node);
+      return total ? (
+        <Meter label={unit(total)} value={used} max={total} />
+      ) : (
+        <span class="muted">unknown</span>
+      );
+    },
+  };
+}
+
+function HostList() {
+  const { nodes, cluster } = useLive();
+  const found = useSearch(nodes, (node) =>
+    [
+      node.Name,
+      node.Address,
+      node.Role,
+      node.State,
+      node.Availability,
+      ...Object.entries(node.Labels).flat(),
+    ].join(" "),
+  );
+  const role = (node: NodeRow) => (node.ID === cluster?.Leader ? "leader" : node.Role);
+  const columns: Column<NodeRow>[] = [
+    {
+      title: "Host",
+      cell: (node) => <a href={link("hosts", node.ID)}>{node.Name}</a>,
+      sort: (node) => node.Name,
+    },
+    {
+      title: "State",
+      cell: (node) => <HostState node={node} />,
+      sort: (node) => node.State + node.Availability,
+    },
+    { title: "Role", cell: role, sort: role },
+    { title: "Address", cell: (node) => <span class="mono">{node.Address}</span>, minor: true },
+    { title: "Tasks", cell: (node) => node.Tasks, sort: (node) => node.Tasks, right: true },
+    fullness("CPU reserved", (node) => [node.ReservedNanoCPUs, node.NanoCPUs], cpus),
+    fullness("Memory", (node) => [node.UsedMemoryBytes, node.DiskBytes && node.MemoryBytes]),
+    fullness("Disk", (node) => [node.UsedDiskBytes, node.DiskBytes]),
+  ];
+  const actions = (
+    <>
+      <Search label="Search hosts" />
+      <AddHost />
+    </>
+  );
+  return (
+    <Page title="Hosts" actions={actions}>
+      <Table
+        label="Hosts"
+        rows={found}
+        columns={columns}
+        rowKey={(node) => node.ID}
+        empty="No host matches."
+      />
+    </Page>
+  );
+}

@@ -1,0 +1,153 @@
+// The objects of one kind on all hosts, with who uses them.
+import type { ComponentChildren } from "preact";
+import { path, remove } from "@/api/client";
+import { useLive } from "@/api/live";
+import { useGet } from "@/api/useGet";
+import type { Inventory, InventoryItem } from "@/api/wire/host_api";
+import { bytes, compareNames } from "@/format";
+import { link, useQuery } from "@/router";
+import { ActionButton, Ago, type Column, Loaded, Notice, Page, Search, Table, useSearch } from "@/ui";
+
+export type Row = InventoryItem & { hosts: string[] };
+
+interface InventoryProps {
+  title: string;
+  columns: Column<Row>[];
+  /** What the user has to know before a removal. */
+  loss: string;
+  name?: (row: Row) => ComponentChildren;
+  actions?: (reload: () => void) => ComponentChildren;
+}
+
+const FIRST_NAMES = 5;
+const userCount = (row: Row) => row.Services.length + row.Containers.length;
+const isUnused = (row: Row) => !userCount(row) && !row.BuiltIn;
+const shortened = (name: string) => name.replace(/\b([0-9a-f]{12})[0-9a-f]{52}$/, "$1");
+
+function Names({ all, address }: { all: string[]; address: (name: string) => string | undefined }) {
+  return (
+    <span title={all.join(", ")}>
+      {all.slice(0, FIRST_NAMES).map((name, index) => (
+        <>
+          {index > 0 && ", "}
+          {address(name) ? <a href={address(name)}>{name}</a> : name}
+        </>
+      ))}
+      {all.length > FIRST_NAMES && ` and ${all.length - FIRST_NAMES} more`}
+    </span>
+  );
+}
+
+export const HOSTS: Column<Row> = {
+  title: "Hosts",
+  sort: (row) => row.hosts.join(),
+  cell: ({ hosts }) =>
+    hosts.length ? <Names all={hosts} address={(name) => link("hosts", name)} /> : "cluster",
+};
+export const DRIVER: Column<Row> = { title: "Driver", minor: true, cell: (row) => row.Detail };
+export const SIZE: Column<Row> = {
+  title: "Size",
+  minor: true,
+  right: true,
+  sort: (row) => row.Size ?? 0,
+  cell: (row) => row.Size !== null && bytes(row.Size),
+};
+const CREATED: Column<Row> = {
+  title: "Created",
+  minor: true,
+  sort: (row) => row.CreatedAt ?? "",
+  cell: (row) => <Ago time={row.CreatedAt} />,
+};
+const USERS: Column<Row> = {
+  title: "Used by",
+  sort: userCount,
+  cell: (row) =>
+    userCount(row) ? (
+      <Names
+        all={[...row.Services, ...row.Containers]}
+        address={(name) => (row.Services.includes(name) ? link("services", name) : undefined)}
+      />
+    ) : (
+      <span class="muted">{row.BuiltIn ? "built in" : "unused"}</span>
+    ),
+};
+
+async function removeEverywhere(kind: string, { ID, Name, Nodes }: Row): Promise<void> {
+  if (!Nodes.length) await remove(path`/${kind}/${ID}`);
+  for (const node of Nodes)
+    await remove(path`/shoal/v1/nodes/${node}/${kind}/${kind === "images" ? ID : Name}`);
+}
+
+export function InventoryPage({ title, columns, loss, name, actions }: InventoryProps) {
+  const kind = title.toLowerCase();
+  const { nodes, services } = useLive();
+  // Each reading asks every host, so it does not follow the changes of tasks.
+  const inventory = useGet<Inventory>(
+    `/shoal/v1/inventory/${kind}`,
+    [services.length, ...nodes.map(({ State }) => State)].join(),
+  );
+  const [unused, setUnused] = useQuery("unused");
+  const names = new Map(nodes.map(({ ID, Name }) => [ID, Name]));
+  const rows = (inventory.data?.Items ?? []).map((item) => ({
+    ...item,
+    hosts: item.Nodes.map((id) => names.get(id) ?? id).sort(compareNames),
+  }));
+  const found = useSearch(unused ? rows.filter(isUnused) : rows, (row) =>
+    [row.Name, row.Detail, row.Tags, row.hosts, row.Services, row.Containers].join(" "),
+  );
+  const removal = (row: Row) =>
+    isUnused(row) && (
+      <ActionButton
+        label="Remove"
+        title={`Remove ${shortened(row.Name)}`}
+        needs="admin"
+        kind="danger"
+        confirm={
+          <p>
+            This removes it from {row.hosts.join(", ") || "the cluster"}. {loss}
+          </p>
+        }
+        run={() => removeEverywhere(kind, row).finally(inventory.reload)}
+        done={`Removed ${shortened(row.Name)}`}
+      />
+    );
+  const all: Column<Row>[] = [
+    {
+      title: "Name",
+      sort: (row) => row.Name,
+      cell: name ?? ((row) => row.Tags.join(", ") || shortened(row.Name)),
+    },
+    USERS,
+    ...columns,
+    CREATED,
+    { title: "", right: true, cell: removal },
+  ];
+  const buttons = (
+    <>
+      <Search label={`Search ${kind}`} />
+      <button aria-pressed={Boolean(unused)} onClick={() => setUnused(unused ? "" : "1")}>
+        Unused
+      </button>
+      <button onClick={inventory.reload}>Refresh</button>
+      {actions?.(inventory.reload)}
+    </>
+  );
+  return (
+    <Page title={title} actions={buttons}>
+      {inventory.data?.Notices.map((notice) => (
+        <Notice tone="warn">{notice}</Notice>
+      ))}
+      <Loaded from={inventory}>
+        {() => (
+          <Table
+            label={title}
+            rows={found}
+            columns={all}
+            rowKey={(row) => row.ID}
+            empty={rows.length ? "Nothing matches." : `There are no ${kind}.`}
+          />
+        )}
+      </Loaded>
+    </Page>
+  );
+}
