@@ -34,6 +34,7 @@ export const MENU: Record<string, View[]> = {
   Cluster: [
     { name: "", title: "Overview", icon: "pulse", component: Overview },
     view("services", "Services", "service", () => import("./services/Services")),
+    view("stacks", "Stacks", "stack", () => import("./stacks/Stacks")),
     view("hosts", "Hosts", "host", () => import("./hosts/Hosts")),
   ],
   Activity: [

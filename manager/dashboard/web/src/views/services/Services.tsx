@@ -1,12 +1,33 @@
 import { useLive } from "@/api/live";
+import { imageName } from "@/format";
+import { link, type ViewProps } from "@/router";
 import { Page, Search, useSearch } from "@/ui";
+import { ServicePage } from "./ServicePage";
 import { ServiceTable } from "./ServiceTable";
 
-export default function Services() {
-  const found = useSearch(useLive().services, (each) => `${each.Name} ${each.State}`);
+export default function Services({ parts: [name, tab = ""] }: ViewProps) {
+  return name ? <ServicePage name={name} tab={tab} /> : <ServiceList />;
+}
+
+function ServiceList() {
+  const { services } = useLive();
+  const found = useSearch(services, (each) =>
+    [each.Name, each.State, imageName(each.Image), ...each.Urls, ...each.Ports].join(" "),
+  );
+  const actions = (
+    <>
+      <a class="button" href={link("tasks")}>
+        All tasks
+      </a>
+      <Search label="Search services" />
+    </>
+  );
   return (
-    <Page title="Services" actions={<Search label="Search services" />}>
-      <ServiceTable services={found} />
+    <Page title="Services" actions={actions}>
+      <ServiceTable
+        services={found}
+        empty={services.length ? "No service fits the search." : "No services yet."}
+      />
     </Page>
   );
 }

@@ -1,11 +1,64 @@
 import { useLive } from "@/api/live";
-import { Page } from "@/ui";
+import { may } from "@/api/session";
+import { link, type ViewProps } from "@/router";
+import { Ago, Card, Empty, Facts, Notice, Page, Tabs } from "@/ui";
+import { Files, Logs, Shell, Stats } from "./embedded";
+import { TaskState, taskName } from "./states";
+import { TaskMap } from "./TaskMap";
 import { TaskTable } from "./TaskTable";
 
-export default function Tasks() {
+export default function Tasks({ parts: [id, tab = ""] }: ViewProps) {
+  const { tasks } = useLive();
+  if (id) return <TaskPage id={id} tab={tab === "logs" ? "" : tab} />;
   return (
-    <Page title="All tasks">
-      <TaskTable tasks={useLive().tasks} />
+    <Page title="All tasks" parents={[["Services", link("services")]]}>
+      <TaskMap tasks={tasks} />
+      <TaskTable tasks={tasks} />
+    </Page>
+  );
+}
+
+function TaskPage({ id, tab }: { id: string; tab: string }) {
+  const { tasks, services, nodes, complete } = useLive();
+  const task = tasks.find(({ ID }) => ID === id);
+  const parents: [string, string][] = [["Services", link("services")]];
+  if (!task) {
+    const subtitle = "The cluster no longer has this task. Its host keeps the log for some days.";
+    return (
+      <Page title={`Task ${id}`} parents={parents} subtitle={complete && subtitle}>
+        {complete && <Logs task={id} />}
+      </Page>
+    );
+  }
+  const service = services.find(({ ID }) => ID === task.ServiceID)?.Name;
+  const host = nodes.find(({ ID }) => ID === task.NodeID)?.Name;
+  if (service) parents.push([service, link("services", service)]);
+  const container = task.ContainerID;
+  const runs = container && ["starting", "running"].includes(task.State);
+  const facts = {
+    Host: host && <a href={link("hosts", task.NodeID)}>{host}</a>,
+    Since: <Ago time={task.Since} />,
+    "Desired state": task.DesiredState,
+    "Exit code": task.ExitCode,
+    Task: <code>{id}</code>,
+    Container: container && <code>{container.slice(0, 12)}</code>,
+  };
+  const idle = <Empty>This task has no running container.</Empty>;
+  return (
+    <Page title={taskName(task, service, host)} parents={parents} status={<TaskState task={task} />}>
+      {task.Error && <Notice tone="warn">{task.Error}</Notice>}
+      <Card>
+        <Facts facts={facts} />
+      </Card>
+      <Tabs
+        base={link("tasks", id)}
+        current={tab}
+        tabs={{ "": "Logs", stats: "Stats", ...(may("deployer") && { shell: "Shell", files: "Files" }) }}
+      />
+      {tab === "" && <Logs task={id} />}
+      {tab === "stats" && (runs ? <Stats container={container} /> : idle)}
+      {tab === "shell" && (runs ? <Shell container={container} /> : idle)}
+      {tab === "files" && (container ? <Files container={container} /> : idle)}
     </Page>
   );
 }

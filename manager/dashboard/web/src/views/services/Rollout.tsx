@@ -1,0 +1,63 @@
+import { path, post } from "@/api/client";
+import type { ServiceRow } from "@/api/wire/live_state";
+import { ActionButton, Ago, Card, Facts, type Tone } from "@/ui";
+
+const AT_DEADLINE: Record<string, string> = { pause: "stops", rollback: "rolls back", continue: "goes on" };
+
+export const isRollingOut = ({ Rollout }: ServiceRow) =>
+  Rollout !== null && !Rollout.State.endsWith("completed");
+
+/** An unfinished update or rollback. `keys` gives its buttons their shortcuts. */
+export function Rollout({ service, title, keys }: { service: ServiceRow; title: string; keys: boolean }) {
+  if (!service.Rollout || !isRollingOut(service)) return null;
+  const { State, Message, Old, New, Starting, Failed, StartedAt, Deadline, FailureAction } = service.Rollout;
+  const paused = State.endsWith("paused");
+  const action = (label: string, verb: string, key: string, done: string) => (
+    <ActionButton
+      key={verb}
+      label={label}
+      needs="deployer"
+      shortcut={keys ? key : undefined}
+      done={`${done} ${service.Name}`}
+      run={() => post(path`/shoal/v1/services/${service.ID}/${verb}`)}
+    />
+  );
+  const actions = [
+    paused
+      ? action("Continue", "resume", "c", "Continuing the rollout of")
+      : action("Stop", "pause", "p", "Stopped the rollout of"),
+    service.CanRollBack &&
+      !State.startsWith("rollback") &&
+      action("Roll back", "rollback", "b", "Rolling back"),
+  ];
+  const counts: [number, string, Tone][] = [
+    [New, "new", "good"],
+    [Starting, "starting", "busy"],
+    [Old, "old", "plain"],
+    [Failed, "failed", "bad"],
+  ];
+  const deadline = Deadline ? (
+    <>
+      <Ago time={Deadline} />, then it {AT_DEADLINE[FailureAction] ?? FailureAction}
+    </>
+  ) : (
+    "none while no task is starting"
+  );
+  return (
+    <Card title={title} actions={actions}>
+      <div class="bar rollout">
+        {counts.map(([count, , tone]) => count > 0 && <i class={tone} style={{ flexGrow: count }} />)}
+      </div>
+      <div class="row spread">
+        <div class="row rollout-counts" role="status">
+          {counts.map(([count, word, tone]) => (
+            <span class={count ? tone : "plain"}>
+              <strong class="toned">{count}</strong> {word}{" "}
+            </span>
+          ))}
+        </div>
+        <Facts facts={{ State: Message, Started: <Ago time={StartedAt} />, Deadline: !paused && deadline }} />
+      </div>
+    </Card>
+  );
+}

@@ -1,0 +1,129 @@
+import { useMemo } from "preact/hooks";
+import { path, post, remove } from "@/api/client";
+import { useLive } from "@/api/live";
+import { may } from "@/api/session";
+import type { ServiceRow } from "@/api/wire/live_state";
+import { imageName, plural } from "@/format";
+import { link, navigate } from "@/router";
+import { ActionButton, Ago, Card, Empty, Facts, Field, Page, Tabs } from "@/ui";
+import { ProblemList } from "@/views/overview/ProblemList";
+import { SpecEditor } from "@/views/spec/SpecEditor";
+import { ServiceVersions } from "@/views/spec/Versions";
+import { Charts, Logs } from "./embedded";
+import { Rollout } from "./Rollout";
+import { Addresses } from "./ServiceTable";
+import { ServiceState } from "./states";
+import { TaskMap } from "./TaskMap";
+import { TaskTable } from "./TaskTable";
+
+export function ServicePage({ name, tab }: { name: string; tab: string }) {
+  const service = useLive().services.find(({ Name, ID }) => Name === name || ID === name);
+  const parents: [string, string][] = [["Services", link("services")]];
+  if (!service)
+    return (
+      <Page title={name} parents={parents}>
+        <Empty>There is no such service. It may have been removed.</Empty>
+      </Page>
+    );
+  if (service.App) parents.push([service.App, link("stacks", service.App)]);
+  const home = link("services", name);
+  const tabs = {
+    "": "Tasks",
+    logs: "Logs",
+    charts: "Charts",
+    ...(may("deployer") && { spec: "Spec" }),
+    versions: "Versions",
+  };
+  return (
+    <Page
+      title={service.Name}
+      parents={parents}
+      status={<ServiceState service={service} />}
+      actions={<Actions service={service} />}
+    >
+      <Tabs base={home} tabs={tabs} current={tab} />
+      <Rollout service={service} title="Rollout" keys />
+      {tab === "" && <Standing service={service} />}
+      {tab === "logs" && <Logs service={service.Name} />}
+      {tab === "charts" && <Charts service={service.Name} />}
+      {tab === "spec" && (
+        <SpecEditor route={path`/shoal/v1/services/${service.ID}`} revision={service.Version} home={home} />
+      )}
+      {tab === "versions" && <ServiceVersions service={service} />}
+    </Page>
+  );
+}
+
+function Standing({ service }: { service: ServiceRow }) {
+  const { tasks, problems } = useLive();
+  const own = useMemo(() => tasks.filter(({ ServiceID }) => ServiceID === service.ID), [tasks, service.ID]);
+  const troubles = problems.filter(({ Services }) => Services.includes(service.Name));
+  const addresses = [...service.Urls, ...service.Ports];
+  const facts = {
+    Replicas: `${service.Running} of ${service.Desired}`,
+    Mode: service.Mode,
+    Image: <code title={service.Image}>{imageName(service.Image)}</code>,
+    Addresses: addresses.length > 0 && <Addresses addresses={addresses} />,
+    Changed: <Ago time={service.UpdatedAt} />,
+    Schedule: service.State === "scheduled" && <code>{service.Message}</code>,
+  };
+  return (
+    <>
+      <ProblemList problems={troubles} />
+      <Card>
+        <Facts facts={facts} />
+        <TaskMap tasks={own} />
+      </Card>
+      <TaskTable tasks={own} />
+    </>
+  );
+}
+
+function Actions({ service: { ID, Name, Mode, Desired } }: { service: ServiceRow }) {
+  const route = path`/shoal/v1/services/${ID}`;
+  return (
+    <>
+      {Mode === "replicated" && (
+        <ActionButton
+          label="Scale"
+          title={`Scale ${Name}`}
+          needs="deployer"
+          shortcut="s"
+          done={`Scaling ${Name}`}
+          confirm={
+            <Field label="Replicas" hint="With 0 the service stops and keeps its spec.">
+              <input
+                name="replicas"
+                type="number"
+                min={0}
+                defaultValue={`${Desired}`}
+                required
+                onFocus={(event) => event.currentTarget.select()}
+              />
+            </Field>
+          }
+          run={(fields) => post(`${route}/change`, { Replicas: Number(fields.get("replicas")) })}
+        />
+      )}
+      <ActionButton
+        label="Restart"
+        title={`Restart ${Name}`}
+        needs="deployer"
+        done={`Restarting ${Name}`}
+        confirm={
+          <p>This replaces {plural(Desired, "task")}, at the pace of the service's update settings.</p>
+        }
+        run={() => post(`${route}/restart`)}
+      />
+      <ActionButton
+        label="Remove"
+        title={`Remove ${Name}`}
+        needs="deployer"
+        kind="danger"
+        done={`Removed ${Name}`}
+        confirm={<p>This stops {plural(Desired, "task")} and deletes the service. Its volumes stay.</p>}
+        run={() => remove(path`/services/${ID}`).then(() => navigate(link("services")))}
+      />
+    </>
+  );
+}

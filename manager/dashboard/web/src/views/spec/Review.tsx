@@ -1,0 +1,119 @@
+// What a change would do, and then how it goes.
+import { useRef, useState } from "preact/hooks";
+import { call, readLines, request } from "@/api/client";
+import type { DeployEvent, Progress, Verdict } from "@/api/wire/app_api";
+import type { PlannedChange, Preview, Request } from "@/api/wire/service_api";
+import { messageOf, plural } from "@/format";
+import { Badge, FormDialog, Notice, toast } from "@/ui";
+import "./spec.css";
+
+interface Props {
+  title: string;
+  submit: string;
+  preview: Preview;
+  onDone: () => void;
+  onClose: () => void;
+}
+
+const LINE_TONES: Record<string, string> = { "+": "good", "-": "bad", "@": "muted" };
+
+export function Review({ title, submit, preview, onDone, onClose }: Props) {
+  const { Changes, Notices, Difference, Requests } = preview;
+  const [steps, setSteps] = useState<Record<string, Progress>>({});
+  const sent = useRef(0); // another try continues with the request that failed
+  const shown = useRef<HTMLUListElement>(null);
+  const apply = async () => {
+    let summary = "";
+    try {
+      for (const each of Requests.slice(sent.current)) {
+        summary = await send(each, (step) =>
+          setSteps((all) => ({ ...all, [`${step.Kind} ${step.Name}`]: step })),
+        );
+        sent.current++;
+      }
+    } catch (error) {
+      const message =
+        messageOf(error) +
+        (sent.current ? `\n${sent.current} of ${Requests.length} changes were made before that.` : "");
+      if (shown.current) throw new Error(message);
+      return toast(message, "bad");
+    }
+    toast(summary);
+    if (shown.current) onDone();
+  };
+  return (
+    <FormDialog
+      wide
+      title={title}
+      submit={submit}
+      danger={Changes.some(({ Action }) => Action === "remove")}
+      disabled={!Requests.length}
+      onSubmit={apply}
+      onClose={onClose}
+    >
+      {!Requests.length && <Notice>Nothing would change.</Notice>}
+      <ul ref={shown} class="effects" aria-label="Effects">
+        {Changes.filter(({ Action }) => Action !== "keep").map((change) => (
+          <Effect {...change} />
+        ))}
+      </ul>
+      {Notices.map((notice) => (
+        <Notice tone="warn">{notice}</Notice>
+      ))}
+      {Difference.length > 0 && (
+        <figure class="difference mono" aria-label="Difference" tabIndex={0}>
+          {Difference.map((line) => (
+            <div class={LINE_TONES[line.charAt(0)]}>{line}</div>
+          ))}
+        </figure>
+      )}
+      <ul class="effects" aria-label="Progress" aria-live="polite">
+        {Object.values(steps).map(({ Name, State, Detail, Done, Failed }) => (
+          <li class="row">
+            <Badge tone={Failed ? "bad" : Done ? "good" : "busy"}>{State}</Badge> <strong>{Name}</strong>{" "}
+            <span class="muted">{Detail}</span>
+          </li>
+        ))}
+      </ul>
+    </FormDialog>
+  );
+}
+
+function Effect({ Kind, Name, Action, Fields, Restarts, Unplaced, Reason }: PlannedChange) {
+  return (
+    <li class="row">
+      <Badge tone={Action === "remove" ? "bad" : "busy"}>
+        {Action} {Kind}
+      </Badge>{" "}
+      <strong>{Name}</strong> <span class="muted">{Fields?.join(", ")}</span>
+      {Restarts ? (
+        <Badge tone="warn">restarts {plural(Restarts, "task")}</Badge>
+      ) : (
+        Kind === "service" && Action === "update" && <Badge>restarts nothing</Badge>
+      )}
+      {Unplaced ? (
+        <Notice tone="bad">
+          {plural(Unplaced, "task")} would find no host: {Reason}
+        </Notice>
+      ) : null}
+    </li>
+  );
+}
+
+/** Returns what to tell the user. A stack's deploy has succeeded only if its verdict says so. */
+async function send({ Method, Path, Body }: Request, onStep: (step: Progress) => void): Promise<string> {
+  if (!/^\/shoal\/v1\/apps\/[^/]+\/(deploy|rollback)$/.test(Path)) {
+    await call(Method, Path, Body);
+    return "The change was sent";
+  }
+  let verdict: Verdict | undefined;
+  await readLines<DeployEvent>(await request(Method, Path, Body), (event) => {
+    if (event.Progress) onStep(event.Progress);
+    verdict ??= event.Verdict ?? undefined;
+  });
+  if (!verdict)
+    throw new Error("The manager was lost before the end. Another try continues where it stopped.");
+  if (verdict.Succeeded) return verdict.Summary;
+  const failures = (verdict.Failures ?? []).map(({ Service, Message }) => `${Service}: ${Message}`);
+  throw new Error([verdict.Summary, ...failures].join("\n"));
+}
