@@ -251,7 +251,7 @@ class Manager:
                 self._ready.set()
                 _log.info("manager ready", node=identity.node_id)
                 await LoopSupervisor(self._clock, self._rng).keep_running(
-                    "dashboard", partial(listen_when_wanted, backend.access, self._config)
+                    "dashboard", partial(listen_when_wanted, backend, self._config)
                 )
 
     def _backend(self, manager: ActiveManager, identity: Identity) -> Backend:

@@ -8,6 +8,7 @@ import msgspec
 from agent.building.request import BuildRequest
 from agent.images.platforms import parse_platform
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.container import HostConfig, Ulimit
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.json_names import fold_keys
@@ -31,6 +32,7 @@ def parse_build_request(call: Call) -> BuildRequest:
         parse_platform(platform)
     always_remove = call.flag("forcerm")
     return BuildRequest(
+        confined=caller_is_limited(),
         tags=_tags(call),
         build_args=_json_parameter(call, "buildargs", dict[str, str | None]) or {},
         labels=_json_parameter(call, "labels", dict[str, str]) or {},

@@ -16,9 +16,9 @@ import structlog
 from aiohttp import web
 from yarl import URL
 
-from agent.api.masking import MaskedStream
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.connection_pool import connect_with_retries
+from shoal.common.engine_http.masking import MaskedStream
 from shoal.common.engine_http.router import Router
 from shoal.model.errors import PermissionDenied, Unavailable
 

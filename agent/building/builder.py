@@ -44,6 +44,7 @@ from agent.state_files import empty
 from agent.tree_removal import temporary_directory
 from shoal.common.clock import Clock
 from shoal.common.uninterrupted import uninterrupted
+from shoal.model.access import privileges
 from shoal.model.errors import InvalidArgument, NotFound
 
 _log = structlog.get_logger(__name__)
@@ -100,6 +101,8 @@ class Builder:
         Raises:
             ClusterError: a step has failed. The images of earlier steps stay, as a cache.
         """
+        if request.confined:
+            _refuse_privileges(request)
         dockerfile = await asyncio.to_thread(_parse, request, context)
         target = stages.target_number(dockerfile, request.target)
         if not request.is_buildkit:
@@ -178,6 +181,14 @@ class Builder:
             except (NotFound, InvalidArgument) as error:
                 _log.info("cache source not found", image=name, reason=str(error))
         return found
+
+
+def _refuse_privileges(request: BuildRequest) -> None:
+    found = list(privileges.of_host_config(request.host_config))
+    found += [f"the entitlement {name}" for name in sorted(request.entitlements)]
+    if request.host_config.network_mode.startswith("container:"):
+        found.append("the network of another container")
+    privileges.refuse("the build asks for", found)
 
 
 def _parse(request: BuildRequest, context: Context) -> Dockerfile:

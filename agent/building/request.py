@@ -35,6 +35,7 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
             needs are built, side by side, and what only BuildKit has is allowed.
         epoch: SOURCE_DATE_EPOCH: the time of the image and of all that is newer in it.
         client: has the secrets and SSH agents for `RUN --mount`.
+        confined: a deployer asks, so commands get no network or cgroup of the host.
         entitlements: what the client allows the Dockerfile's commands, such as `network.host`.
     """
 
@@ -56,6 +57,7 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     is_buildkit: bool = False
     epoch: int | None = None
     client: BuildClient = NoBuildClient()
+    confined: bool = False
     entitlements: frozenset[str] = frozenset()
 
 

@@ -14,6 +14,7 @@ from agent.images.store import ImageStore
 from proto.buildkit import control_pb2_grpc, gateway_pb2_grpc
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.hijack import HijackedResponse
 
 
@@ -31,33 +32,35 @@ class BuildKitServer:
         self.builder = builder
         self.sessions = Sessions(directory)
         self._directory = directory
-        self._builds = RunningBuilds(clock)
-        self._solver = Solver(builder, images, self.sessions)
-        self._server: aio.Server | None = None
+        self._images = images
+        self._clock = clock
+        self._servers: dict[Path, aio.Server] = {}
         self._starting = asyncio.Lock()
 
     async def serve(self, call: Call) -> HijackedResponse:
         """Let a client ask for builds, until it ends the connection."""
-        socket = self._directory / "grpc"
+        # gRPC does not tell which connection a call came by: deployers get their own server.
+        confined = caller_is_limited()
+        socket = self._directory / ("confined" if confined else "grpc")
         async with self._starting:
-            if self._server is None:
-                self._server = await self._start(socket)
+            if socket not in self._servers:
+                self._servers[socket] = await self._start(socket, confined=confined)
         return await lead_to_server(call, socket)
 
     async def aclose(self) -> None:
         """End the server, and with it all builds of its clients."""
-        if self._server is not None:
-            await self._server.stop(None)
+        for server in self._servers.values():
+            await server.stop(None)
 
-    async def _start(self, socket: Path) -> aio.Server:
+    async def _start(self, socket: Path, *, confined: bool) -> aio.Server:
+        builds = RunningBuilds(self._clock)
+        solver = Solver(self.builder, self._images, self.sessions, confined=confined)
         await asyncio.to_thread(self._directory.mkdir, mode=0o700, exist_ok=True)
         server = aio.server(options=OPTIONS)
         control_pb2_grpc.add_ControlServicer_to_server(
-            Control(self._builds, self._solver, self.builder.cache_usage, self.sessions), server
+            Control(builds, solver, self.builder.cache_usage, self.sessions), server
         )
-        gateway_pb2_grpc.add_LLBBridgeServicer_to_server(
-            Gateway(self._builds, self._solver), server
-        )
+        gateway_pb2_grpc.add_LLBBridgeServicer_to_server(Gateway(builds, solver), server)
         server.add_insecure_port(f"unix:{socket}")
         await server.start()
         return server

@@ -50,7 +50,15 @@ class Solved(msgspec.Struct, frozen=True):
 class Solver:
     """Runs the builds of BuildKit's clients with our builder."""
 
-    def __init__(self, builder: Builder, images: ImageStore, sessions: Sessions) -> None:
+    def __init__(
+        self,
+        builder: Builder,
+        images: ImageStore,
+        sessions: Sessions,
+        *,
+        confined: bool = False,
+    ) -> None:
+        self._confined = confined
         self._builder = builder
         self._images = images
         self._sessions = sessions
@@ -86,6 +94,7 @@ class Solver:
             epoch=(*epochs, options.request.epoch)[0],
             credentials=session.credentials,
             client=session,
+            confined=self._confined,
             entitlements=frozenset(build.request.Entitlements),
         )
         names = sorted({parse_reference(name).name for each in outputs for name in each.names})

@@ -10,8 +10,9 @@ from manager.access.settings import Settings, fingerprint
 from manager.access.users import Users
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
-from shoal.model.access.api import AccessStatus, DashboardRequest, Invitation
+from shoal.model.access.api import AccessStatus, DashboardRequest, Invitation, Role
 from shoal.model.access.records import SETTINGS_NAME, OidcProvider
+from shoal.model.audit import Caller
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _LISTEN_SECONDS = 10.0
@@ -70,11 +71,11 @@ class AccessControl:
             oidc=None if provider is None else provider.spec,
         )
 
-    async def invite(self, request: DashboardRequest, caller: Principal) -> Invitation:
+    async def invite(self, request: DashboardRequest, caller: Caller) -> Invitation:
         """Switch the dashboard on, and return a code once this manager serves it."""
         if request.port is not None and not 0 < request.port < 65536:
             raise InvalidArgument(f"{request.port} is not a port from 1 to 65535", field="port")
-        invited = Principal.of(self.users.named(request.user)) if request.user else caller
+        invited = self._invited(request.user, caller)
         await self.settings.change(
             lambda old: replace(old, dashboard=True, port=request.port or old.port),
             request.address,
@@ -87,6 +88,16 @@ class AccessControl:
             addresses=self.settings.addresses(),
             port=settings.port,
         )
+
+    def _invited(self, user: str, caller: Caller) -> Principal:
+        """Tie the session to the caller's own access, so that it ends with that."""
+        if user:
+            return Principal.of(self.users.named(user))
+        if caller.via == "dashboard":
+            raise InvalidArgument("you have a session: name the user to log in", field="user")
+        if caller.role:
+            return Principal.of(self.users.named(caller.name))
+        return Principal(str(caller), Role.ADMIN)
 
     async def switch_off(self) -> None:
         """Switch the dashboard off, which ends all sessions."""

@@ -17,6 +17,7 @@ from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
 from shoal.model.access.api import CODE_MINUTES, Role
 from shoal.model.access.records import EndedSession, OidcProvider, User
+from shoal.model.audit import Caller, CallerKind
 from shoal.model.changes import Create, Delete, Group
 from shoal.model.errors import Internal, Unauthenticated
 
@@ -42,6 +43,11 @@ class Principal(msgspec.Struct, frozen=True):
     @classmethod
     def of(cls, user: User) -> "Principal":
         return cls(user.name, user.role, user.id, user.stamp)
+
+    def caller(self, via: str, address: str) -> Caller:
+        return Caller(
+            kind=CallerKind.PERSON, name=self.name, via=via, origin=address, role=self.role
+        )
 
 
 class Session(msgspec.Struct, frozen=True):

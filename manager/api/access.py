@@ -5,10 +5,10 @@ from contextlib import closing
 
 from aiohttp import web
 
-from manager.access.sessions import Principal
 from manager.api.backend import Backend
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.router import Router
 from shoal.model.access import api
 from shoal.model.errors import FailedPrecondition
@@ -61,7 +61,7 @@ class AccessHandlers:
 
     async def invite(self, call: Call) -> web.StreamResponse:
         request = await call.optional_body(api.DashboardRequest) or api.DashboardRequest()
-        return call.json(await self._access.invite(request, Principal("root", api.Role.ADMIN)))
+        return call.json(await self._access.invite(request, current_caller()))
 
     async def switch_off(self, call: Call) -> web.StreamResponse:
         await self._access.switch_off()

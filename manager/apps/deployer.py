@@ -133,7 +133,9 @@ class Deployer:
             copy = tables_of(objects)
             return copy, Planner(copy, target, sealer, now, ids).plan()
 
-        return await asyncio.to_thread(plan)
+        copy, planned = await asyncio.to_thread(plan)
+        await self._operations.writer.admit(planned.all_changes)
+        return copy, planned
 
 
 def _state_of(view: View, target: Target) -> tuple[object, ...]:

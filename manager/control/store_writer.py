@@ -8,7 +8,7 @@ a change is only repeated if it was not and will not be written.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 import structlog
@@ -22,7 +22,8 @@ from manager.store.group_commit import GroupCommit
 from manager.store.kv import KV, NoSpace, OutcomeUnknown
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from shoal.model.changes import Delete, Group
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import IdSource
 from shoal.model.store_usage import STORE_FULL_ADVICE
@@ -47,6 +48,11 @@ NOT_KNOWN = (
 )
 
 
+async def _admit_admins(_: Sequence[Change]) -> None:
+    if caller_is_limited():  # the request has waited at the agent while this manager restarted
+        raise Unavailable("the manager is starting; try again", retry_after=1.0)
+
+
 class StoreWriter:
     """Writes the changes that functions like `Decide` return, with their `audit` entries."""
 
@@ -59,6 +65,8 @@ class StoreWriter:
         audit: StoredLog | None = None,
     ) -> None:
         self._audit = audit
+        self.admit: Callable[[Sequence[Change]], Awaitable[None]] = _admit_admins
+        """Raises if the caller may not make the changes; set by whoever lets roles in."""
         self._memory = memory
         self._barrier = barrier
         self._commit = GroupCommit(Commit(store, memory, ids))
@@ -77,6 +85,7 @@ class StoreWriter:
             group, answer = decide()
             if not group.changes:
                 return answer
+            await self.admit(group.changes)
             async with self._quota.room_for(group):
                 try:
                     outcome = await self._commit_audited(group)

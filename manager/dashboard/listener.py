@@ -6,11 +6,11 @@ Until then nothing else of this package is imported.
 import asyncio
 import contextlib
 import errno
-from pathlib import Path
 
 import structlog
 
 from manager.access.control import AccessControl
+from manager.api.backend import Backend
 from shoal.common.config import HostConfig
 from shoal.common.ports import port_owner
 from shoal.model.access.records import AccessSettings, User
@@ -23,8 +23,9 @@ _RETRY_SECONDS = 2.0
 _RENEWAL_CHECK_SECONDS = 86400.0
 
 
-async def listen_when_wanted(access: AccessControl, config: HostConfig) -> None:
+async def listen_when_wanted(backend: Backend, config: HostConfig) -> None:
     """Run until cancelled."""
+    access = backend.access
     with access.operations.memory.woken_by(AccessSettings, User) as changed:
         while True:
             changed.clear()
@@ -32,14 +33,14 @@ async def listen_when_wanted(access: AccessControl, config: HostConfig) -> None:
                 access.listener.report("", None)
                 await changed.wait()
             else:
-                await _listen(access, config, port)
+                await _listen(backend, config, port)
 
 
-async def _listen(access: AccessControl, config: HostConfig, port: int) -> None:
+async def _listen(backend: Backend, config: HostConfig, port: int) -> None:
     from manager.dashboard.server import DashboardServer
 
-    host = config.listen_address
-    async with DashboardServer(access, Path(config.run) / "docker.sock") as server:
+    access, host = backend.access, config.listen_address
+    async with DashboardServer(backend, config) as server:
         try:
             listening = await asyncio.start_server(server.accept, host, port, backlog=1024)
         except OSError as error:

@@ -15,9 +15,11 @@ from manager.dashboard.browser_rules import own_origin
 from manager.dashboard.connections import Connections
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import acting_as
 from shoal.common.rate_limit import Rate, RateLimit
 from shoal.model.access.api import OIDC_CALLBACK_PATH, UserRequest
 from shoal.model.access.records import User
+from shoal.model.audit import Caller
 from shoal.model.errors import InvalidArgument, PermissionDenied, Throttled, Unauthenticated
 
 _log = structlog.get_logger(__name__)
@@ -76,20 +78,23 @@ class LoginHandlers:
         return call.json(self._describe(bearer_token(call)))
 
     async def log_out(self, call: Call) -> web.StreamResponse:
-        await self._sessions.end(self._sessions.check(bearer_token(call)))
+        session = self._sessions.check(bearer_token(call))
+        with acting_as(self._caller(call, session.principal)):
+            await self._sessions.end(session)
         return call.empty()
 
     async def change_password(self, call: Call) -> web.StreamResponse:
         """Change one's own password, and get a new session: all others end."""
-        name = self._sessions.check(bearer_token(call)).principal.name
-        login = await _read_login(call)
+        principal = self._sessions.check(bearer_token(call)).principal
+        name, login = principal.name, await _read_login(call)
         if not login.new_password:
             raise InvalidArgument("the new password is missing", field="newPassword")
         try:
             await self._check_password(call, name, login.password)
         except Unauthenticated as error:
             raise PermissionDenied("the current password is wrong") from error
-        await self._access.users.update(name, UserRequest(password=login.new_password))
+        with acting_as(self._caller(call, principal)):
+            await self._access.users.update(name, UserRequest(password=login.new_password))
         return self._start(call, Principal.of(self._access.users.named(name)))
 
     async def start_oidc(self, call: Call) -> web.StreamResponse:
@@ -127,6 +132,9 @@ class LoginHandlers:
         for limit, key in limits.items():
             limit.give_back(key)
         return user
+
+    def _caller(self, call: Call, principal: Principal) -> Caller:
+        return principal.caller("dashboard", self._connections.peer(call).address)
 
     def _take(self, limit: RateLimit, key: str) -> None:
         if wait := math.ceil(limit.take(key, self._access.clock.monotonic())):

@@ -44,7 +44,7 @@ async def serve_file(call: Call) -> web.StreamResponse:
 
 def _read(name: str, accepted: str) -> tuple[bytes, str]:
     encodings = {"", *(each.strip() for each in accepted.lower().split(","))}
-    for encoding, suffix in (("br", ".br"), ("gzip", ".gz"), ("", "")):
+    for encoding, suffix in (("gzip", ".gz"), ("", "")):
         if encoding in encodings and (file := STATIC / f"{name}{suffix}").is_file():
             return file.read_bytes(), encoding
     if name == "index.html":

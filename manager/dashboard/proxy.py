@@ -7,7 +7,7 @@ text and then the body as binary messages; its own binary messages are a termina
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import msgspec
@@ -17,13 +17,13 @@ from manager.access.control import AccessControl
 from manager.access.sessions import Principal
 from manager.dashboard import browser_rules
 from manager.dashboard.connections import Connections
-from manager.dashboard.gateway import Gateway
+from manager.dashboard.gateway import Client, Gateway
 from manager.dashboard.login import bearer_token
 from manager.dashboard.upstream import Answer, Request
 from shoal.common.engine_http import body, reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.error_responses import status_of
-from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
 
 _REQUEST_SECONDS = 30.0
 _MAX_MESSAGE_BYTES = 1 << 20
@@ -52,13 +52,14 @@ class ProxyHandlers:
     async def with_certificate(self, call: Call) -> web.StreamResponse:
         browser_rules.check_no_browser(call)
         shown = self._connections.peer(call).certificate
-        principal = Principal.of(self._access.users.with_certificate(shown))
-        async with self._gateway.send(principal, _request(call, "")) as answer:
+        users = self._access.users
+        client = self._client(call, "tcp", lambda: Principal.of(users.with_certificate(shown)))
+        async with self._gateway.send(client, _request(call, "")) as answer:
             return await _respond(call, answer)
 
     async def with_token(self, call: Call) -> web.StreamResponse:
-        principal = self._access.sessions.check(bearer_token(call)).principal
-        async with self._gateway.send(principal, _request(call, "/api")) as answer:
+        client = self._page(call, bearer_token(call))
+        async with self._gateway.send(client, _request(call, "/api")) as answer:
             return await _respond(call, answer)
 
     async def stream(self, call: Call) -> web.StreamResponse:
@@ -70,12 +71,21 @@ class ProxyHandlers:
         with contextlib.suppress(ConnectionError, TimeoutError):  # the page is gone
             try:
                 token, request = await _receive_request(socket)
-                principal = self._access.sessions.check(token).principal
-                async with self._gateway.send(principal, request) as answer:
+                client = self._page(call, token)
+                async with self._gateway.send(client, request) as answer:
                     await _relay(socket, answer)
             except ClusterError as error:
                 await socket.send_json({"status": status_of(error), "message": str(error)})
         return socket
+
+    def _page(self, call: Call, token: str) -> Client:
+        sessions = self._access.sessions
+        return self._client(call, "dashboard", lambda: sessions.check(token).principal)
+
+    def _client(self, call: Call, via: str, authenticate: Callable[[], Principal]) -> Client:
+        if (transport := call.request.transport) is None:
+            raise Unavailable("the client has closed the connection")
+        return Client(authenticate, via, self._connections.peer(call).address, transport.abort)
 
 
 def _request(call: Call, prefix: str) -> Request:

@@ -7,15 +7,19 @@ from typing import Self
 from aiohttp import web
 from typing_extensions import override
 
-from manager.access.control import AccessControl
+from manager.api.backend import Backend
 from manager.dashboard import browser_rules
 from manager.dashboard.connections import Connections
 from manager.dashboard.gateway import Gateway
+from manager.dashboard.host_resources import HostResources
 from manager.dashboard.login import LoginHandlers
 from manager.dashboard.pages import CONTENT_TYPES, serve_file
 from manager.dashboard.proxy import ProxyHandlers
+from manager.dashboard.request_limits import RequestLimits
+from manager.dashboard.store_limits import StoreLimits
 from manager.dashboard.upstream import Upstream
 from shoal.common.background import TaskOwner
+from shoal.common.config import HostConfig
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
 from shoal.common.engine_http.server import EngineServer
@@ -26,17 +30,22 @@ from shoal.model.errors import NotFound
 class DashboardServer(TaskOwner):
     """Serves the connections that are given to `accept`, while it is open."""
 
-    def __init__(self, access: AccessControl, socket: Path) -> None:
+    def __init__(self, backend: Backend, config: HostConfig) -> None:
         super().__init__()
-        self._access = access
+        self._access = access = backend.access
         self._connections = Connections(access.settings)
-        self._gateway = Gateway(access, Upstream(socket, access.operations.me))
+        operations, hosts = backend.operations, HostResources(backend, config)
+        # It stays when the port closes: a deployer's rollout may still be under way.
+        operations.writer.admit = StoreLimits(operations.memory, hosts).admit
+        upstream = Upstream(Path(config.run) / "docker.sock", operations.me)
+        self._gateway = Gateway(access, upstream, RequestLimits(upstream, hosts))
         self._http: asyncio.Future[web.Server] = asyncio.get_running_loop().create_future()
 
     @override
     async def __aenter__(self) -> Self:
         await super().__aenter__()
         self._start_task(self._serve_http(), "dashboard")
+        self._start_task(self._gateway.end_revoked(), "revocations")
         await self._http
         return self
 

@@ -15,6 +15,7 @@ import structlog
 
 from manager.api.agent_http import read_response_body, read_response_head
 from manager.api.backend import AgentConnection
+from shoal.common.engine_http.call import BODY_LIMIT
 from shoal.common.engine_http.connection_pool import connect_with_retries
 from shoal.common.engine_http.error_responses import error_from_status
 from shoal.common.engine_http.response_framing import ResponseHead
@@ -24,7 +25,7 @@ from shoal.model.ids import NodeID
 
 _log = structlog.get_logger(__name__)
 
-_REQUEST_LINE = re.compile(r"[A-Z]+ /(?!/)[^\x00-\x20#\x7f]* HTTP/1\.1")
+_REQUEST_LINE = re.compile(r"[A-Z]+ /(?!/)[!\x22$-~]* HTTP/1\.1")
 _HEADER_NAME = re.compile(r"[\w.-]+", re.ASCII)
 
 
@@ -36,6 +37,19 @@ class Request(msgspec.Struct, frozen=True):
     headers: tuple[tuple[str, str], ...] = ()
     body: bytes | AsyncIterator[bytes] = b""
     upgrade: str = ""
+
+    async def read(self) -> bytes:
+        """Return the whole body; a stream can be read once."""
+        if isinstance(self.body, bytes):
+            return self.body
+        data = bytearray()
+        async for chunk in self.body:
+            data += chunk
+            if len(data) > BODY_LIMIT:
+                raise InvalidArgument(
+                    f"request body too large: the limit is {BODY_LIMIT} bytes"
+                )
+        return bytes(data)
 
 
 class Answer(NamedTuple):

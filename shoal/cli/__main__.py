@@ -34,6 +34,7 @@ VERBS = (
     Verb("audit", "shoal.cli.audit.command", "show who did what, in the cluster and on hosts"),
     Verb("restart", "manager.upgrade.restart_command", "restart the daemons; managers in turn"),
     Verb("upgrade", "shoal.cli.install.upgrade", "the nodes' versions and the store's format"),
+    Verb("access", "shoal.cli.access.command", "who may in from outside: add, ls, rm"),
     Verb("host", "shoal.supervisor.command", "run this machine as a host; what systemd starts"),
     Verb(
         "doctor", "shoal.cli.doctor.command", "say what is wrong with this host, and what helps"

@@ -52,6 +52,23 @@ sigpending stack
 RLIMITS = frozenset(_RLIMIT_WORDS.split())
 """Names of resource limits, without `RLIMIT_`."""
 
+DEFAULT_CAPABILITIES = (
+    "CAP_CHOWN",
+    "CAP_DAC_OVERRIDE",
+    "CAP_FSETID",
+    "CAP_FOWNER",
+    "CAP_MKNOD",
+    "CAP_NET_RAW",
+    "CAP_SETGID",
+    "CAP_SETUID",
+    "CAP_SETFCAP",
+    "CAP_SETPCAP",
+    "CAP_NET_BIND_SERVICE",
+    "CAP_SYS_CHROOT",
+    "CAP_KILL",
+    "CAP_AUDIT_WRITE",
+)
+
 
 def capability(text: str) -> str | None:
     """Return the kernel's name of a capability, or `ALL`; None if there is no such capability.

@@ -6,24 +6,7 @@ Used for the container's process and to compile its seccomp profile.
 from collections.abc import Iterable
 
 from shoal.model.errors import InvalidArgument
-from shoal.model.linux import CAPABILITIES, capability
-
-DEFAULT = (
-    "CAP_CHOWN",
-    "CAP_DAC_OVERRIDE",
-    "CAP_FSETID",
-    "CAP_FOWNER",
-    "CAP_MKNOD",
-    "CAP_NET_RAW",
-    "CAP_SETGID",
-    "CAP_SETUID",
-    "CAP_SETFCAP",
-    "CAP_SETPCAP",
-    "CAP_NET_BIND_SERVICE",
-    "CAP_SYS_CHROOT",
-    "CAP_KILL",
-    "CAP_AUDIT_WRITE",
-)
+from shoal.model.linux import CAPABILITIES, DEFAULT_CAPABILITIES, capability
 
 
 def capabilities(
@@ -46,7 +29,7 @@ def capabilities(
     elif "ALL" in dropped:
         granted = added
     else:
-        granted = (set(DEFAULT) - dropped) | added
+        granted = (set(DEFAULT_CAPABILITIES) - dropped) | added
     return tuple(name for name in CAPABILITIES if name in granted)
 
 

@@ -26,6 +26,11 @@ def current_caller() -> Caller:
     return _current.get()
 
 
+def caller_is_limited() -> bool:
+    """Whether this task works for somebody who may not have power over hosts."""
+    return _current.get().role not in ("", "admin")
+
+
 @contextmanager
 def acting_as(caller: Caller) -> Iterator[None]:
     """Attribute what the block does, and the tasks that it starts, to this caller."""

@@ -55,7 +55,7 @@ class Router:
         route = Route(method, pattern, _with_json_check(handler) if json else handler, stream)
         key = (method, _first_segment(pattern))
         routes = self._table.setdefault(key, [])
-        routes.append((_compile(pattern), route))
+        routes.append((compile_pattern(pattern), route))
         routes.sort(key=lambda each: "{" in each[1].pattern)
 
     def find(self, method: str, path: str) -> tuple[Route, Mapping[str, str]] | None:
@@ -84,7 +84,8 @@ def _first_segment(path: str) -> str:
     return "" if "{" in first else first
 
 
-def _compile(pattern: str) -> re.Pattern[str]:
+def compile_pattern(pattern: str) -> re.Pattern[str]:
+    """Return the expression for a path pattern, with a named group for each variable."""
     regex, end = "", 0
     for match in _VARIABLE.finditer(pattern):
         regex += re.escape(pattern[end : match.start()])

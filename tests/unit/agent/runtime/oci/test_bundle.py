@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.runtime.oci.bundle import oci_config
-from agent.runtime.oci.capabilities import DEFAULT, capabilities, from_mask
+from agent.runtime.oci.capabilities import capabilities, from_mask
 from agent.runtime.oci.process_spec import ExecRequest, environment, exec_process
 from agent.runtime.oci.request import ContainerRequest, ResolvedMount, User
 from agent.runtime.oci.resources import block_devices, resources
@@ -18,7 +18,7 @@ from shoal.model.container import (
     WeightDevice,
 )
 from shoal.model.errors import InvalidArgument, Unimplemented
-from shoal.model.linux import CAPABILITIES
+from shoal.model.linux import CAPABILITIES, DEFAULT_CAPABILITIES
 
 PASSWD = "root:x:0:0::/root:/bin/sh\nweb:x:33:34::/srv:/bin/sh\n"
 GROUP = "root:x:0:\nweb:x:34:\nextra:x:44:web\n"
@@ -38,8 +38,8 @@ def request(host: HostConfig | None = None) -> ContainerRequest:
 def test_defaults() -> None:
     config = oci_config(request())
     assert config["hostname"] == "abababababab"
-    assert len(DEFAULT) == 14
-    assert set(config["process"]["capabilities"]["bounding"]) == set(DEFAULT)
+    assert len(DEFAULT_CAPABILITIES) == 14
+    assert set(config["process"]["capabilities"]["bounding"]) == set(DEFAULT_CAPABILITIES)
     kinds = {space["type"] for space in config["linux"]["namespaces"]}
     assert kinds == {"mount", "network", "uts", "pid", "ipc"}
     assert {"type": "cgroup"} in oci_config(replace(request(), cgroup_v2=True))["linux"][
@@ -171,8 +171,8 @@ def test_users() -> None:
 
 def test_namespace_and_mount_calls_need_the_capability() -> None:
     profile = default_profile()
-    plain = compile_profile(profile, DEFAULT, "x86_64")
-    admin = compile_profile(profile, (*DEFAULT, "CAP_SYS_ADMIN"), "x86_64")
+    plain = compile_profile(profile, DEFAULT_CAPABILITIES, "x86_64")
+    admin = compile_profile(profile, (*DEFAULT_CAPABILITIES, "CAP_SYS_ADMIN"), "x86_64")
     free = {
         name
         for rule in plain["syscalls"]
@@ -184,6 +184,6 @@ def test_namespace_and_mount_calls_need_the_capability() -> None:
     assert {"unshare", "setns", "mount"} <= allowed
     assert plain["architectures"] == ["SCMP_ARCH_X86_64"]
     for wider in ({"full": True}, {"allow_32_bit": True}):
-        made = compile_profile(profile, DEFAULT, "x86_64", **wider)
+        made = compile_profile(profile, DEFAULT_CAPABILITIES, "x86_64", **wider)
         assert "SCMP_ARCH_X86" in made["architectures"]
     assert all(not {"includes", "excludes"} & rule.keys() for rule in plain["syscalls"])

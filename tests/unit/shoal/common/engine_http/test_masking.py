@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from agent.api.masking import MaskedStream, masked
+from shoal.common.engine_http.masking import MaskedStream, masked
 
 KEPT = {"traefik.enable": "true", "Env": "a label called so"}
 SPEC = {
@@ -117,7 +117,7 @@ def test_a_line_leaves_as_soon_as_it_is_there() -> None:
 
 
 def test_an_object_without_end_is_not_held_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("agent.api.masking.MAX_CHARACTERS", 1000)
+    monkeypatch.setattr("shoal.common.engine_http.masking.MAX_CHARACTERS", 1000)
     stream = MaskedStream()
     with pytest.raises(ValueError, match="more than 1000"):
         stream.feed(b'{"a":"' + b"x" * 1000)

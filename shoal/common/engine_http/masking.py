@@ -1,4 +1,4 @@
-"""Removes secrets from answers of the Engine API, for the read-only socket. Pure.
+"""Removes secrets from answers of the Engine API, for the read-only socket and viewers. Pure.
 
 Masked are values of environment variables, arguments of commands, and options of drivers (a
 volume's may contain a password, a log driver's a token). Names of variables and options stay,
@@ -118,6 +118,8 @@ _RULES: Mapping[str, Callable[[Any], Any]] = {
     "env": _assignments,
     "args": _values,
     "arguments": _values,
+    "traefikarguments": _values,
+    "data": lambda value: "" if isinstance(value, str) else masked(value),  # a config's base64
     "cmd": _values,
     "command": _program,
     "entrypoint": _program,

@@ -1,0 +1,91 @@
+"""What belongs to the hosts although a spec does not show it: certain volumes and ports."""
+
+import asyncio
+import re
+from collections.abc import Container, Iterable, Iterator, Mapping
+
+import msgspec
+
+from manager.api.agent_http import get
+from manager.api.backend import Backend
+from shoal.common.config import HostConfig
+from shoal.common.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT
+from shoal.model.access.privileges import is_host_volume
+from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.objects import Node
+from shoal.model.states import NodeState
+
+_ASK_SECONDS = 15.0
+_MAX_BYTES = 16 << 20
+_PLACEHOLDERS = re.compile(r"\{\{.*\}\}", re.DOTALL)
+
+
+class _Volume(msgspec.Struct, frozen=True, rename="pascal"):
+    name: str
+    driver: str = ""
+    options: Mapping[str, str] | None = None
+
+
+class _VolumeList(msgspec.Struct, frozen=True, rename="pascal"):
+    volumes: tuple[_Volume, ...] | None
+
+
+class HostResources:
+    """Describes them in the words of `shoal.model.access.privileges`."""
+
+    def __init__(self, backend: Backend, config: HostConfig) -> None:
+        self._backend = backend
+        self._memory = backend.operations.memory
+        ports = (*MANAGER_PORTS, AGENT_PORT, VXLAN_PORT)
+        self._ports: list[int] = [getattr(config, port.setting) for port in ports]
+
+    def reserved_ports(self, published: Container[int]) -> list[str]:
+        """A service on the dashboard's port would have its origin, and so its sessions."""
+        reserved = (*self._ports, self._backend.access.settings.get().port)
+        return [f"Shoal's port {port}" for port in reserved if port in published]
+
+    async def host_volumes(self, names: Iterable[str]) -> list[str]:
+        """Find the names that stand for a directory or a device on any host."""
+        if not (wanted := list(filter(None, names))):
+            return []
+        try:
+            async with asyncio.TaskGroup() as group:
+                nodes = (node for node in self._memory.nodes() if node.state is NodeState.READY)
+                asked = [group.create_task(self._volumes_of(node)) for node in nodes]
+        except ExceptionGroup as failed:
+            raise failed.exceptions[0] from None
+        return [
+            f"the volume {one.name}, which is a host mount"
+            for one in (*self._declared(), *(each for task in asked for each in task.result()))
+            if is_host_volume(one.driver, one.options or {})
+            and any(_may_be_same(name, one.name) for name in wanted)
+        ]
+
+    def _declared(self) -> Iterator[_Volume]:
+        """Yield the volumes that services will create wherever their tasks start."""
+        for service in self._memory.services():
+            container = service.spec.task_template.container_spec
+            for mount in container.mounts if container is not None else ():
+                if driver := mount.volume_options and mount.volume_options.driver_config:
+                    yield _Volume(mount.source, driver.name, driver.options)
+
+    async def _volumes_of(self, node: Node) -> tuple[_Volume, ...]:
+        try:
+            async with asyncio.timeout(_ASK_SECONDS):
+                _, body = await get(self._backend.agents, node.id, "/volumes", limit=_MAX_BYTES)
+            return msgspec.json.decode(body, type=_VolumeList).volumes or ()
+        except (ClusterError, TimeoutError, msgspec.DecodeError) as error:
+            raise Unavailable(
+                f"host {node.hostname} does not say which of its volumes are host mounts, which"
+                " deployers may not use: try again"
+            ) from error
+
+
+def _may_be_same(one: str, other: str) -> bool:
+    """Whether two names can be equal, whatever their placeholders stand for."""
+    a, b = (_PLACEHOLDERS.split(name) if "}}" in name else [name] for name in (one, other))
+    if len(a) == len(b) == 1:
+        return one == other
+    starts = zip(a[0], b[0], strict=False)
+    ends = zip(reversed(a[-1]), reversed(b[-1]), strict=False)
+    return all(x == y for x, y in (*starts, *ends))

@@ -1,0 +1,161 @@
+"""Refuses what a deployer may not ask of a host: the `Check`s of the role table.
+
+A request goes on as it was understood here: its body is encoded again, and containers are named
+by their full ids, since a name may be another container's a moment later.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+from urllib.parse import quote
+
+import msgspec
+from msgspec.structs import replace
+from yarl import URL
+
+from manager.dashboard.host_resources import HostResources
+from manager.dashboard.upstream import Request, Upstream
+from shoal.common.engine_http import body, versions
+from shoal.model.access import privileges
+from shoal.model.access.privileges import refuse
+from shoal.model.access.roles import Check
+from shoal.model.container import ContainerCreate, EndpointSettings, EngineJSON, HostConfig
+from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.numbers import parse_integer
+from shoal.model.spec.network import NetworkSpec
+
+_SHARED = "container:"
+_SHARED_MODES = ("network_mode", "pid_mode", "ipc_mode")
+_MAX_DEPTH = 4
+
+
+class _Exec(EngineJSON, frozen=True, kw_only=True):
+    privileged: bool = False
+
+
+class _Volume(EngineJSON, frozen=True, kw_only=True):
+    driver_opts: Mapping[str, str] = {}
+
+
+class _Connection(EngineJSON, frozen=True, kw_only=True):
+    container: str = ""
+    endpoint_config: EndpointSettings | None = None
+    force: bool = False
+
+
+class RequestLimits:
+    """Asks the API about containers, so the limits hold on hosts of any version."""
+
+    def __init__(self, upstream: Upstream, hosts: HostResources) -> None:
+        self._upstream = upstream
+        self._hosts = hosts
+
+    async def checked(self, check: Check, request: Request, name: str) -> Request:
+        """Return the request to send. `name` is the container or the exec in its path."""
+        match check:
+            case Check.CONTAINER:
+                return _with_id(request, await self._container_id(name))
+            case Check.EXEC:
+                return _with_id(request, await self._exec_id(name))
+            case Check.COMMITTED_CONTAINER:
+                url = URL(request.target, encoded=True)
+                found = await self._container_id(url.query.get("container", ""))
+                return replace(request, target=url.update_query(container=found).raw_path_qs)
+            case Check.NEW_EXEC:
+                data = await request.read()
+                refuse(
+                    "the exec asks for", ["privileges"] * body.decode(data, _Exec).privileged
+                )
+                return _with_id(replace(request, body=data), await self._container_id(name))
+            case Check.NEW_VOLUME:
+                data = await request.read()
+                options = body.decode(data, _Volume).driver_opts
+                refuse("the volume asks for", (f"the driver option {one}" for one in options))
+            case Check.NEW_NETWORK:
+                data = await request.read()
+                network = body.decode(data, NetworkSpec)
+                refuse(f"network {network.name} asks for", privileges.of_network(network))
+            case Check.CONNECTED_CONTAINER:
+                asked = body.decode(await request.read(), _Connection)
+                found = await self._container_id(asked.container)
+                data = msgspec.json.encode(replace(asked, container=found))
+            case Check.NEW_CONTAINER:
+                new = body.decode(await request.read(), ContainerCreate)
+                data = msgspec.json.encode(await self._new_container(new))
+        return replace(request, body=data)
+
+    async def _new_container(self, new: ContainerCreate) -> ContainerCreate:
+        host = new.host_config
+        volumes = [bind.partition(":")[0] for bind in host.binds or ()]
+        volumes += [mount.source for mount in host.mounts if mount.type == "volume"]
+        found = [*privileges.of_host_config(host), *privileges.of_labels(new.labels)]
+        found += [
+            port for each in _published(host) for port in self._hosts.reserved_ports(each)
+        ]
+        refuse("the container asks for", found or await self._hosts.host_volumes(volumes))
+        try:
+            sources = []
+            for text in host.volumes_from or ():
+                name, colon, mode = text.partition(":")
+                sources.append(await self._container_id(name) + colon + mode)
+            host = await self._with_shared_ids(host, 0)
+        except NotFound as error:  # clients take a 404 for a missing image
+            raise InvalidArgument(str(error), field="HostConfig") from error
+        return replace(new, host_config=replace(host, volumes_from=tuple(sources) or None))
+
+    async def _with_shared_ids(self, host: HostConfig, depth: int) -> HostConfig:
+        for field in _SHARED_MODES:
+            if (mode := getattr(host, field)).startswith(_SHARED):
+                found = await self._container_id(mode.removeprefix(_SHARED), depth + 1)
+                host = replace(host, **{field: _SHARED + found})
+        return host
+
+    async def _container_id(self, name: str, depth: int = 0) -> str:
+        """Return the id of a container that has no privileges, nor shares those of another."""
+        shown = await self._upstream.get(f"/containers/{quote(name, safe='')}/json")
+        host, mounts = _host_config(shown), shown["Mounts"]
+        found = [
+            *privileges.of_host_config(host),
+            *privileges.of_labels(shown["Config"]["Labels"]),
+        ]
+        found += [f"the host mount {one['Source']}" for one in mounts if one["Type"] == "bind"]
+        if depth > _MAX_DEPTH:
+            found.append("namespaces shared through too many containers")
+        volumes = [one["Name"] for one in mounts if one["Type"] == "volume"]
+        subject = f"container {shown['Name'].lstrip('/')} has"
+        refuse(subject, found or await self._hosts.host_volumes(volumes))
+        try:
+            await self._with_shared_ids(host, depth)
+        except NotFound:
+            if shown["State"]["Running"]:
+                refuse(subject, ["a namespace of a container that is gone"])
+        return str(shown["Id"])
+
+    async def _exec_id(self, name: str) -> str:
+        shown = await self._upstream.get(f"/exec/{quote(name, safe='')}/json")
+        refuse("the exec has", ["privileges"] * shown["ProcessConfig"]["privileged"])
+        await self._container_id(shown["ContainerID"])
+        return str(shown["ID"])
+
+
+def _host_config(inspected: Any) -> HostConfig:
+    """Return a container's settings without the defaults that the engine has filled in."""
+    host = body.convert(inspected["HostConfig"], HostConfig)
+    if host.masked_paths and host.readonly_paths:
+        host = replace(host, masked_paths=None, readonly_paths=None)
+    return replace(host, cgroupns_mode="")  # the host's is the default with cgroups v1
+
+
+def _published(host: HostConfig) -> Iterator[range]:
+    for bindings in host.port_bindings.values():
+        for binding in bindings:
+            ends = [parse_integer(each.strip()) or 0 for each in binding.host_port.split("-")]
+            yield range(ends[0], ends[-1] + 1)
+
+
+def _with_id(request: Request, identity: str) -> Request:
+    """Replace the second segment of the path."""
+    path, mark, query = request.target.partition("?")
+    version, rest = versions.split_path(path)
+    _, kind, _, *tail = rest.split("/")
+    path = "/".join(("", f"v{versions.text_of(version)}", kind, identity, *tail))
+    return replace(request, target=path + mark + query)

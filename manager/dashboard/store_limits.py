@@ -1,0 +1,83 @@
+"""Refuses what a deployer may not write into the store.
+
+It judges the changes, not the request, so it holds for every route that leads to them: updates,
+rollbacks, stacks, apps.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from manager.apps.images import image_registry
+from manager.dashboard.host_resources import HostResources
+from manager.view import View
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.access import privileges
+from shoal.model.access.privileges import refuse
+from shoal.model.changes import Change, Delete
+from shoal.model.defaults import endpoint_of, host_ports, secret_and_config_ids
+from shoal.model.objects import Config, Network, Secret, Service
+from shoal.model.spec.task import ContainerSpec
+
+
+class StoreLimits:
+    """The admission check of `StoreWriter`."""
+
+    def __init__(self, view: View, hosts: HostResources) -> None:
+        self._view = view
+        self._hosts = hosts
+
+    async def admit(self, changes: Sequence[Change]) -> None:
+        if not caller_is_limited():
+            return
+        for change in changes:
+            match change.object:
+                case Service() as service:
+                    await self._check_service(service, stays=not isinstance(change, Delete))
+                case Network() as network:
+                    refuse(f"network {network.name} has", privileges.of_network(network.spec))
+                case Secret() as secret:
+                    refuse("this changes", [f"the secret {secret.name}"])
+                case Config() as config:
+                    await self._check_config(config)
+                case _:
+                    continue
+
+    async def _check_service(self, service: Service, *, stays: bool) -> None:
+        before, name = self._view.service(service.id), service.spec.name
+        if before is not None:
+            refuse(f"service {name} has", await self._privileges(before))
+        if stays:
+            found = (*await self._privileges(service), *_secrets_moved(before, service))
+            refuse(f"service {name} asks for", found)
+
+    async def _check_config(self, config: Config) -> None:
+        """A config may be the script that a privileged service runs."""
+        for service in list(self._view.services()):
+            if config.id in secret_and_config_ids(service.spec.task_template):
+                subject = f"config {config.name} is for service {service.spec.name}, which has"
+                refuse(subject, await self._privileges(service))
+
+    async def _privileges(self, service: Service) -> list[str]:
+        spec = service.spec
+        ports = [one.published_port for one in (*endpoint_of(spec).ports, *host_ports(spec))]
+        volumes = [one.source for one in _container(service).mounts if one.type == "volume"]
+        found = [*privileges.of_service(spec), *self._hosts.reserved_ports(ports)]
+        return found or await self._hosts.host_volumes(volumes)
+
+
+def _container(service: Service | None) -> ContainerSpec:
+    return (service and service.spec.task_template.container_spec) or ContainerSpec()
+
+
+def _secrets_moved(before: Service | None, after: Service) -> Iterator[str]:
+    """Removing a secret counts too: the deployer's own rollback could not bring it back."""
+    old, new = (
+        {each.secret_id: each.secret_name for each in _container(one).secrets}
+        for one in (before, after)
+    )
+    yield from (f"the secret {name}" for key, name in new.items() if key not in old)
+    yield from (f"the removal of the secret {old[key]}" for key in old if key not in new)
+    keeps_login = (
+        before and before.registry_auth and before.registry_auth == after.registry_auth
+    )
+    if before and keeps_login and image_registry(before.spec) != image_registry(after.spec):
+        yield "its stored login at another registry (send your own with --with-registry-auth)"

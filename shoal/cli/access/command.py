@@ -1,0 +1,168 @@
+"""`shoal access add|update|ls|rm|ca`: the people who may use a cluster from outside."""
+
+import argparse
+import os
+import shlex
+import sys
+from pathlib import Path
+from tempfile import TemporaryFile
+
+import msgspec
+from yarl import URL
+
+from shoal.cli.access import oidc
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.secret_input import read_secret
+from shoal.cli.tables import print_table
+from shoal.common.certificates import new_csr_pem, new_key_pem
+from shoal.model.access import api
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the sub-commands."""
+    add_connection_arguments(parser)
+    parser.set_defaults(secret_kind="")
+    commands = parser.add_subparsers(metavar="COMMAND", required=True)
+    add = commands.add_parser("add", help="add a user, with a certificate or a password")
+    update = commands.add_parser("update", help="give a new role, password or certificate")
+    for command in (add, update):
+        _add_user_arguments(command)
+    listing = commands.add_parser("ls", help="list the users")
+    listing.add_argument("--json", action="store_true", help="print JSON")
+    remove = commands.add_parser("rm", help="remove users, and end their sessions at once")
+    remove.add_argument("names", metavar="NAME", nargs="+")
+    root = commands.add_parser("ca", help="print the CA that signs the dashboard's certificate")
+    provider = commands.add_parser("oidc", help="log in to the dashboard with OpenID Connect")
+    oidc.add_arguments(provider)
+    actions = {add: _add, update: _update, listing: _list, remove: _remove, root: _print_ca}
+    for command, action in (*actions.items(), (provider, oidc.configure)):
+        add_connection_arguments(command)
+        command.set_defaults(action=action)
+
+
+def _add_user_arguments(parser: argparse.ArgumentParser) -> None:
+    add, roles = parser.add_argument, [role.value for role in api.Role]
+    add("name", metavar="NAME")
+    add("--role", type=str.lower, choices=roles, help="a new user is a viewer by default")
+    add(
+        "--password",
+        "--password-stdin",
+        dest="secret_kind",
+        action="store_const",
+        const="password",
+        help="ask for a password for the dashboard, or read it from the standard input",
+    )
+    add("--certificate", action="store_true", help="make one; `add` does without --password")
+    add("--days", type=int, help=f"how long the certificate lasts ({api.CERTIFICATE_DAYS})")
+    add("--dir", type=Path, help="where its files go (~/.shoal/access/HOST/NAME)")
+    add("--address", metavar="HOST", default="", help="a manager's name from outside")
+
+
+def run(arguments: argparse.Namespace) -> int:
+    """Ask for a secret before the event loop takes Ctrl-C over, then run the sub-command."""
+    kind = arguments.secret_kind
+    arguments.secret = read_secret(kind, confirm=kind == "password") if kind else ""
+    return run_with_client(arguments, arguments.action)
+
+
+async def _add(client: Client, arguments: argparse.Namespace) -> int:
+    arguments.certificate |= not arguments.secret
+    return await _save(client, api.USERS_PATH, arguments)
+
+
+async def _update(client: Client, arguments: argparse.Namespace) -> int:
+    if not (arguments.role or arguments.secret or _wants_certificate(arguments)):
+        raise InvalidArgument("nothing to change: give --role, --password or --certificate")
+    return await _save(client, f"{api.USERS_PATH}/{arguments.name}", arguments)
+
+
+def _wants_certificate(arguments: argparse.Namespace) -> bool:
+    return bool(arguments.certificate or arguments.dir or arguments.days is not None)
+
+
+async def _save(client: Client, path: str, arguments: argparse.Namespace) -> int:
+    """Print only the `docker` command to the standard output, so that a shell can run it."""
+    key = new_key_pem() if _wants_certificate(arguments) else b""
+    directory = (arguments.dir or Path.home() / ".shoal/access").absolute()
+    if key:
+        _prepare(directory)  # before the old certificate is replaced
+    request = api.UserRequest(
+        name=arguments.name,
+        role=arguments.role,
+        password=arguments.secret,
+        csr=new_csr_pem(key).decode() if key else "",
+        days=api.CERTIFICATE_DAYS if arguments.days is None else arguments.days,
+        address=arguments.address,
+    )
+    user = await client.call("POST", path, api.AddedUser, body=request)
+    print(f"{user.name} has the role {user.role}.", file=sys.stderr)
+    if key:
+        host = arguments.address or user.addresses[0]
+        directory = directory if arguments.dir else directory / host / user.name
+        _prepare(directory)
+        files = {"ca": user.ca.encode(), "cert": user.certificate.encode(), "key": key}
+        fields = [f"host={URL.build(scheme='tcp', host=host, port=user.port)}"]
+        fields += [f"{n}={_write(directory / f'{n}.pem', data)}" for n, data in files.items()]
+        print(f"Give them the files in {directory}, and this command:", file=sys.stderr)
+        context = f"shoal-{user.name.replace('@', '-')}"
+        print(f"docker context create {context} --docker {shlex.quote(','.join(fields))}")
+    return 0
+
+
+def _prepare(directory: Path) -> None:
+    if set(str(directory)) & set(',"'):
+        raise InvalidArgument(f'docker cannot name {directory}: give a --dir without , and "')
+    try:
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        TemporaryFile(dir=directory).close()
+    except OSError as error:
+        raise InvalidArgument(f"cannot write to {directory}: {error.strerror}") from error
+
+
+def _write(file: Path, content: bytes) -> Path:
+    try:
+        file.unlink(missing_ok=True)
+        with open(file, "xb", opener=lambda path, flags: os.open(path, flags, 0o600)) as out:
+            out.write(content)
+    except OSError as error:
+        raise FailedPrecondition(
+            f"cannot write {file}: {error.strerror}; `shoal access update NAME --certificate`"
+            " makes another certificate"
+        ) from error
+    return file
+
+
+async def _list(client: Client, arguments: argparse.Namespace) -> int:
+    users = (await client.get(api.ACCESS_PATH, api.AccessStatus)).users
+    if arguments.json:
+        print(msgspec.json.encode(users).decode())
+        return 0
+    rows = [
+        (
+            user.name,
+            user.role.value,
+            "yes" if user.has_password else "no",
+            f"until {user.certificate_expires:%Y-%m-%d}" if user.certificate_expires else "no",
+        )
+        for user in users
+    ]
+    print_table(("NAME", "ROLE", "PASSWORD", "CERTIFICATE"), rows)
+    return 0
+
+
+async def _remove(client: Client, arguments: argparse.Namespace) -> int:
+    for name in arguments.names:
+        await client.send("DELETE", f"{api.USERS_PATH}/{name}")
+        print(name)
+    return 0
+
+
+async def _print_ca(client: Client, _: argparse.Namespace) -> int:
+    if not (root := (await client.get(api.ACCESS_PATH, api.AccessStatus)).ca):
+        raise FailedPrecondition(
+            "there is no CA before `shoal dashboard` or `shoal access add`"
+        )
+    print(root, end="")
+    return 0

@@ -1,0 +1,62 @@
+"""`shoal access oidc`: shows, sets or removes the OpenID Connect provider."""
+
+import argparse
+
+from yarl import URL
+
+from shoal.cli.client.api import Client
+from shoal.cli.ingress.certificates import read_pem_files
+from shoal.model.access import api
+from shoal.model.errors import InvalidArgument
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add a flag for each field of `OidcSpec`."""
+    parser.description = "Flags replace the whole configuration; without any it is shown."
+    add = parser.add_argument
+    add("switch", nargs="?", choices=("off",), help="remove the provider, and end its sessions")
+    add("--issuer", metavar="URL", type=str.strip)
+    add("--client-id", metavar="ID", type=str.strip)
+    add(
+        "--client-secret",
+        dest="secret_kind",
+        action="store_const",
+        const="client secret",
+        help="ask for it, or read it from the standard input; not for a public client",
+    )
+    for role in api.Role:
+        text = "a group, a verified mail address, or '*'; may be repeated"
+        add(f"--{role}", dest=f"{role}s", metavar="WHO", action="append", help=text)
+    add("--groups-claim", metavar="NAME", help="the claim that lists groups (groups)")
+    add("--scope", dest="scopes", action="append", help="instead of profile, email and groups")
+    add("--ca", metavar="FILE", help="trust this CA for the provider")
+
+
+async def configure(client: Client, arguments: argparse.Namespace) -> int:
+    """Carry the flags out, then show the configuration."""
+    flags = vars(arguments) | {"client_secret": arguments.secret}
+    given = {name: flags[name] for name in api.OidcSpec.__struct_fields__ if flags[name]}
+    if arguments.switch and given:
+        raise InvalidArgument("`shoal access oidc off` takes no settings")
+    if arguments.switch:
+        await client.send("DELETE", api.OIDC_PATH)
+    elif given:
+        if not (arguments.issuer and arguments.client_id):
+            raise InvalidArgument("give the whole configuration, with --issuer and --client-id")
+        given["ca"] = read_pem_files([arguments.ca]) if arguments.ca else ""
+        await client.send("POST", api.OIDC_PATH, body=api.OidcSpec(**given))
+    _print(await client.get(api.ACCESS_PATH, api.AccessStatus))
+    return 0
+
+
+def _print(status: api.AccessStatus) -> None:
+    if (spec := status.oidc) is None:
+        print("OIDC is off.")
+        return
+    print(f"People log in at {spec.issuer}, for the client {spec.client_id}.")
+    for role in api.Role:
+        print(f"  {role}: {', '.join(getattr(spec, f'{role}s')) or 'nobody'}")
+    print("The provider must allow a redirect URI for each address that people use, such as")
+    for host in status.addresses:
+        origin = URL.build(scheme="https", host=host, port=status.port)
+        print(f"  {origin}{api.OIDC_CALLBACK_PATH}")

@@ -1,0 +1,23 @@
+"""Reads passwords, which must not be arguments: other users could see those."""
+
+import getpass
+import sys
+
+from shoal.model.errors import InvalidArgument
+from shoal.model.text_encoding import decode_text
+
+
+def read_secret(what: str, *, confirm: bool = False) -> str:
+    """Ask at the terminal, or else read the standard input."""
+    if not sys.stdin.isatty():
+        secret = decode_text(sys.stdin.buffer.read(1 << 16), f"the {what}").rstrip("\r\n")
+    else:
+        try:
+            secret = getpass.getpass(f"{what.capitalize()}: ")
+            if confirm and secret and getpass.getpass("Again: ") != secret:
+                raise InvalidArgument(f"the two {what}s differ")
+        except (EOFError, KeyboardInterrupt):
+            secret = ""
+    if len(secret.splitlines()) != 1:
+        raise InvalidArgument(f"give the {what} as one line, typed or on the standard input")
+    return secret
