@@ -18,6 +18,7 @@ from weakref import WeakKeyDictionary
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import CALLER, forwarded_caller
 from shoal.model.audit import Caller, CallerKind
+from shoal.model.errors import Unavailable
 
 _CREDENTIALS = struct.Struct("iII")
 _CONTAINER_ID = re.compile(rb"[0-9a-f]{64}")
@@ -56,6 +57,9 @@ class SocketPeers:
             return self.on_tcp[address]
         if CALLER in call.request.headers and self._is_manager(pid):
             return await forwarded_caller(call)
+        if (await forwarded_caller(call)).is_limited:
+            # Its manager has died meanwhile; the request must not pass for one of root's.
+            raise Unavailable("the manager that sent this request is gone; try again")
         if transport not in self._peers:
             kind, name = await self._name(pid, uid)
             self._peers[transport] = Caller(

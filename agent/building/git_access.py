@@ -13,6 +13,7 @@ from agent.building.http_sources import is_url
 from agent.building.source_credentials import git_authorization
 from agent.building.ssh_socket import serve_ssh_socket
 from agent.tree_removal import temporary_directory
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.errors import InvalidArgument, NotFound
 
 _AGENT = "default"
@@ -31,7 +32,7 @@ async def git_environment(
     """Yield the variables for a repository and its submodules.
 
     Without a client, as in the classic protocol, ssh is used as the host has set it up, but
-    only if the user has given an address for it.
+    only if the user has given an address for it and is no deployer.
 
     Raises:
         InvalidArgument: the address needs an SSH agent, and the client forwards none.
@@ -50,7 +51,7 @@ async def git_environment(
             variables["SSH_AUTH_SOCK"] = f"/proc/{os.getpid()}/fd/{descriptor}/{_AGENT}"
             variables["GIT_SSH_COMMAND"] = _SSH
             uses_ssh = True
-        elif client is not None and uses_ssh:
+        elif uses_ssh and (client is not None or caller_is_limited()):
             raise InvalidArgument(
                 f"{address} cannot be fetched: the builder has no SSH keys; use --ssh {_AGENT}"
             )

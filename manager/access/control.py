@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import socket
 
 from msgspec.structs import replace
 
@@ -10,12 +11,26 @@ from manager.access.settings import Settings, fingerprint
 from manager.access.users import Users
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
-from shoal.model.access.api import AccessStatus, DashboardRequest, Invitation, Role
+from shoal.common.ports import is_free, port_owner
+from shoal.model.access.api import AccessStatus, AddedUser, DashboardRequest, Invitation, Role
 from shoal.model.access.records import SETTINGS_NAME, OidcProvider
 from shoal.model.audit import Caller
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _LISTEN_SECONDS = 10.0
+
+
+def describe_taken(port: int) -> str:
+    """Name the process that has the port. Slow: it looks through all processes."""
+    return (
+        f"port {port}/tcp is taken by {port_owner(port)}: end that, or choose another with"
+        " `shoal dashboard --port`"
+    )
+
+
+def _check_free(port: int) -> None:
+    if not is_free(port, socket.SOCK_STREAM):
+        raise InvalidArgument(describe_taken(port), field="port")
 
 
 class ListenerState:
@@ -71,10 +86,21 @@ class AccessControl:
             oidc=None if provider is None else provider.spec,
         )
 
+    async def with_port_open(self, added: AddedUser) -> AddedUser:
+        """Wait until a new certificate can be used, or add why it cannot."""
+        try:
+            if added.certificate:
+                await self.listener.wait_for(added.port)
+        except Unavailable as error:
+            return replace(added, warning=str(error))
+        return added
+
     async def invite(self, request: DashboardRequest, caller: Caller) -> Invitation:
         """Switch the dashboard on, and return a code once this manager serves it."""
         if request.port is not None and not 0 < request.port < 65536:
             raise InvalidArgument(f"{request.port} is not a port from 1 to 65535", field="port")
+        if request.port and request.port != self.settings.get().port:
+            await asyncio.to_thread(_check_free, request.port)  # or the way back is lost
         invited = self._invited(request.user, caller)
         await self.settings.change(
             lambda old: replace(old, dashboard=True, port=request.port or old.port),

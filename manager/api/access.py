@@ -37,11 +37,13 @@ class AccessHandlers:
         return call.json(self._access.status())
 
     async def add_user(self, call: Call) -> web.StreamResponse:
-        return call.json(await self._access.users.add(await call.body(api.UserRequest)), 201)
+        added = await self._access.users.add(await call.body(api.UserRequest))
+        return call.json(await self._access.with_port_open(added), 201)
 
     async def update_user(self, call: Call) -> web.StreamResponse:
         request = await call.body(api.UserRequest)
-        return call.json(await self._access.users.update(call.parts["name"], request))
+        changed = await self._access.users.update(call.parts["name"], request)
+        return call.json(await self._access.with_port_open(changed))
 
     async def remove_user(self, call: Call) -> web.StreamResponse:
         await self._access.users.remove(call.parts["name"])

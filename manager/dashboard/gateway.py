@@ -12,6 +12,7 @@ from yarl import URL
 
 from manager.access.control import AccessControl
 from manager.access.sessions import Principal
+from manager.api.backend import LOCAL_READ
 from manager.dashboard.request_limits import RequestLimits
 from manager.dashboard.upstream import Answer, Request, Upstream
 from shoal.common.engine_http import body, versions
@@ -86,6 +87,8 @@ class Gateway:
             request = replace(request, body=await request.read())
         headers = [one for one in request.headers if one[0].lower() not in _NEVER_PASSED]
         headers.append((CALLER, encode_caller(principal.caller(client.via, client.address))))
+        if client.via == "dashboard" and request.method == "GET":
+            headers.append((LOCAL_READ, "local"))  # the page says when that may be stale
         self._under_way.append((client, role))
         try:
             async with self._upstream.send(replace(request, headers=tuple(headers))) as answer:

@@ -9,10 +9,9 @@ import errno
 
 import structlog
 
-from manager.access.control import AccessControl
+from manager.access.control import AccessControl, describe_taken
 from manager.api.backend import Backend
 from shoal.common.config import HostConfig
-from shoal.common.ports import port_owner
 from shoal.model.access.records import AccessSettings, User
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Node
@@ -77,7 +76,4 @@ async def _keep_certificate_current(access: AccessControl, port: int) -> None:
 def _describe(error: OSError, port: int) -> str:
     if error.errno != errno.EADDRINUSE:
         return f"port {port}/tcp cannot be opened: {error.strerror}"
-    return (
-        f"port {port}/tcp is taken by {port_owner(port)}: end that, or choose another with"
-        " `shoal dashboard --port`"
-    )
+    return describe_taken(port)

@@ -51,6 +51,7 @@ class RequestLimits:
 
     async def checked(self, check: Check, request: Request, name: str) -> Request:
         """Return the request to send. `name` is the container or the exec in its path."""
+        data = b""
         match check:
             case Check.CONTAINER:
                 return _with_id(request, await self._container_id(name))

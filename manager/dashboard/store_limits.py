@@ -6,14 +6,13 @@ rollbacks, stacks, apps.
 
 from collections.abc import Iterator, Sequence
 
-from manager.apps.images import image_registry
 from manager.dashboard.host_resources import HostResources
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.access import privileges
 from shoal.model.access.privileges import refuse
 from shoal.model.changes import Change, Delete
-from shoal.model.defaults import endpoint_of, host_ports, secret_and_config_ids
+from shoal.model.defaults import endpoint_of, host_ports, image_registry, secret_and_config_ids
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.spec.task import ContainerSpec
 

@@ -47,6 +47,10 @@ class Caller(SwarmJSON, frozen=True, kw_only=True):
     origin: str = ""
     role: str = ""
 
+    @property
+    def is_limited(self) -> bool:
+        return self.role not in ("", "admin")
+
     @override
     def __str__(self) -> str:
         match self.kind:

@@ -98,6 +98,8 @@ async def _save(client: Client, path: str, arguments: argparse.Namespace) -> int
     )
     user = await client.call("POST", path, api.AddedUser, body=request)
     print(f"{user.name} has the role {user.role}.", file=sys.stderr)
+    if user.warning:
+        print(f"shoal: warning: {user.warning}", file=sys.stderr)
     if key:
         host = arguments.address or user.addresses[0]
         directory = directory if arguments.dir else directory / host / user.name

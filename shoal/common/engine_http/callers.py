@@ -28,7 +28,7 @@ def current_caller() -> Caller:
 
 def caller_is_limited() -> bool:
     """Whether this task works for somebody who may not have power over hosts."""
-    return _current.get().role not in ("", "admin")
+    return _current.get().is_limited
 
 
 @contextmanager

@@ -65,6 +65,7 @@ class AddedUser(Struct, frozen=True, kw_only=True):
     ca: str
     addresses: tuple[str, ...]
     port: int
+    warning: str = ""
 
 
 class UserStatus(Struct, frozen=True, kw_only=True, rename="camel"):

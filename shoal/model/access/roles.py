@@ -140,7 +140,8 @@ TABLE = (
     *_rows(ADMIN, "DELETE", _V1 + "/ingress/certificates/{name}"),
     *_rows(DEPLOYER, "POST", _V1 + "/ingress/certificates/{name}/retry"),
     # Problems, and what helps
-    *_rows(VIEWER, "GET", _V1 + "/problems|state", _V1 + "/nodes/{id}/forecast"),
+    *_rows(VIEWER, "GET", _V1 + "/problems|state", unmasked_for=VIEWER),
+    *_rows(VIEWER, "GET", _V1 + "/nodes/{id}/forecast", "/shoal/usage"),
     *_rows(VIEWER, "GET", _V1 + "/inventory/{kind}"),
     *_rows(DEPLOYER, "POST", _V1 + "/services/{id}/pause|resume|rollback|restart|change"),
     *_rows(DEPLOYER, "GET", _V1 + "/services/{id}/source", _V1 + "/apps/{app}/source"),
@@ -154,6 +155,9 @@ TABLE = (
     # The audit log and alerts
     *_rows(VIEWER, "GET", _V1 + "/timeline|alerts"),
     *_rows(ADMIN, "GET", _V1 + "/audit", _V1 + "/host/audit"),
+    # Upgrades
+    *_rows(VIEWER, "GET", "/shoal/release", _V1 + "/upgrade"),
+    *_rows(ADMIN, "POST", _V1 + "/upgrade/finish"),
     # Access
     *_rows(ADMIN, "GET", _V1 + "/access"),
     *_rows(ADMIN, "POST", _V1 + "/access/users", _V1 + "/dashboard/tunnel"),

@@ -8,6 +8,8 @@ export interface Session {
   token: string;
   name: string;
   role: Role;
+  expires: string;
+  hasPassword: boolean;
 }
 
 const KEY = "shoal.session";
@@ -27,10 +29,32 @@ export function endSession(): void {
   session.set(null);
 }
 
-export async function signOut(): Promise<void> {
-  const headers = { Authorization: `Bearer ${session.value?.token}` };
-  await fetch("/auth/logout", { method: "POST", headers }).finally(endSession);
+/** Calls a route below `/auth/`: with a body by POST. */
+export async function auth<T>(route: string, body?: object): Promise<T> {
+  const response = await fetch(`/auth/${route}`, {
+    method: body ? "POST" : "GET",
+    headers: { "Content-Type": "application/json", Authorization: `Bearer ${session.value?.token}` },
+    body: JSON.stringify(body),
+  }).catch(() => {
+    throw new Error(`The manager at ${location.host} does not answer.`);
+  });
+  const answer = JSON.parse((await response.text()) || "{}");
+  if (!response.ok) throw new Error(answer.message);
+  return answer;
 }
+
+/** The browser forgets the token even if the manager cannot end the session. */
+export function signOut(): Promise<void> {
+  return auth("logout", {}).then(endSession, endSession);
+}
+
+// An admin may have changed the role since the last visit. The live stream reports failures.
+const known = session.value;
+if (known)
+  auth<Omit<Session, "token">>("session").then(
+    (now) => session.value === known && beginSession({ ...known, ...now }),
+    console.debug,
+  );
 
 /** Whether the user has at least this role. */
 export function may(role: Role): boolean {

@@ -48,7 +48,7 @@ export const MENU: Record<string, View[]> = {
     resource("Secrets", "secret"),
     resource("Configs", "file"),
   ],
-  Settings: [],
+  Settings: [view("users", "Users", "user", () => import("./users/Users"))],
 };
 
 export const VIEWS: View[] = [

@@ -1,26 +1,56 @@
-import { useLayoutEffect, useState } from "preact/hooks";
-import { beginSession } from "@/api/session";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
+import { auth, beginSession, type Session, session } from "@/api/session";
 import { messageOf } from "@/format";
-import { redirect, useQuery } from "@/router";
-import { Card, Copy, Icon, Notice } from "@/ui";
+import { place, redirect } from "@/router";
+import { useStore } from "@/store";
+import { Card, Copy, Field, Icon, Notice } from "@/ui";
 import "./login.css";
 
-async function signIn(proof: { code: string }): Promise<void> {
-  const headers = { "Content-Type": "application/json" };
-  const response = await fetch("/auth/login", { method: "POST", headers, body: JSON.stringify(proof) });
-  const answer = await response.json();
-  if (!response.ok) throw new Error(answer.message);
-  beginSession(answer);
-  redirect("#/");
+interface Methods {
+  oidc?: boolean;
+  certificate?: boolean;
+}
+
+// What this tab needs when it is back from the provider.
+const PENDING = "shoal.oidc";
+
+/** The view that the user came for. */
+const wanted = () => (place.value.parts[0] === "login" ? "#/" : location.hash || "#/");
+
+async function signIn(proof: object, next = wanted()): Promise<void> {
+  beginSession(await auth<Session>("login", proof));
+  redirect(next);
+}
+
+async function goToProvider(): Promise<void> {
+  const { url, ticket } = await auth<{ url: string; ticket: string }>("oidc", {});
+  sessionStorage.setItem(PENDING, JSON.stringify({ ticket, next: wanted() }));
+  location.assign(url);
+}
+
+/** Signs in with the code in the address: that of `shoal dashboard`, or the provider's. */
+async function redeem(query: URLSearchParams): Promise<void> {
+  const { code, state, error } = Object.fromEntries(query);
+  if (state === undefined) return signIn({ code });
+  const pending = JSON.parse(sessionStorage.getItem(PENDING) ?? "null");
+  sessionStorage.removeItem(PENDING);
+  if (!pending) throw new Error("This sign-in did not begin in this tab. Try again.");
+  if (error) throw new Error(`The provider has refused: ${error}`);
+  return signIn({ code, state, ticket: pending.ticket }, pending.next);
 }
 
 export default function Login() {
-  const [code] = useQuery("code");
+  const { parts, query } = useStore(place);
   const [error, setError] = useState("");
+  const redeems = parts[0] === "login" && query.has("code");
   useLayoutEffect(() => {
-    if (code) signIn({ code }).catch((failure) => setError(messageOf(failure)));
-  }, [code]);
-  if (code && !error) return <p class="splash">Shoal</p>;
+    if (!redeems) return;
+    redeem(query).catch((failure) => {
+      setError(messageOf(failure));
+      redirect("#/login");
+    });
+  }, [redeems && query.get("code")]);
+  if (redeems) return <p class="splash">Shoal</p>;
   return (
     <main class="login column">
       <h1 class="brand">
@@ -29,9 +59,55 @@ export default function Login() {
       </h1>
       <Card title="Sign in">
         {error && <Notice tone="bad">{error}</Notice>}
-        <p class="muted">This command prints an address that signs you in:</p>
-        <Copy text="shoal dashboard" />
+        {session.value && <a href="#/">Go on as {session.value.name}</a>}
+        <Ways onError={setError} />
       </Card>
+      <p class="muted">No account? On a manager, this prints an address that signs you in:</p>
+      <Copy text="shoal dashboard" />
     </main>
+  );
+}
+
+function Ways({ onError }: { onError: (message: string) => void }) {
+  const [methods, setMethods] = useState<Methods>({});
+  const [busy, setBusy] = useState(false);
+  const show = (failure: unknown) => onError(messageOf(failure));
+  useEffect(() => {
+    document.title = "Sign in · Shoal";
+    auth<Methods>("methods").then(setMethods, show);
+  }, []);
+  const attempt = async (way: () => Promise<void>) => {
+    if (busy) return;
+    onError("");
+    setBusy(true);
+    await way().catch(show);
+    setBusy(false);
+  };
+  const submit = (event: Event) => {
+    event.preventDefault();
+    attempt(() => signIn(Object.fromEntries(new FormData(event.target as HTMLFormElement))));
+  };
+  return (
+    <form class="column" onSubmit={submit}>
+      <Field label="Name">
+        <input name="name" autocomplete="username" autocapitalize="none" autofocus required />
+      </Field>
+      <Field label="Password">
+        <input name="password" type="password" autocomplete="current-password" required />
+      </Field>
+      <button type="submit" class="primary" aria-busy={busy}>
+        Sign in
+      </button>
+      {methods.oidc && (
+        <button type="button" onClick={() => attempt(goToProvider)}>
+          Use single sign-on
+        </button>
+      )}
+      {methods.certificate && (
+        <button type="button" onClick={() => attempt(() => signIn({ certificate: true }))}>
+          Use my certificate
+        </button>
+      )}
+    </form>
   );
 }

@@ -1,0 +1,32 @@
+// Generated from shoal/model/access.api.py by `make dashboard`.
+
+export interface AccessStatus {
+  dashboard: boolean;
+  listening: boolean;
+  error: string;
+  port: number;
+  addresses: string[];
+  ca: string;
+  users: UserStatus[];
+  oidc: OidcSpec | null;
+}
+
+export interface UserStatus {
+  name: string;
+  role: "viewer" | "deployer" | "admin";
+  hasPassword: boolean;
+  certificateExpires: string | null;
+  created: string;
+}
+
+export interface OidcSpec {
+  issuer: string;
+  clientId: string;
+  clientSecret: string;
+  ca: string;
+  scopes: string[];
+  groupsClaim: string;
+  admins: string[];
+  deployers: string[];
+  viewers: string[];
+}

@@ -1,0 +1,106 @@
+"""`shoal access` and the stock clients: a deployer works from outside, within the limits."""
+
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.buildkit_client import BuildKitClient
+from tests.e2e.cluster import Cluster, eventually
+
+pytestmark = [pytest.mark.e2e, pytest.mark.root]
+
+REFUSED = "needs the role admin"
+
+
+def as_root(cluster: Cluster, laptop: BuildKitClient, *words: str) -> str:
+    done = laptop.run(*cluster.shoal, "-H", cluster.hosts["m1"]["docker_host"], *words)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+@pytest.fixture(scope="module")
+def laptop(
+    cluster: Cluster, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[BuildKitClient]:
+    client = BuildKitClient(cluster, "m1", tmp_path_factory.mktemp("laptop"))
+    del client.environment["DOCKER_HOST"]
+    flags = ("--role=deployer", f"--dir={client.config}/my keys")
+    line = as_root(cluster, client, "access", "add", "ci", *flags)
+    assert client.run(*shlex.split(line)).returncode == 0
+    client.environment["DOCKER_CONTEXT"] = "shoal-ci"
+    yield client
+    as_root(cluster, client, "access", "rm", "ci")
+    assert client.run("docker", "ps").returncode
+
+
+def docker(laptop: BuildKitClient, line: str) -> str:
+    done = laptop.run("docker", *shlex.split(line))
+    return (done.stdout + done.stderr).strip()
+
+
+def test_a_deployer_works_on_any_host(cluster: Cluster, laptop: BuildKitClient) -> None:
+    assert docker(laptop, "run --rm -v /data busybox echo hello") == "hello"
+    file = laptop.config / "input"
+    file.write_bytes(bytes(1_000_000))
+    cluster.docker("w1", "run", "-d", "--name=access-plain", "busybox", "sleep", "999")
+    try:
+        docker(laptop, f"cp {file} access-plain:/input")
+        with file.open("rb") as stdin:
+            words = ("exec", "-i", "access-plain", "wc", "-c", "-", "/input")
+            assert "2000000 total" in laptop.run("docker", *words, stdin=stdin).stdout
+    finally:
+        cluster.docker("w1", "rm", "-f", "access-plain")
+    eventually(
+        lambda: as_root(cluster, laptop, "audit").splitlines(),
+        lambda lines: any("ci (tcp" in line and "access-plain" in line for line in lines),
+    )
+
+
+def test_a_deployer_gets_no_host_mount(cluster: Cluster, laptop: BuildKitClient) -> None:
+    directory = cluster.run_directory("w1").parent / "access-bound"
+    directory.mkdir()
+    bind = f"-o type=none -o o=bind -o device={directory}"
+    cluster.docker("w1", "volume", "create", *bind.split(), "access-1")
+    cluster.docker("w1", "create", "--name=access-volume", "-v", "access-1:/x", "busybox")
+    cluster.docker(
+        "m1", "run", "-d", "--name=access-bind", f"-v={directory}:/x", "busybox", "sleep", "999"
+    )
+    try:
+        for line in (
+            f"create -v {directory}:/x busybox",
+            "create -v access-1:/x busybox",
+            "create --volumes-from access-bind:ro busybox",
+            "create --pid container:access-bind busybox",
+            "create -p 2385-2390:80 busybox",
+            "exec access-bind true",
+            "cp access-bind:/x -",
+            "cp access-volume:/x -",
+            "commit access-bind",
+            "network disconnect bridge access-bind",
+            "network create -d macvlan access",
+            f"volume create {bind} access-2",
+            (
+                "service create -d --no-resolve-image"
+                " --mount src=access-{{.Task.Slot}},dst=/x busybox"
+            ),
+            "swarm join-token worker",
+        ):
+            assert REFUSED in docker(laptop, line), line
+    finally:
+        cluster.docker("m1", "rm", "-f", "access-bind", "access-volume")
+        cluster.docker("w1", "volume", "rm", "access-1")
+        directory.rmdir()
+
+
+def test_a_deployers_builds_are_confined(laptop: BuildKitClient, tmp_path: Path) -> None:
+    (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN touch /access\n")
+    assert REFUSED in laptop.build(tmp_path, "", "--network=host").stderr
+    classic = laptop.run(
+        "env", "DOCKER_BUILDKIT=0", "docker", "build", "--network=host", tmp_path
+    )
+    assert REFUSED in classic.stderr
+    built = laptop.build(tmp_path, "access-built")
+    assert built.returncode == 0, built.stderr
+    assert "Untagged" in docker(laptop, "rmi access-built")

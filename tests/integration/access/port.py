@@ -1,0 +1,86 @@
+"""A manager on a simulated store, with its port for people on loopback."""
+
+import ssl
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+from aiohttp import ClientSession
+from typing_extensions import override
+
+from shoal.common.certificates import new_csr_pem, new_key_pem
+from shoal.common.clock import SystemClock
+from shoal.model.access.api import DASHBOARD_PATH, USERS_PATH
+from tests.unit.manager.api.manager_api import Client, Manager
+
+PASSWORD = "corréct horse"
+
+
+class SteppedClock(SystemClock):
+    """For rate limits, time passes only when a test says so."""
+
+    ahead = timedelta()
+
+    @override
+    def now(self) -> datetime:
+        return super().now() + self.ahead
+
+    @override
+    def monotonic(self) -> float:
+        return self.ahead.total_seconds()
+
+
+class Port:
+    """`root` is at the socket; `ask` comes from outside."""
+
+    def __init__(
+        self, manager: Manager, root: Client, http: ClientSession, number: int, directory: Path
+    ) -> None:
+        self.manager, self.root, self.http = manager, root, http
+        self.number, self.directory = number, directory
+        self.url = f"https://127.0.0.1:{number}"
+
+    def tls(self) -> ssl.SSLContext:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(cadata=self.manager.backend.access.settings.get().ca)
+        return context
+
+    async def ask(
+        self, route: str, who: str | ssl.SSLContext = "", body: Any = None, **headers: str
+    ) -> tuple[int, Any]:
+        """Send `METHOD /path` with a token or a certificate."""
+        method, path = route.split()
+        headers = {name.replace("_", "-"): value for name, value in headers.items()}
+        if isinstance(who, str):
+            headers["Authorization"], who = f"Bearer {who}".strip(), self.tls()
+        async with self.http.request(
+            method, self.url + path, json=body, headers=headers, ssl=who
+        ) as answer:
+            assert "Set-Cookie" not in answer.headers
+            assert "frame-ancestors 'none'" in answer.headers["Content-Security-Policy"]
+            return answer.status, await answer.json(content_type=None)
+
+    async def as_root(self, route: str, body: Any = None) -> Any:
+        method, path = route.split()
+        status, answer = await self.root.ask(method, path, body)
+        assert status < 300, answer
+        return answer
+
+    async def invite(self, user: str = "") -> Any:
+        return await self.as_root(f"POST {DASHBOARD_PATH}", {"port": self.number, "user": user})
+
+    async def log_in(self, **proof: str) -> tuple[int, Any]:
+        return await self.ask("POST /auth/login", body=proof)
+
+    async def token(self, user: str = "") -> str:
+        return str((await self.log_in(code=(await self.invite(user))["code"]))[1]["token"])
+
+    async def certificate(self, role: str, path: str = USERS_PATH) -> ssl.SSLContext:
+        """Add a user who is named after the role."""
+        key, file = new_key_pem(), self.directory / "client.pem"
+        request = {"name": role, "role": role, "csr": new_csr_pem(key).decode()}
+        added = await self.as_root(f"POST {path}", request)
+        file.write_bytes(key + added["certificate"].encode())
+        context = self.tls()
+        context.load_cert_chain(file)
+        return context
