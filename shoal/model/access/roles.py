@@ -148,13 +148,18 @@ TABLE = (
     *_rows(DEPLOYER, "GET", _V1 + "/apps/{app}/versions/{number}/preview"),
     *_rows(DEPLOYER, "POST", _V1 + "/services/{id}/preview", _V1 + "/apps/{app}/preview"),
     *_rows(ADMIN, "POST", _V1 + "/services/{id}/secret"),
-    *_rows(ADMIN, "POST", _V1 + "/nodes/{id}/availability|prune"),
+    *_rows(ADMIN, "POST", _V1 + "/nodes/{id}/availability|prune|remove"),
+    *_rows(ADMIN, "DELETE", _V1 + "/nodes/{id}/{kind}/{name*}"),
     # Logs and metrics
-    *_rows(VIEWER, "GET", "/metrics", _V1 + "/logs|charts|metrics", unmasked_for=VIEWER),
-    *_rows(VIEWER, "GET", _V1 + "/host/logs|charts", unmasked_for=VIEWER),
+    *_rows(VIEWER, "GET", "/metrics", _V1 + "/logs|charts", unmasked_for=VIEWER),
+    *_rows(ADMIN, "GET", _V1 + "/host/logs|charts", "/internal/metrics"),
     # The audit log and alerts
     *_rows(VIEWER, "GET", _V1 + "/timeline|alerts"),
     *_rows(ADMIN, "GET", _V1 + "/audit", _V1 + "/host/audit"),
+    # Backups
+    *_rows(ADMIN, "GET POST", _V1 + "/backup"),
+    *_rows(ADMIN, "POST DELETE", _V1 + "/backup/schedule"),
+    *_rows(ADMIN, "POST", _V1 + "/backup/schedule/run", _V1 + "/backup/verify"),
     # Upgrades
     *_rows(VIEWER, "GET", "/shoal/release", _V1 + "/upgrade"),
     *_rows(ADMIN, "POST", _V1 + "/upgrade/finish"),
