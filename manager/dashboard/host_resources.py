@@ -1,7 +1,6 @@
 """What belongs to the hosts although a spec does not show it: certain volumes and ports."""
 
 import asyncio
-import re
 from collections.abc import Container, Iterable, Iterator, Mapping
 
 import msgspec
@@ -17,7 +16,6 @@ from shoal.model.states import NodeState
 
 _ASK_SECONDS = 15.0
 _MAX_BYTES = 16 << 20
-_PLACEHOLDERS = re.compile(r"\{\{.*\}\}", re.DOTALL)
 
 
 class _Volume(msgspec.Struct, frozen=True, rename="pascal"):
@@ -83,9 +81,8 @@ class HostResources:
 
 def _may_be_same(one: str, other: str) -> bool:
     """Whether two names can be equal, whatever their placeholders stand for."""
-    a, b = (_PLACEHOLDERS.split(name) if "}}" in name else [name] for name in (one, other))
-    if len(a) == len(b) == 1:
+    if not other or "{{" not in one + other:
         return one == other
-    starts = zip(a[0], b[0], strict=False)
-    ends = zip(reversed(a[-1]), reversed(b[-1]), strict=False)
+    starts = zip(*(name.partition("{{")[0] for name in (one, other)), strict=False)
+    ends = zip(*(reversed(name.rpartition("}}")[2]) for name in (one, other)), strict=False)
     return all(x == y for x, y in (*starts, *ends))

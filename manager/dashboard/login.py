@@ -29,6 +29,8 @@ _MAX_BYTES = 16 << 10
 _PER_NAME_AND_ADDRESS = Rate(burst=5, per_second=1 / 30)
 _PER_ADDRESS = Rate(burst=30, per_second=1 / 2)
 _PER_NAME = Rate(burst=30, per_second=1 / 10)
+# Logouts and new passwords are audited; nobody may flush the log with them.
+_SESSIONS_PER_NAME = Rate(burst=100, per_second=1 / 60)
 
 
 class _Login(msgspec.Struct, frozen=True, rename="camel"):
@@ -58,6 +60,7 @@ class LoginHandlers:
         self._connections = connections
         self._pairs = RateLimit(_PER_NAME_AND_ADDRESS)
         self._addresses = RateLimit(_PER_ADDRESS)
+        self._started = RateLimit(_SESSIONS_PER_NAME)
         self._names = RateLimit(_PER_NAME)
 
     async def methods(self, call: Call) -> web.StreamResponse:
@@ -71,6 +74,8 @@ class LoginHandlers:
         except Unauthenticated as error:
             _log.info("login refused", peer=peer.address, reason=str(error))
             raise
+        if principal.source:
+            self._take(self._started, principal.name)
         _log.info("logged in", peer=peer.address, user=principal.name)
         return self._start(call, principal)
 
@@ -93,6 +98,7 @@ class LoginHandlers:
             await self._check_password(call, name, login.password)
         except Unauthenticated as error:
             raise PermissionDenied("the current password is wrong") from error
+        self._take(self._started, name)
         with acting_as(self._caller(call, principal)):
             await self._access.users.update(name, UserRequest(password=login.new_password))
         return self._start(call, Principal.of(self._access.users.named(name)))

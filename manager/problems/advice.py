@@ -20,7 +20,9 @@ from shoal.model.resources import reservations_of
 from shoal.model.service_api import successor_name
 from shoal.model.states import NodeState, UpdateState
 
-ADD_HOST = Action(label="Add a host", command="docker swarm join-token worker", link="/hosts?add=1")
+ADD_HOST = Action(
+    label="Add a host", command="docker swarm join-token worker", link="/hosts?add=1"
+)
 _RECENT_SECONDS = 3600
 _MIB, _CENTI_CPU = 1 << 20, 10**7
 _LEAST_MIB = 6

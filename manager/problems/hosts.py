@@ -105,7 +105,10 @@ def filling_disk(node: Node, usage: HostUsage, troubles: Sequence[Trouble]) -> P
         ),
         services=tuple(one.name for one in troubles),
         hosts=(name,),
-        actions=(prune, Action(label="Look for unused volumes", command=look, link="/volumes?unused=1")),
+        actions=(
+            prune,
+            Action(label="Look for unused volumes", command=look, link="/volumes?unused=1"),
+        ),
     )
 
 

@@ -1,13 +1,20 @@
 """`shoal access` and the stock clients: a deployer works from outside, within the limits."""
 
+import json
 import shlex
+import shutil
+import ssl
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from yarl import URL
 
+from manager.access.settings import fingerprint
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster, eventually
+from tests.integration.client.ssh_server import needs_sshd, ssh_server, write_program
 
 pytestmark = [pytest.mark.e2e, pytest.mark.root]
 
@@ -104,3 +111,27 @@ def test_a_deployers_builds_are_confined(laptop: BuildKitClient, tmp_path: Path)
     built = laptop.build(tmp_path, "access-built")
     assert built.returncode == 0, built.stderr
     assert "Untagged" in docker(laptop, "rmi access-built")
+
+
+@needs_sshd
+def test_docker_and_the_dashboard_over_ssh(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run = tmp_path / "run"
+    run.mkdir()
+    (run / "shoal").symlink_to(cluster.run_directory("m1"))
+    (run / "docker.sock").symlink_to("shoal/docker.sock")
+    write_program(tmp_path / "host" / "docker", f'exec {shutil.which("docker")} "$@"')
+    with ssh_server(run, tmp_path, monkeypatch) as address:
+        command = ["docker", "-H", address, "run", "--rm", "-i", "busybox", "wc", "-c"]
+        assert subprocess.check_output(command, input=b"four") == b"4\n"
+        monkeypatch.setenv("DOCKER_HOST", address)
+        command = [*cluster.shoal, "dashboard", "--json"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as tunnel:
+            try:
+                assert tunnel.stdout is not None
+                printed = json.loads(tunnel.stdout.readline())
+                local = ("127.0.0.1", URL(printed["url"]).port or 0)
+                assert fingerprint(ssl.get_server_certificate(local)) == printed["fingerprint"]
+            finally:
+                tunnel.terminate()

@@ -1,6 +1,7 @@
 """Check for other firewalls that drop packets, IP forwarding, and encryption."""
 
 import json
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -67,6 +68,30 @@ def judge_rules(
             )
 
 
+def dashboard_firewalls(host: CheckedHost, port: int) -> Iterator[Finding]:
+    """Find tables that close the dashboard's port; `firewalls` reports a failure of nft."""
+    answer = host.run(("nft", "-j", "list", "ruleset"))
+    if answer.status == 0 and answer.output:
+        objects = json.loads(answer.output).get("nftables", [])
+        yield from judge_dashboard_port(objects, host.config.link_prefix, port)
+
+
+def judge_dashboard_port(
+    objects: Sequence[Mapping[str, Any]], instance: str, port: int
+) -> Iterator[Finding]:
+    """Look at whole tables: ufw and firewalld keep their ports in chains of their own."""
+    rules = [each["rule"] for each in objects if "rule" in each]
+    for chain in _dropping_chains(objects, f"shoal_{instance}"):
+        of_table = (rule for rule in rules if rule["table"] == chain.table)
+        if chain.hook == "input" and not _accepts(of_table, port):
+            yield warning(
+                f"the nftables chain `{chain.path}` drops incoming packets, and no rule names"
+                f" TCP port {port}: the dashboard may be reached only through ssh://",
+                f"if people need it: `nft insert rule {chain.path} tcp dport {port} accept`,"
+                " and the same in what makes this table",
+            )
+
+
 def judge_legacy(program: str, listing: str, instance: str) -> Iterator[Finding]:
     """Judge the chain FORWARD of legacy iptables, which nftables does not list."""
     lines = listing.splitlines()
@@ -123,8 +148,8 @@ def _accepts(rules: Iterable[Mapping[str, Any]], what: str | int) -> bool:
     for rule in rules:
         text = json.dumps(rule["expr"])
         dropping = any(word in each for each in rule["expr"] for word in _DROPPING)
-        sought = f'"{what}' if isinstance(what, str) else f": {what}"
-        if sought in text and not dropping:
+        sought = re.escape(f'"{what}') if isinstance(what, str) else rf"[ \[]{what}\b"
+        if re.search(sought, text) and not dropping:
             return True
     return False
 

@@ -1,11 +1,6 @@
 """The client against the real API server: on its socket, over TLS, and through a real sshd."""
 
 import asyncio
-import os
-import shutil
-import socket
-import subprocess
-import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
 from pathlib import Path
@@ -25,12 +20,14 @@ from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from tests.e2e.cluster import eventually
+from tests.integration.client.ssh_server import (
+    is_listening,
+    needs_sshd,
+    ssh_server,
+    write_program,
+)
 from tests.loopback import free_port
 from tests.tls_authority import TlsAuthority
-
-needs_sshd = pytest.mark.skipif(
-    os.geteuid() != 0 or not Path("/usr/sbin/sshd").exists(), reason="needs root and sshd"
-)
 
 
 async def echo(call: Call) -> web.StreamResponse:
@@ -63,41 +60,10 @@ async def api(tmp_path_factory: pytest.TempPathFactory, router: Router) -> Async
         yield path
 
 
-def is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
-def write_program(path: Path, command: str) -> None:
-    path.parent.mkdir(exist_ok=True)
-    path.write_text(f"#!/bin/sh\n{command}\n")
-    path.chmod(0o755)
-
-
 @pytest.fixture
 def sshd(api: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """The address of an sshd whose own /run has the API's socket at its usual place."""
-    port, key, run = free_port(), tmp_path / "key", api.parents[1]
-    subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", key], check=True)
-    (run / "sshd").mkdir(mode=0o755)
-    (tmp_path / "known").write_text(f"[127.0.0.1]:{port} {(tmp_path / 'key.pub').read_text()}")
-    (tmp_path / "sshd_config").write_text(
-        f"ListenAddress 127.0.0.1:{port}\nHostKey {key}\nAuthorizedKeysFile {key}.pub\n"
-        "StrictModes no\nAuthenticationMethods publickey\nDisableForwarding yes\n"
-        f"KexAlgorithms curve25519-sha256\nSetEnv PATH={tmp_path}/host HOME={tmp_path}\n"
-    )
-    write_program(tmp_path / "host" / "shoal", f'exec {sys.executable} -m shoal.cli "$@"')
-    ssh = f"{shutil.which('ssh')} -F none -i {key} -oUserKnownHostsFile={tmp_path}/known"
-    write_program(tmp_path / "laptop" / "ssh", f'exec {ssh} -oIdentityAgent=none "$@"')
-    monkeypatch.setenv("PATH", str(tmp_path / "laptop"), prepend=os.pathsep)
-    daemon = f"/usr/sbin/sshd -D -f {tmp_path}/sshd_config -E {tmp_path}/log"
-    script = f"mount --bind {run} /run && exec {daemon}"
-    with subprocess.Popen(["unshare", "--mount", "sh", "-c", script]) as process:
-        try:
-            eventually(lambda: is_listening(port), bool)
-            yield f"ssh://root@127.0.0.1:{port}"
-        finally:
-            process.terminate()
+    with ssh_server(api.parents[1], tmp_path, monkeypatch) as address:
+        yield address
 
 
 async def use(url: str, config: Path) -> None:

@@ -1,0 +1,37 @@
+"""Check the port of the dashboard and of `shoal access`, on a manager where it is in use."""
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+
+import msgspec
+
+from shoal.cli.doctor import network
+from shoal.cli.doctor.agent_api import ask_agent
+from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
+from shoal.cli.doctor.remote_access import SOON
+from shoal.common.clock import SystemClock
+from shoal.model.access.api import ACCESS_PATH, AccessStatus
+
+
+def dashboard(host: CheckedHost) -> Iterable[Finding]:
+    """Ask the manager, and look for firewalls in the way."""
+    if (answer := ask_agent(host, ACCESS_PATH)) is None:
+        return
+    status = msgspec.convert(answer, AccessStatus)
+    yield from judge_access(status, SystemClock().now())
+    if status.listening:
+        yield from network.dashboard_firewalls(host, status.port)
+
+
+def judge_access(status: AccessStatus, now: datetime) -> Iterator[Finding]:
+    """Judge the port, and the certificates of those who use it."""
+    if status.error:
+        yield problem("this manager serves neither dashboard nor `shoal access`", status.error)
+    elif status.listening:
+        yield ok(f"port {status.port}/tcp (dashboard and users) is held by this host's manager")
+    for user in status.users:
+        if (ends := user.certificate_expires) is not None and ends - now < SOON:
+            yield warning(
+                f"the last day of the certificate of user {user.name} is {ends:%Y-%m-%d}",
+                f"`shoal access update {user.name} --certificate` makes a new one",
+            )
