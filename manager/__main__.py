@@ -19,6 +19,7 @@ from manager.active_manager import ActiveManager, private_socket
 from manager.agent_connections import AgentConnections, AgentLeaves
 from manager.api.app import cluster_api
 from manager.api.backend import Backend
+from manager.api.live.alerting import alert_when_wanted
 from manager.control.operations import Operations, RandomSources
 from manager.dashboard.listener import listen_when_wanted
 from manager.membership.autolock import wait_for_unlock
@@ -242,6 +243,8 @@ class Manager:
             keep = LoopSupervisor(self._clock, self._rng).keep_running
             tidy = partial(backend.operations.audit.run, manager.memory)
             group.create_task(keep("audit log", tidy), name="audit log")
+            alert = partial(alert_when_wanted, backend, kv)
+            group.create_task(keep("alerts", alert), name="alerts")
             router = cluster_api(backend)
             group.create_task(
                 follow_format(self._config, manager.memory, kv, member), name="format"
@@ -250,9 +253,7 @@ class Manager:
                 await server.serve_unix(private_socket(self._config), mode=0o600)
                 self._ready.set()
                 _log.info("manager ready", node=identity.node_id)
-                await LoopSupervisor(self._clock, self._rng).keep_running(
-                    "dashboard", partial(listen_when_wanted, backend, self._config)
-                )
+                await keep("dashboard", partial(listen_when_wanted, backend, self._config))
 
     def _backend(self, manager: ActiveManager, identity: Identity) -> Backend:
         random_sources = RandomSources(self._ids, random_bytes, self._rng)

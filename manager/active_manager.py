@@ -11,6 +11,7 @@ from functools import cached_property, partial
 from pathlib import Path
 
 from manager.agent_connections import AgentConnections
+from manager.audit.elections import note_election
 from manager.backup.backups import Backups
 from manager.backup.duty import ScheduledBackups
 from manager.ca.root_rotation import RootRotation
@@ -190,6 +191,7 @@ class ActiveManager:
                     keep_certificates, self.memory, self.sealer, self._clock
                 ),
                 "backups": ScheduledBackups(self.memory, self.backups.save, self._clock).run,
+                "election entry": partial(note_election, self.memory, me, self._clock),
                 "demotions": Demotions(self.memory, self.managers).run,
                 "manager addresses": ManagerAddresses(self.memory, self._agents).run,
                 "image copies": ImageCopies(self.memory, self._image_hosts, self._agents).run,

@@ -13,6 +13,8 @@ from msgspec import Struct, inspect
 WIRE = Path(__file__).resolve().parents[1] / "manager/dashboard/web/src/api/wire"
 ROOTS = {
     "access.api": ("AccessStatus",),
+    "alert_api": ("AlertsStatus",),
+    "audit": ("Entries",),
     "app_api": ("DeployEvent", "HistoryEntry"),
     "charts": ("Charts",),
     "host_api": ("HostForecast", "Inventory", "Pruned"),

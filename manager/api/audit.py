@@ -77,9 +77,7 @@ class AuditHandlers:
 
     async def _catch_up(self, call: Call) -> list[str]:
         """Wait until this manager has all entries; return a warning if it cannot know."""
-        try:
-            await self._backend.read(call)
-        except Unavailable:
+        if not await self._backend.catch_up(call):
             return ["this manager has no quorum: the newest entries may be missing"]
         return []
 

@@ -15,6 +15,7 @@ from manager.control.operations import Operations
 from manager.loops.statistics import LoopStatistics
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
+from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 
 LOCAL_READ = "X-Shoal-Read"
@@ -80,6 +81,14 @@ class Backend:
         self.clock = clock
         self.loop_statistics = loop_statistics or LoopStatistics()
         self.backups: Backups | None = None
+
+    async def catch_up(self, call: Call) -> bool:
+        """Wait as `read` does; return False if there is no quorum."""
+        try:
+            await self.read(call)
+        except Unavailable:
+            return False
+        return True
 
     async def read(self, call: Call) -> Operations:
         """Return the operations once memory is up to date with the store.

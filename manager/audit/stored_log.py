@@ -12,13 +12,14 @@ import structlog
 
 from manager.audit.descriptions import Description
 from manager.store import keys
-from manager.store.codec import decode, encode
+from manager.store.codec import decode
 from manager.store.kv import KV, Compacted, DeleteRange, Prefix, Put, Span, pages, span_of
 from manager.store.memory import Memory
 from manager.store.mutation import attempt
+from manager.store.timeline import record_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import current_caller
-from shoal.model.audit import KEPT_ENTRIES, Entry, Selection, bounded
+from shoal.model.audit import KEPT_ENTRIES, Entry, Selection
 from shoal.model.changes import Record
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -61,9 +62,7 @@ class StoredLog:
                 name=name,
                 detail=detail,
             )
-            made.append(
-                Record(keys.entry_key(keys.AUDIT, now, self._me[:8]), encode(bounded(entry)))
-            )
+            made.append(record_of(keys.AUDIT, entry, self._me[:8]))
         return tuple(made)
 
     async def write(self, records: tuple[Record, ...]) -> None:

@@ -9,7 +9,8 @@ from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import ClusterError
-from shoal.model.ingress.certificates import AcmeAccount, Certificate, CertificateOrder
+from shoal.model.ingress.certificates import AcmeAccount, CertificateOrder
+from shoal.model.objects import KeyedObject
 
 Record = TypeVar("Record", CertificateOrder, AcmeAccount)
 
@@ -52,7 +53,7 @@ class Records:
         raise NotStored("this manager no longer leads, or others write the same objects")
 
 
-def put(memory: Memory, obj: Certificate | CertificateOrder) -> Change:
+def put(memory: Memory, obj: KeyedObject) -> Change:
     """Return the change that creates an object, or replaces the one with its id."""
     before = memory.find(obj.id)
     return Create(obj) if before is None else Update(replace(obj, guard=before.guard))

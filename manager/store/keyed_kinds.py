@@ -1,6 +1,7 @@
 """The kinds of `KeyedObject` that managers store. A new kind needs only its line here."""
 
 from shoal.model.access.records import AccessSettings, EndedSession, OidcProvider, User
+from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
 from shoal.model.apps import AppVersion
 from shoal.model.backup import BackupSchedule, LastBackup
 from shoal.model.ingress.certificates import (
@@ -16,6 +17,10 @@ from shoal.model.volume_locations import NodeVolumes, VolumeClaim
 
 KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     ClusterFormat,  # cluster/format
+    Alert,  # alert/<id>
+    AlertChannel,  # alert-channel/<name>
+    AlertSettings,  # alert-settings/settings
+    AlertSilence,  # alert-silence/<what it matches>
     AppVersion,  # app-version/<app>/<number>
     AccessSettings,  # access/settings
     User,  # user/<name>

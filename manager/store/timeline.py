@@ -8,6 +8,7 @@ from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
 from shoal.model.audit import SHOAL, Entry, bounded
+from shoal.model.changes import Record
 from shoal.model.objects import Node, Service, StoredObject, Task, TaskStatus
 from shoal.model.states import TaskState, UpdateState
 
@@ -35,7 +36,7 @@ def of_status(task: Task, status: TaskStatus, node: Node) -> list[Put]:
         detail=status.err or status.message,
         host=node.hostname,
     )
-    return [_put(keys.DEATHS, entry, task.id)]
+    return [Put(*record_of(keys.DEATHS, entry, task.id))]
 
 
 def of_change(before: StoredObject | None, after: StoredObject) -> list[Put]:
@@ -63,8 +64,9 @@ def of_change(before: StoredObject | None, after: StoredObject) -> list[Put]:
         detail=detail,
         host=host,
     )
-    return [_put(keys.EVENTS, entry, after.id)]
+    return [Put(*record_of(keys.EVENTS, entry, after.id))]
 
 
-def _put(log: str, entry: Entry, unique: str) -> Put:
-    return Put(keys.entry_key(log, entry.time, unique), encode(bounded(entry)))
+def record_of(log: str, entry: Entry, unique: str) -> Record:
+    """Return an entry as it is stored; `unique` sets it apart from others of its time."""
+    return Record(keys.entry_key(log, entry.time, unique), encode(bounded(entry)))

@@ -31,6 +31,7 @@ VERBS = (
     Verb("history", "shoal.cli.apps.history", "list the last versions of an app"),
     Verb("rollback", "shoal.cli.apps.rollback", "return an app to an earlier version"),
     Verb("dashboard", "shoal.cli.access.dashboard", "switch the dashboard on, and open it"),
+    Verb("alerts", "shoal.cli.alerts.command", "be told when something breaks; silence it"),
     Verb("audit", "shoal.cli.audit.command", "show who did what, in the cluster and on hosts"),
     Verb("restart", "manager.upgrade.restart_command", "restart the daemons; managers in turn"),
     Verb("upgrade", "shoal.cli.install.upgrade", "the nodes' versions and the store's format"),

@@ -25,7 +25,9 @@ _MAX_REDIRECTS = 10
 PLAIN_HTTP = "http: server gave HTTP response to HTTPS client"
 
 
-def public_tls_context(authorities: str | None = None) -> ssl.SSLContext:
+def public_tls_context(
+    authorities: str | None = None, *, extra_roots: str = ""
+) -> ssl.SSLContext:
     """Create a TLS context that trusts the system's CAs, or those in the file `authorities`.
 
     Use it for every connection to a server outside the cluster. Python 3.13 and later reject
@@ -34,6 +36,9 @@ def public_tls_context(authorities: str | None = None) -> ssl.SSLContext:
     """
     trust = ssl.create_default_context(cafile=authorities)  # noqa: TID251 - the only place
     trust.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    if extra_roots:
+        # Text between the blocks may be in any language, but `cadata` must be ASCII.
+        trust.load_verify_locations(cadata=extra_roots.encode("ascii", "ignore").decode())
     return trust
 
 
@@ -46,10 +51,7 @@ async def http_session(
     extra_roots: str = "",
 ) -> AsyncIterator[aiohttp.ClientSession]:
     """Open a session for a few requests; it also trusts the CAs in the PEM `extra_roots`."""
-    trust = await asyncio.to_thread(public_tls_context)
-    if extra_roots:
-        # Text between the blocks may be in any language, but `cadata` must be ASCII.
-        trust.load_verify_locations(cadata=extra_roots.encode("ascii", "ignore").decode())
+    trust = await asyncio.to_thread(public_tls_context, extra_roots=extra_roots)
     async with aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(ssl=trust),
         timeout=timeout,

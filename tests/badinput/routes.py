@@ -16,6 +16,7 @@ from agent.engine.container_update import ContainerUpdate
 from agent.engine.execs import ExecCreate
 from shoal.model import backup
 from shoal.model.access import api as access
+from shoal.model.alert_api import ChannelSpec, SettingsSpec, SilenceSpec
 from shoal.model.app_api import DeployRequest, RollbackRequest
 from shoal.model.container import ContainerConfig, ContainerCreate
 from shoal.model.host_api import AvailabilityChange
@@ -152,6 +153,14 @@ CLUSTER = (
     _post("/swarm/leave"),
     _post("/swarm/update", query=("version",), model=ClusterSpec, body={"Name": "default"}),
     _get("/swarm/unlockkey"),
+    _get("/shoal/v1/alerts"),
+    # These bodies are refused, so that the shared cluster sends nothing and stays as it is.
+    _post("/shoal/v1/alerts/channels", model=ChannelSpec, body={"Kind": "mail", "URL": "a"}),
+    _post("/shoal/v1/alerts/silences", model=SilenceSpec, body={"Match": "nosuch"}),
+    _post("/shoal/v1/alerts/settings", model=SettingsSpec, body={"Delay": "a", "Link": "a"}),
+    _post("/shoal/v1/alerts/channels/{name}/test", "/shoal/v1/alerts/channels/nosuch/test"),
+    _delete("/shoal/v1/alerts/channels/{name}", "/shoal/v1/alerts/channels/nosuch"),
+    _delete("/shoal/v1/alerts/silences", "/shoal/v1/alerts/silences?match=nosuch"),
     _get("/shoal/v1/audit", query=("limit", "since", "until")),
     _get("/shoal/v1/timeline", query=("limit", "since", "until")),
     _get(backup.BACKUP_PATH),

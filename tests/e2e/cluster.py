@@ -154,6 +154,11 @@ class Cluster:
         form = "{{.UpdateStatus.State}}"
         return self.docker(host, "service", "inspect", "-f", form, service, check=False).strip()
 
+    @property
+    def machine_address(self) -> str:
+        """Where the hosts reach a server of the test."""
+        return f"{self.hosts['m1']['address'].rpartition('.')[0]}.1"
+
     def run_directory(self, host: str) -> Path:
         return Path(self.hosts[host]["docker_host"].removeprefix("unix://")).parent
 

@@ -11,6 +11,15 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
 
 _ROUTES = {
+    "alerts.AlertHandlers": (
+        ("GET", "/alerts", "status"),
+        ("POST", "/alerts/channels", "set_channel"),
+        ("DELETE", "/alerts/channels/{name}", "remove_channel"),
+        ("POST", "/alerts/channels/{name}/test", "test"),
+        ("POST", "/alerts/settings", "change_settings"),
+        ("POST", "/alerts/silences", "silence"),
+        ("DELETE", "/alerts/silences", "end_silence"),
+    ),
     "state.StateHandlers": (
         ("GET", "/problems", "problems"),
         ("GET", "/state", "state"),

@@ -156,6 +156,10 @@ TABLE = (
     # The audit log and alerts
     *_rows(VIEWER, "GET", _V1 + "/timeline|alerts"),
     *_rows(ADMIN, "GET", _V1 + "/audit", _V1 + "/host/audit"),
+    *_rows(DEPLOYER, "POST DELETE", _V1 + "/alerts/silences"),
+    *_rows(ADMIN, "POST", _V1 + "/alerts/channels|settings"),
+    *_rows(ADMIN, "POST", _V1 + "/alerts/channels/{name}/test"),
+    *_rows(ADMIN, "DELETE", _V1 + "/alerts/channels/{name}"),
     # Backups
     *_rows(ADMIN, "GET POST", _V1 + "/backup"),
     *_rows(ADMIN, "POST DELETE", _V1 + "/backup/schedule"),

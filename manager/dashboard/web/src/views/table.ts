@@ -40,6 +40,8 @@ export const MENU: Record<string, View[]> = {
   Activity: [
     view("logs", "Logs", "logs", () => import("./observe/LogsPage")),
     view("charts", "Charts", "chart", () => import("./observe/ChartsPage")),
+    view("timeline", "Time line", "clock", () => import("./timeline/TimelinePage")),
+    view("alerts", "Alerts", "bell", () => import("./alerts/Alerts")),
   ],
   Resources: [
     resource("Images", "image"),

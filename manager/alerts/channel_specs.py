@@ -1,0 +1,119 @@
+"""Checks a channel's spec. No refusal quotes its address, which may be a credential."""
+
+import re
+
+from cryptography import x509
+from msgspec.structs import replace
+from yarl import URL
+
+from shoal.model.alert_api import ChannelKind, ChannelSpec
+from shoal.model.errors import InvalidArgument
+from shoal.model.problems import Severity
+
+HTTP = ("https", "http")
+_NAME = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}")
+_MAILBOX = re.compile(
+    r"[\w!#$%&'*+/=^`{|}~-]+(\.[\w!#$%&'*+/=^`{|}~-]+)*@[\w-]+(\.[\w-]+)*", re.ASCII
+)
+_TOKEN = re.compile(r"[!-~]*")
+_MAX_TEXT = 4096
+_MAX_MAILBOX = 254
+_MAX_CA = 64 << 10
+_MAX_RECIPIENTS = 20
+
+
+def checked(spec: ChannelSpec) -> ChannelSpec:
+    """Return the spec with its defaults, and with the URL's credentials in their own fields."""
+    kind, severity = spec.kind.lower(), spec.severity.lower()
+    for field, value, known in (("Kind", kind, ChannelKind), ("Severity", severity, Severity)):
+        if value not in list(known):
+            raise InvalidArgument(f"{field}: give one of {', '.join(known)}", field=field)
+    name = spec.name.strip().lower() or kind
+    if not _NAME.fullmatch(name):
+        raise InvalidArgument(
+            "Name: give up to 63 letters, digits, dots, hyphens and underscores", field="Name"
+        )
+    url = parse_url(spec.url, ("smtp", "smtps") if kind == ChannelKind.MAIL else HTTP, "URL")
+    spec = replace(
+        spec,
+        kind=kind,
+        severity=severity,
+        name=name,
+        url=str(url.with_user(None)),
+        user=spec.user or url.user or "",
+        secret=spec.secret or url.password or "",
+    )
+    _check_credentials(spec)
+    if kind == ChannelKind.MAIL:
+        return _checked_mail(spec, url)
+    if spec.to or spec.sender or spec.no_tls:
+        raise InvalidArgument(f"To, Sender and NoTLS are for mail, not for a {kind}")
+    if kind == ChannelKind.NTFY and not url.name:
+        raise InvalidArgument(
+            "URL: end it with the topic, as in https://ntfy.example.com/ops", field="URL"
+        )
+    return spec
+
+
+def parse_url(text: str, schemes: tuple[str, ...], field: str) -> URL:
+    forms = " or ".join(f"{scheme}://HOST" for scheme in schemes)
+    refusal = InvalidArgument(
+        f"{field}: give an address like {forms}, without spaces,"
+        f" of at most {_MAX_TEXT} characters",
+        field=field,
+    )
+    text = text.strip()
+    if len(text) > _MAX_TEXT or not text.isprintable() or " " in text:
+        raise refusal
+    try:
+        # Encoding it again would break a signature in its query.
+        url = URL(text, encoded=text.isascii())
+        is_valid = url.scheme in schemes and url.host and URL(text).explicit_port != 0
+    except ValueError:
+        raise refusal from None
+    if not is_valid:
+        raise refusal
+    return url
+
+
+def destination_of(spec: ChannelSpec) -> str:
+    """Return what anybody may know of where the messages go."""
+    return ", ".join(spec.to) or str(URL(spec.url).origin())
+
+
+def _check_credentials(spec: ChannelSpec) -> None:
+    for field, value in (("User", spec.user), ("Secret", spec.secret)):
+        if len(value) > _MAX_TEXT or not value.isprintable():
+            raise InvalidArgument(
+                f"{field}: give one line of at most {_MAX_TEXT} characters", field=field
+            )
+    if not spec.user and not _TOKEN.fullmatch(spec.secret):
+        raise InvalidArgument(
+            "Secret: a token is ASCII without spaces; a password needs a user", field="Secret"
+        )
+    if len(spec.ca) > _MAX_CA:
+        raise InvalidArgument(f"CA: give at most {_MAX_CA >> 10} KiB", field="CA")
+    try:
+        if spec.ca:
+            x509.load_pem_x509_certificates(spec.ca.encode())
+    except ValueError as error:
+        raise InvalidArgument("CA: give certificates in PEM", field="CA") from error
+
+
+def _checked_mail(spec: ChannelSpec, url: URL) -> ChannelSpec:
+    to = tuple(
+        one.strip() for one in ",".join(spec.to).split(",", _MAX_RECIPIENTS) if one.strip()
+    )
+    if not 0 < len(to) <= _MAX_RECIPIENTS:
+        raise InvalidArgument(f"To: give 1 to {_MAX_RECIPIENTS} recipients", field="To")
+    sender = spec.sender.strip() or (spec.user if "@" in spec.user else to[0])
+    for address in (*to, sender):
+        if len(address) > _MAX_MAILBOX or not _MAILBOX.fullmatch(address):
+            raise InvalidArgument(
+                f"{address!r} must be a bare mail address in ASCII, like ops@example.com"
+            )
+    if bool(spec.user) != bool(spec.secret):
+        raise InvalidArgument("to log in at a mail server, give both a user and a password")
+    if spec.no_tls and url.scheme == "smtps":
+        raise InvalidArgument("smtps:// always uses TLS: give smtp:// to do without")
+    return replace(spec, to=to, sender=sender)

@@ -1,0 +1,138 @@
+"""A manager's rounds: the leader tells of all problems, the others only of why nobody leads."""
+
+import asyncio
+import hashlib
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from datetime import timedelta
+
+import structlog
+
+from manager.alerts import records
+from manager.alerts.outbox import Deliver, Outbox
+from manager.alerts.rules import Tracker, settings_of
+from manager.control.operations import Operations
+from manager.store.commit import OUTCOME_SECONDS, Commit
+from manager.store.keys import LEADER_KEY
+from manager.store.kv import KV
+from shoal.common.clock import Clock
+from shoal.model.alerts import Alert, AlertChannel
+from shoal.model.changes import Group
+from shoal.model.errors import Unavailable
+from shoal.model.problems import Problem, ProblemKind
+
+_log = structlog.get_logger(__name__)
+
+ROUND_SECONDS = 3.0
+_NAME_LENGTH = 12
+_KEEP_FROM_LEADING = (ProblemKind.STORE_FILLING, ProblemKind.DISK_FILLING)
+
+
+class Notifier:
+    """Runs on every manager while there is a channel."""
+
+    def __init__(
+        self,
+        operations: Operations,
+        store: KV,
+        problems: Callable[[], Awaitable[Sequence[Problem]]],
+        deliver: Deliver,
+        clock: Clock,
+    ) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._store = store
+        self._problems = problems
+        self._clock = clock
+        self._outbox = Outbox(self._memory, operations.me, deliver, clock)
+        self._leaderless = Tracker((), self._common_name)
+        self._unfenced = Commit(store, self._memory, operations.ids)
+        self._term: tuple[int, Tracker, Commit] | None = None
+
+    async def run(self) -> None:
+        """Return once there is no channel any more."""
+        while self._memory.all_keyed(AlertChannel):
+            await self._round()
+            await asyncio.sleep(ROUND_SECONDS)
+
+    async def _round(self) -> None:
+        try:
+            await self._operations.barrier.wait()
+        except Unavailable:
+            await self._tell_alone((ProblemKind.QUORUM_LOST,))
+            return
+        await self._tell_alone(_KEEP_FROM_LEADING if self._memory.leader is None else ())
+        await self._retire(self._leaderless, self._unfenced)
+        if self._memory.leader == self._operations.me:
+            await self._lead()
+
+    async def _tell_alone(self, kinds: tuple[ProblemKind, ...]) -> None:
+        for alert in list(self._leaderless.alerts.values()):
+            if alert.kind not in (*kinds, ProblemKind.QUORUM_LOST):
+                del self._leaderless.alerts[alert.id]  # not resolved, but the leader's again
+        found = await self._problems() if kinds else ()
+        told = {one.cause for one in self._memory.all_keyed(Alert) if not one.resolved_at}
+        self._observe(
+            self._leaderless, (p for p in found if p.kind in kinds and p.id not in told)
+        )
+        await self._outbox.send(self._leaderless)
+
+    async def _lead(self) -> None:
+        epoch, ids = self._memory.epoch, self._operations.ids
+        if self._term is None or self._term[0] != epoch:
+            self._term = (
+                epoch,
+                Tracker(self._memory.all_keyed(Alert), lambda _: ids.new()[:_NAME_LENGTH]),
+                Commit(self._store, self._memory, ids, (LEADER_KEY, epoch)),
+            )
+        _, tracker, commit = self._term
+        problems = await self._problems()
+        if any(one.kind is ProblemKind.QUORUM_LOST for one in problems):
+            return
+        # Having two managers is a choice, not an incident.
+        self._observe(
+            tracker, (p for p in problems if p.kind is not ProblemKind.QUORUM_AT_RISK)
+        )
+        # Stored first, so that the next leader uses the same id. A store that takes no write
+        # must not keep people from being told, though.
+        await self._write(commit, records.saving(self._memory, tracker.alerts.values()))
+        if self._memory.epoch != epoch:
+            return
+        await self._outbox.send(tracker)
+        await self._write(commit, records.saving(self._memory, tracker.alerts.values()))
+        await self._retire(tracker, commit)
+        await self._outbox.beat()
+        errors, now = self._outbox.errors, self._clock.now()
+        await self._write(commit, records.tidying(self._memory, tracker.alerts, errors, now))
+
+    def _observe(self, tracker: Tracker, problems: Iterable[Problem]) -> None:
+        delay = timedelta(seconds=settings_of(self._memory).delay)
+        tracker.observe(problems, self._clock.now(), delay)
+
+    async def _retire(self, tracker: Tracker, commit: Commit) -> None:
+        """Leave the alerts that are over to the store."""
+        finished = tracker.finished(self._memory, self._clock.now())
+        if await self._write(commit, records.saving(self._memory, finished)):
+            for alert in finished:
+                del tracker.alerts[alert.id]
+
+    async def _write(self, commit: Commit, groups: Iterable[Group]) -> bool:
+        """Return whether all is written; the next round makes up for what is not."""
+        if not (wanted := list(groups)):
+            return True
+        try:
+            async with asyncio.timeout(OUTCOME_SECONDS):
+                outcome = await commit.commit(wanted)
+                await self._memory.wait_for(outcome.revision)
+        except (Unavailable, TimeoutError) as error:
+            _log.info("alerts not stored yet", reason=str(error))
+            return False
+        return not outcome.conflicts
+
+    def _common_name(self, problem: Problem) -> str:
+        """Return an id on which managers agree without a word: they knew the same leader."""
+        cluster = self._memory.cluster()
+        known = f"{cluster.id if cluster else ''} {self._memory.epoch} {problem.id}"
+        while True:
+            known = hashlib.sha256(known.encode()).hexdigest()[:_NAME_LENGTH]
+            if self._memory.keyed(Alert, known) is None:
+                return known

@@ -1,0 +1,153 @@
+"""When a problem becomes an alert, when that ends, and who has to be told. Pure."""
+
+from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from manager.view import View
+from shoal.model.alert_api import ChannelKind
+from shoal.model.alerts import (
+    SETTINGS_NAME,
+    Alert,
+    AlertChannel,
+    AlertSettings,
+    AlertSilence,
+    Delivery,
+)
+from shoal.model.problems import Problem, ProblemKind, Severity
+
+ALL = "all"
+RESOLVED = "resolved"
+_GIVE_UP_AFTER = timedelta(days=1)
+_RANKS: dict[str, int] = {one: rank for rank, one in enumerate(reversed(Severity))}
+_OF_HOSTS = (ProblemKind.HOST_LOST, ProblemKind.DISK_FILLING)
+_MAX_TEXT = 1000
+
+
+def settings_of(view: View) -> AlertSettings:
+    found = view.keyed(AlertSettings, SETTINGS_NAME)
+    return found or AlertSettings(id=AlertSettings.id_for(SETTINGS_NAME))
+
+
+class Tracker:
+    """Follows the problems. One that comes or goes counts only after the delay.
+
+    Attributes:
+        alerts: by their ids in the store.
+        problems: those of the last look, by cause.
+    """
+
+    def __init__(self, alerts: Iterable[Alert], new_name: Callable[[Problem], str]) -> None:
+        self.alerts = {alert.id: alert for alert in alerts}
+        self.problems: Mapping[str, Problem] = {}
+        self._new_name = new_name
+        self._changed_at: dict[str, datetime] = {}
+
+    def observe(self, problems: Iterable[Problem], now: datetime, delay: timedelta) -> None:
+        self.problems = {problem.id: problem for problem in problems}
+        firing = {one.cause: one for one in self.alerts.values() if one.resolved_at is None}
+        suffering = {name for problem in self.problems.values() for name in problem.services}
+        # A service is not well just because something else is blamed for it now.
+        lasting = {
+            cause
+            for cause, alert in firing.items()
+            if alert.kind not in _OF_HOSTS and suffering.intersection(alert.services)
+        }
+        changed = (self.problems.keys() ^ firing.keys()) - lasting
+        self._changed_at = {
+            cause: self._changed_at.get(cause, now) for cause in sorted(changed)
+        }
+        for cause, since in list(self._changed_at.items()):
+            if now - since < delay:
+                continue
+            del self._changed_at[cause]
+            if cause in firing:
+                alert = replace(firing[cause], resolved_at=since)
+            else:
+                problem = self.problems[cause]
+                alert = alert_of(problem, self._new_name(problem), since)
+            self.alerts[alert.id] = alert
+        for cause in firing.keys() & self.problems.keys():
+            old = firing[cause]
+            new = alert_of(self.problems[cause], old.name, old.created_at)
+            # A reason has counts and times in it, which are not worth a write each.
+            if _outline(new) != _outline(old):
+                self.alerts[old.id] = replace(new, deliveries=old.deliveries)
+
+    def due(self, view: View, channel: AlertChannel, now: datetime) -> list[Alert]:
+        """Return what the channel has to be told: the worst first, what it has refused last."""
+        if channel.kind == ChannelKind.HEARTBEAT:
+            return []
+        return sorted(
+            (one for one in self.alerts.values() if self._is_due(view, one, channel, now)),
+            key=lambda one: (
+                one.deliveries.get(channel.name, Delivery()).failures,
+                -_RANKS.get(one.severity, 0),
+                one.created_at,
+            ),
+        )
+
+    def _is_due(self, view: View, alert: Alert, channel: AlertChannel, now: datetime) -> bool:
+        last = alert.deliveries.get(channel.name)
+        if alert.resolved_at is not None:
+            is_recent = now - alert.resolved_at < _GIVE_UP_AFTER
+            return last is not None and last.told != RESOLVED and is_recent
+        if (
+            alert.cause not in self.problems
+            or _RANKS.get(alert.severity, 0) < _RANKS.get(channel.severity, 0)
+            or is_silenced(view, alert, now)
+        ):
+            return False
+        if last is None or not last.told or last.told == Severity.WARNING != alert.severity:
+            return True
+        repeat = 0 if alert.kind == ProblemKind.ROLLED_BACK else settings_of(view).repeat
+        return 0 < repeat <= (now - last.at).total_seconds()
+
+    def delivered(self, alert: Alert, channel: str, now: datetime) -> None:
+        told = RESOLVED if alert.resolved_at is not None else alert.severity
+        self._note(alert.id, channel, Delivery(told=told, at=now))
+
+    def failed(self, alert: Alert, channel: str) -> None:
+        last = alert.deliveries.get(channel, Delivery())
+        self._note(alert.id, channel, replace(last, failures=last.failures + 1))
+
+    def _note(self, identity: str, channel: str, delivery: Delivery) -> None:
+        alert = self.alerts[identity]
+        self.alerts[identity] = replace(
+            alert, deliveries={**alert.deliveries, channel: delivery}
+        )
+
+    def finished(self, view: View, now: datetime) -> list[Alert]:
+        """Return the resolved alerts of which nobody has to be told any more."""
+        channels = view.all_keyed(AlertChannel)
+        owed = {one.id for channel in channels for one in self.due(view, channel, now)}
+        return [one for one in self.alerts.values() if one.resolved_at and one.id not in owed]
+
+
+def alert_of(problem: Problem, name: str, since: datetime) -> Alert:
+    return Alert(
+        id=Alert.id_for(name),
+        created_at=since,
+        cause=problem.id,
+        kind=problem.kind.value,
+        severity=problem.severity.value,
+        title=problem.title[:_MAX_TEXT],
+        reason=problem.reason[:_MAX_TEXT],
+        services=problem.services,
+        hosts=problem.hosts,
+    )
+
+
+def _outline(alert: Alert) -> object:
+    return alert.kind, alert.severity, alert.title, alert.services, alert.hosts
+
+
+def is_silenced(view: View, alert: Alert, now: datetime) -> bool:
+    """A service's silence covers neither its host's alert nor one that others share."""
+    silent = {one.match for one in view.all_keyed(AlertSilence) if now < one.until}
+    services = () if alert.kind in _OF_HOSTS else alert.services
+    hosts = () if alert.kind == ProblemKind.QUORUM_LOST or services else alert.hosts
+    return not silent.isdisjoint((ALL, alert.cause, alert.kind)) or any(
+        names and silent.issuperset(names) for names in (services, hosts)
+    )

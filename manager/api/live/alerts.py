@@ -1,0 +1,49 @@
+"""`/shoal/v1/alerts`: HTTP handlers over `manager.alerts`. Changes answer with the status."""
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from manager.alerts.configuration import Configuration
+from manager.alerts.status import alerts_status
+from manager.api.backend import Backend
+from shoal.common.engine_http.call import Call
+from shoal.model.alert_api import ChannelSpec, SettingsSpec, SilenceSpec
+
+
+class AlertHandlers:
+    """The handlers of alerts, channels and silences."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._configuration = Configuration(backend.operations, backend.clock)
+
+    async def status(self, call: Call) -> web.StreamResponse:
+        backend = self._backend
+        is_current = await backend.catch_up(call)
+        status = alerts_status(backend.operations.memory, backend.clock.now())
+        return call.json(replace(status, current=is_current))
+
+    async def set_channel(self, call: Call) -> web.StreamResponse:
+        await self._configuration.set_channel(await call.body(ChannelSpec))
+        return await self.status(call)
+
+    async def remove_channel(self, call: Call) -> web.StreamResponse:
+        await self._configuration.remove_channel(call.parts["name"])
+        return await self.status(call)
+
+    async def test(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        await self._configuration.test(call.parts["name"])
+        return call.empty()
+
+    async def change_settings(self, call: Call) -> web.StreamResponse:
+        await self._configuration.change_settings(await call.body(SettingsSpec))
+        return await self.status(call)
+
+    async def silence(self, call: Call) -> web.StreamResponse:
+        await self._configuration.silence(await call.body(SilenceSpec))
+        return await self.status(call)
+
+    async def end_silence(self, call: Call) -> web.StreamResponse:
+        await self._configuration.end_silence(call.text("match"))
+        return await self.status(call)

@@ -1,0 +1,25 @@
+// Generated from shoal/model/audit.py by `make dashboard`.
+
+export interface Entries {
+  Entries: Entry[];
+  Warnings?: string[];
+}
+
+export interface Entry {
+  Time: string;
+  Caller: Caller;
+  Kind: string;
+  Action: string;
+  Name?: string;
+  Detail?: string;
+  Host?: string;
+  Error?: string;
+}
+
+export interface Caller {
+  Kind: "user" | "container" | "person" | "shoal";
+  Name: string;
+  Via?: string;
+  Origin?: string;
+  Role?: string;
+}

@@ -1,0 +1,140 @@
+import { useState } from "preact/hooks";
+import { path, post, remove } from "@/api/client";
+import type { AlertsStatus, ChannelStatus, SettingsSpec } from "@/api/wire/alert_api";
+import { ActionButton, Card, Field, Notice, Table } from "@/ui";
+
+const CHANNELS = "/shoal/v1/alerts/channels";
+const KINDS: Record<string, [example: string, hint: string]> = {
+  webhook: ["https://hooks.example.com/…", "Gets each alert as JSON"],
+  ntfy: ["https://ntfy.example.com/ops", "The server and the topic"],
+  mail: ["smtp://mail.example.com:587", "smtp:// uses STARTTLS, smtps:// begins with TLS"],
+  heartbeat: ["https://checks.example.com/ping/…", "Is called regularly, and should alarm when that stops"],
+};
+const SETTINGS: [keyof SettingsSpec, string][] = [
+  ["Delay", "How long a problem must last to be told, and be gone to be resolved"],
+  ["Repeat", "Between reminders; 0 for none"],
+  ["Heartbeat", "Between calls of a heartbeat address"],
+  ["Link", "The dashboard's address in messages; empty for that of the manager"],
+];
+
+export function Channels({ status, reload }: { status: AlertsStatus; reload: () => void }) {
+  const add = (fields: FormData) =>
+    post(CHANNELS, { ...Object.fromEntries(fields), To: fields.getAll("To") }).then(reload);
+  const configure = (fields: FormData) =>
+    post("/shoal/v1/alerts/settings", Object.fromEntries(fields)).then(reload);
+  const settings = SETTINGS.map(([name, hint]) => (
+    <Field label={name} hint={hint}>
+      <input name={name} defaultValue={status.Settings[name] ?? ""} />
+    </Field>
+  ));
+  const buttons = ({ Name }: ChannelStatus) => (
+    <>
+      <ActionButton
+        label="Test"
+        needs="admin"
+        done={`${Name} has taken the message`}
+        run={() => post(CHANNELS + path`/${Name}/test`)}
+      />{" "}
+      <ActionButton
+        label="Remove"
+        needs="admin"
+        kind="danger"
+        confirm={<p>{Name} will get no more messages.</p>}
+        run={() => remove(CHANNELS + path`/${Name}`).then(reload)}
+      />
+    </>
+  );
+  return (
+    <>
+      {status.Channels.map(
+        (each) =>
+          each.Error && (
+            <Notice tone="bad">
+              The last message to {each.Name} did not arrive: {each.Error}
+            </Notice>
+          ),
+      )}
+      <Card
+        key="channels"
+        title="Channels"
+        actions={
+          <>
+            <ActionButton label="Change settings" needs="admin" confirm={settings} run={configure} />
+            <ActionButton
+              label="Add channel"
+              needs="admin"
+              kind="primary"
+              confirm={<ChannelFields />}
+              run={add}
+            />
+          </>
+        }
+      >
+        <Table
+          label="Channels"
+          rows={status.Channels}
+          rowKey={(each) => each.Name}
+          empty="Alerts can go to a webhook, to ntfy and by mail."
+          columns={[
+            { title: "Name", cell: (each) => each.Name },
+            { title: "Kind", cell: (each) => each.Kind, minor: true },
+            { title: "To", cell: (each) => each.Destination, minor: true },
+            {
+              title: "Least severity",
+              cell: (each) => each.Kind !== "heartbeat" && each.Severity,
+              minor: true,
+            },
+            { title: "", cell: buttons, right: true },
+          ]}
+        />
+      </Card>
+    </>
+  );
+}
+
+function ChannelFields() {
+  const [kind, setKind] = useState("webhook");
+  const [example, hint] = KINDS[kind] ?? [];
+  return (
+    <>
+      <Field label="Kind">
+        <select name="Kind" onChange={(event) => setKind(event.currentTarget.value)}>
+          {Object.keys(KINDS).map((each) => (
+            <option>{each}</option>
+          ))}
+        </select>
+      </Field>
+      <Field label="Address" hint={hint}>
+        <input name="URL" placeholder={example} autocomplete="off" required />
+      </Field>
+      <Field label="Name">
+        <input name="Name" placeholder={kind} />
+      </Field>
+      {kind === "mail" && (
+        <>
+          <Field label="Recipients">
+            <input name="To" type="email" multiple required />
+          </Field>
+          <Field label="Sender">
+            <input name="Sender" type="email" />
+          </Field>
+        </>
+      )}
+      {kind !== "heartbeat" && (
+        <Field label="Least severity">
+          <select name="Severity">
+            <option>warning</option>
+            <option>error</option>
+            <option>critical</option>
+          </select>
+        </Field>
+      )}
+      <Field label="User">
+        <input name="User" autocomplete="off" />
+      </Field>
+      <Field label="Password or token" hint="Stored encrypted, like the address, and never shown again">
+        <input name="Secret" type="password" autocomplete="new-password" />
+      </Field>
+    </>
+  );
+}

@@ -1,0 +1,91 @@
+import { type Live, useLive } from "@/api/live";
+import type { Caller, Entry } from "@/api/wire/audit";
+import { link } from "@/router";
+import { Icon, type IconName, type Tone } from "@/ui";
+
+const ACTIONS: Record<string, [words: string, tone?: Tone]> = {
+  create: ["created", "busy"],
+  update: ["changed", "busy"],
+  replace: ["replaced", "busy"],
+  deploy: ["began a deploy", "busy"],
+  remove: ["removed"],
+  start: ["started"],
+  stop: ["stopped"],
+  restart: ["restarted"],
+  kill: ["was sent a signal"],
+  exec: ["ran a command"],
+  "cp-in": ["had files copied in"],
+  "cp-out": ["had files copied out"],
+  finish: ["finished", "good"],
+  ready: ["is ready", "good"],
+  resolve: ["resolved", "good"],
+  lead: ["became the leader"],
+  rollback: ["began a rollback", "warn"],
+  pause: ["paused", "warn"],
+  exit: ["exited", "warn"],
+  fail: ["failed", "bad"],
+  reject: ["could not start", "bad"],
+  down: ["went down", "bad"],
+  fire: ["fired", "bad"],
+};
+const KINDS: Record<string, [noun: string, icon: IconName]> = {
+  app: ["Stack", "stack"],
+  service: ["Service", "service"],
+  rollout: ["Rollout of", "service"],
+  task: ["Task", "pulse"],
+  container: ["Container", "service"],
+  node: ["Host", "host"],
+  swarm: ["Cluster", "shoal"],
+  alert: ["Alert", "bell"],
+  image: ["Image", "image"],
+  volume: ["Volume", "volume"],
+  network: ["Network", "network"],
+  secret: ["Secret", "secret"],
+  user: ["User", "user"],
+};
+
+export function EntryRow({ entry }: { entry: Entry }) {
+  const { Kind, Action, Name = "", Detail, Host, Error: failure } = entry;
+  const [words, tone = "plain"] = failure
+    ? [`${Action} failed: ${failure}`, "bad"]
+    : (ACTIONS[Action] ?? [`(${Action})`]);
+  const [noun, icon] = KINDS[Kind] ?? [Kind.replaceAll("-", " "), "file"];
+  const address = addressOf(entry, useLive());
+  const name = Kind === "task" ? Name.replace(/(\.\w{25})+$/, "") : Name;
+  return (
+    <li class={tone}>
+      <time class="muted" dateTime={entry.Time}>
+        {new Date(entry.Time).toLocaleTimeString("en-GB")}
+      </time>
+      <Icon name={icon} />
+      <div>
+        <p class="what">
+          {noun} {address ? <a href={address}>{name}</a> : <b>{name}</b>} {words}
+          {Host && Kind !== "node" && ` on ${Host}`}
+        </p>
+        {Detail && <p class="muted">{Detail.replaceAll(" -> ", " → ")}</p>}
+      </div>
+      {entry.Caller.Kind !== "shoal" && <Who caller={entry.Caller} />}
+    </li>
+  );
+}
+
+function Who({ caller: { Kind, Name, Via, Origin } }: { caller: Caller }) {
+  return (
+    <p class="who muted">
+      by {Kind === "container" && "container "}
+      <b>{Name}</b> {Kind === "person" ? `(${[Via, Origin].filter(Boolean).join(", ")})` : `on ${Origin}`}
+    </p>
+  );
+}
+
+/** The page of the entry's object, if that still exists. A task leads to its service's logs. */
+function addressOf({ Kind, Name = "" }: Entry, { services, nodes }: Live): string | undefined {
+  const service = services.find((each) => each.Name === Name.split(".")[0]);
+  const node = nodes.find((each) => each.Name === Name);
+  if (Kind === "alert") return `${link("alerts")}?id=${encodeURIComponent(Name)}`;
+  if (Kind === "node") return node && link("hosts", node.ID);
+  if (Kind === "task") return service && link("services", service.Name, "logs");
+  if (Kind === "service" || Kind === "rollout") return service && link("services", Name);
+  return Kind === "app" && services.some(({ App }) => App === Name) ? link("stacks", Name) : undefined;
+}

@@ -1,0 +1,65 @@
+import { useState } from "preact/hooks";
+import { path } from "@/api/client";
+import type { Entry } from "@/api/wire/audit";
+import { Card, Empty, Loaded, Notice } from "@/ui";
+import { EntryRow } from "./EntryRow";
+import "./timeline.css";
+import { keyOf, useEntries } from "./useEntries";
+
+interface TimelineProps {
+  service?: string;
+  app?: string;
+  kinds?: string;
+  search?: string;
+  /** The audit log is not followed, because each look at it asks all hosts. */
+  log?: "timeline" | "audit";
+}
+
+const MOST = 10_000;
+
+/** What happened, by day and the newest first. */
+export default function Timeline({ service, app, kinds = "", search = "", log = "timeline" }: TimelineProps) {
+  const [limit, setLimit] = useState(100);
+  const owner = service ?? app;
+  const found = useEntries(
+    path`/shoal/v1/${log}?kind=${kinds}&search=${owner ?? search}`,
+    limit,
+    log === "timeline",
+  );
+  const belongs = ({ Name = "" }: Entry) =>
+    !owner || Name === owner || Name.startsWith(owner + (service ? "." : "_"));
+  return (
+    <Loaded from={found}>
+      {({ Entries, Warnings }) => (
+        <>
+          {Warnings?.map((warning) => (
+            <Notice tone="warn">Incomplete: {warning}.</Notice>
+          ))}
+          {!Entries.some(belongs) && <Empty>Nothing like this has happened.</Empty>}
+          {byDay(Entries.filter(belongs)).map(([day, entries]) => (
+            <Card key={day} title={day}>
+              <ol class="timeline">
+                {entries.map((entry) => (
+                  <EntryRow key={keyOf(entry)} entry={entry} />
+                ))}
+              </ol>
+            </Card>
+          ))}
+          {Entries.length >= limit && limit < MOST && (
+            <button type="button" onClick={() => setLimit(Math.min(2 * limit, MOST))}>
+              Show older
+            </button>
+          )}
+        </>
+      )}
+    </Loaded>
+  );
+}
+
+const DAY = new Intl.DateTimeFormat("en-GB", { dateStyle: "full" });
+
+function byDay(entries: Entry[]): [string, Entry[]][] {
+  const days: Record<string, Entry[]> = {};
+  for (const entry of entries) (days[DAY.format(new Date(entry.Time))] ??= []).push(entry);
+  return Object.entries(days);
+}

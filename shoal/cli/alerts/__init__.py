@@ -1,0 +1,1 @@
+"""The verb that configures, lists and silences alerts."""

@@ -1,0 +1,64 @@
+"""A real HTTP server in a thread, which keeps what it is sent."""
+
+import json
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from email.message import Message
+from http.server import BaseHTTPRequestHandler
+from socketserver import TCPServer
+from typing import Any, NamedTuple
+
+from typing_extensions import override
+
+
+class Received(NamedTuple):
+    method: str
+    path: str
+    headers: Message
+    body: bytes
+
+
+class HttpReceiver:
+    def __init__(self) -> None:
+        self.url = ""
+        self.status = 200
+        self.requests: list[Received] = []
+
+    def alerts(self, cause: str) -> list[Any]:
+        """The JSON that webhooks have brought about one cause."""
+        posted = (json.loads(one.body) for one in self.requests if one.method == "POST")
+        return [one for one in posted if one["cause"] == cause]
+
+
+@contextmanager
+def http_receiver(address: str = "127.0.0.1") -> Iterator[HttpReceiver]:
+    receiver = HttpReceiver()
+
+    class Handler(BaseHTTPRequestHandler):
+        timeout = 60
+
+        def do_POST(self) -> None:
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            receiver.requests.append(Received(self.command, self.path, self.headers, body))
+            self.send_response(receiver.status)
+            self.send_header("Location", "/elsewhere")
+            self.end_headers()
+
+        def do_GET(self) -> None:
+            self.do_POST()
+
+        @override
+        def log_message(self, format: str, *args: Any) -> None:
+            return
+
+    # Not HTTPServer, which looks its own name up.
+    with TCPServer((address, 0), Handler) as server:
+        receiver.url = f"http://{address}:{server.server_address[1]}"
+        thread = threading.Thread(target=server.serve_forever, args=(0.05,))
+        thread.start()
+        try:
+            yield receiver
+        finally:
+            server.shutdown()
+            thread.join()

@@ -1,0 +1,199 @@
+"""Messages to real HTTP and SMTP servers on the loopback."""
+
+import asyncio
+import base64
+import email.policy
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from email.header import decode_header, make_header
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiosmtpd.smtp import SMTP, AuthResult
+from typing_extensions import override
+
+from manager.alerts.channel_specs import checked
+from manager.alerts.delivery import deliver
+from manager.alerts.messages import PartlyDelivered, message_of
+from manager.alerts.rules import alert_of
+from manager.store.codec import encode
+from manager.store.encryption import Sealer
+from shoal.model.alert_api import ChannelSpec
+from shoal.model.alerts import AlertChannel, AlertSettings
+from shoal.model.errors import Unavailable
+from shoal.model.ids import NodeID
+from shoal.model.problems import Problem, ProblemKind, Severity
+from tests.builders import START, make_node, tables
+from tests.http_receiver import http_receiver
+from tests.loopback import free_port
+from tests.tls_authority import TlsAuthority
+
+LINK = "https://ops.test/#/alerts?id=a1"
+PROBLEM = Problem(
+    id="service/web",
+    kind=ProblemKind.CRASH_LOOP,
+    severity=Severity.CRITICAL,
+    title="wéb is down\r\nBcc: x@y.test =?utf-8?q?=0D=0ABcc:_z?=",
+    reason="It exits.",
+    exit_code=3,
+    logs=(*["ä" * 5000] * 20, ".", "<!channel> @all \x1b[2J", "no database"),
+)
+
+
+async def send(kind: str, url: str, **more: Any) -> None:
+    sealer, spec = Sealer(b"k" * 32), checked(ChannelSpec(kind=kind, url=url, **more))
+    channel = AlertChannel(
+        id="c",
+        name="c",
+        kind=kind,
+        severity="",
+        destination="",
+        sealed=sealer.seal(encode(spec), "c"),
+    )
+    view = tables(
+        make_node(), AlertSettings(id="alert-settings/settings", link="https://ops.test")
+    )
+    message = message_of(view, NodeID("n1"), alert_of(PROBLEM, "a1", START), PROBLEM)
+    await deliver(sealer, channel, None if kind == "heartbeat" else message, START)
+
+
+async def test_a_webhook_gets_fields_and_a_text_that_calls_nobody() -> None:
+    with http_receiver() as server:
+        await send("webhook", f"{server.url}/hook?sig=a%2Fb%3D", secret="t0ken")
+    (request,), (alert,) = server.requests, server.alerts("service/web")
+    assert request.path == "/hook?sig=a%2Fb%3D"
+    assert request.headers["Authorization"] == "Bearer t0ken"
+    assert (alert["id"], alert["status"], alert["exit_code"]) == ("a1", "firing", 3)
+    assert (alert["logs"][-1], alert["link"]) == ("no database", LINK)
+    assert not any(each in alert["text"] for each in ("<!channel>", "@all", "\x1b"))
+    assert len(alert["content"]) <= 2000
+
+
+async def test_ntfy_gets_the_last_lines_and_the_link_within_its_limit() -> None:
+    with http_receiver() as server:
+        await send("ntfy", server.url.replace("//", "//me:p%40ss@") + "/ops")
+    ((_, path, headers, body),) = server.requests
+    assert (path, headers["Priority"], headers["Click"], headers["Bcc"]) == (
+        "/ops",
+        "5",
+        LINK,
+        None,
+    )
+    assert str(make_header(decode_header(headers["Title"]))).startswith(
+        "[critical] wéb is down"
+    )
+    assert base64.b64decode(headers["Authorization"].split()[1]) == b"me:p@ss"
+    assert len(body) < 4096
+    assert f"no database\n\n{LINK}" in body.decode()
+
+
+@pytest.mark.parametrize("status", [302, 404, 500])
+async def test_a_refusal_is_told_without_the_address(status: int) -> None:
+    with http_receiver() as server:
+        server.status = status
+        with pytest.raises(Unavailable, match=f"^it answers with status {status}[^/]*$"):
+            await send("heartbeat", f"{server.url}/t0ken")
+    assert [one.method for one in server.requests] == ["GET"]
+
+
+async def test_a_closed_port_is_named() -> None:
+    with pytest.raises(Unavailable, match=r"connection refused$"):
+        await send("webhook", f"http://127.0.0.1:{free_port()}/t0ken")
+
+
+class Mailbox:
+    def __init__(self) -> None:
+        self.address = ""
+        self.mails: list[Any] = []
+        self.passwords: list[bytes] = []
+
+    def log_in(self, *given: Any) -> AuthResult:
+        self.passwords.append(given[-1].password)
+        return AuthResult(success=given[-1].password == "pä ss".encode(), handled=False)
+
+    async def handle_RCPT(self, _: Any, __: Any, envelope: Any, to: str, ___: Any) -> str:  # noqa: N802
+        if to.startswith("gone"):
+            return "550 no such user"
+        envelope.rcpt_tos.append(to)
+        return "250 OK"
+
+    async def handle_DATA(self, _: Any, __: Any, envelope: Any) -> str:  # noqa: N802
+        self.mails.append(
+            email.message_from_bytes(envelope.content, policy=email.policy.default)
+        )
+        return "250 OK"
+
+
+@asynccontextmanager
+async def mail_server(
+    authority: TlsAuthority | None = None, scheme: str = "smtp"
+) -> AsyncIterator[Mailbox]:
+    box, context = Mailbox(), None
+    ends: list[asyncio.Event] = []
+    if authority is not None:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(*authority.sign("mail"))
+
+    class Session(SMTP):
+        def __init__(self) -> None:
+            starttls = context if scheme == "smtp" else None
+            super().__init__(
+                box,
+                hostname="mail.test",
+                tls_context=starttls,
+                authenticator=box.log_in,
+                auth_require_tls=False,
+            )
+            self.ended = asyncio.Event()
+            ends.append(self.ended)
+
+        @override
+        def connection_lost(self, error: Exception | None) -> None:
+            super().connection_lost(error)
+            self.ended.set()
+
+    loop, tls = asyncio.get_running_loop(), context if scheme == "smtps" else None
+    async with await loop.create_server(Session, "127.0.0.1", 0, ssl=tls) as server:
+        box.address = f"{scheme}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        yield box
+        for end in ends:
+            await end.wait()
+        await asyncio.sleep(0)  # transports close their sockets in the loop's next turn
+
+
+@pytest.mark.parametrize("scheme", ["smtp", "smtps"])
+async def test_mail_goes_over_tls_with_a_login(scheme: str, tmp_path: Path) -> None:
+    authority = TlsAuthority(tmp_path)
+    given = {
+        "to": ("a@b.test, c@d.test",),
+        "user": "me@b.test",
+        "ca": authority.file.read_text(),
+    }
+    async with mail_server(authority, scheme) as box:
+        with pytest.raises(Unavailable, match="535"):
+            await send("mail", box.address, secret="wrong", **given)
+        await send("mail", box.address, secret="pä ss", **given)
+    (mail,) = box.mails
+    assert (mail["From"], mail["To"], mail["Bcc"]) == ("me@b.test", "a@b.test, c@d.test", None)
+    assert mail["Subject"].startswith("[critical] wéb is down")
+    assert mail["X-Shoal-Alert"] == "a1"
+    assert {"  no database", LINK} <= set(mail.get_content().splitlines())
+
+
+async def test_a_password_goes_in_plain_text_only_if_that_is_asked_for() -> None:
+    given = {"to": ("a@b.test",), "user": "me", "secret": "pä ss"}
+    async with mail_server() as box:
+        with pytest.raises(Unavailable, match="STARTTLS"):
+            await send("mail", box.address, **given)
+        assert not box.passwords
+        await send("mail", box.address, no_tls=True, **given)
+    assert len(box.mails) == 1
+
+
+async def test_a_refused_recipient_is_named_and_the_others_get_the_mail() -> None:
+    async with mail_server() as box:
+        with pytest.raises(PartlyDelivered, match="refuses gone@"):
+            await send("mail", box.address, to=("gone@b.test", "a@b.test"))
+    assert len(box.mails) == 1

@@ -1,0 +1,41 @@
+from pathlib import Path
+
+from agent.audit.actions import action_of
+from agent.audit.host_log import FILE_BYTES, HostLog
+from shoal.model.audit import SHOAL, Entry, Selection
+from tests.builders import at
+
+
+def entry(number: int, text: str = "") -> Entry:
+    return Entry(
+        time=at(number), caller=SHOAL, kind="container", action=text, name=text, detail=text
+    )
+
+
+def size_of(directory: Path) -> int:
+    return sum(one.stat().st_size for one in directory.iterdir())
+
+
+async def test_the_log_is_bounded_and_keeps_the_newest(tmp_path: Path) -> None:
+    log = HostLog(tmp_path)
+    for number in range(9000):
+        log.append(entry(number, "ä\udc80" * 1000))
+    assert FILE_BYTES < size_of(tmp_path) <= 2 * FILE_BYTES
+    found = await HostLog(tmp_path).read(Selection(limit=4000))
+    assert [one.time for one in found] == [at(n) for n in range(8999, 4999, -1)]
+
+
+async def test_entries_outlast_a_disk_that_refuses_them_and_half_a_line(tmp_path: Path) -> None:
+    directory = tmp_path / "not yet" / "audit"
+    log = HostLog(directory)
+    log.append(entry(1))
+    assert await log.read(Selection()) == [entry(1)]
+    directory.mkdir(parents=True)
+    (directory / "actions.jsonl").write_bytes(b'\n{"Time":"20\xc3')
+    log.append(entry(2))
+    assert await HostLog(directory).read(Selection()) == [entry(2), entry(1)]
+
+
+def test_a_new_route_that_writes_is_recorded() -> None:
+    assert action_of("POST", "/gadgets/{name}/enable") == ("gadget", "enable")
+    assert action_of("GET", "/gadgets/{name}") is None
