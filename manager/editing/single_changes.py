@@ -1,6 +1,6 @@
 """Changes one thing of a service, on the spec as it is when the change is written."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
@@ -8,11 +8,8 @@ from manager.apps.readiness import IN_PROGRESS, update_state
 from manager.apps.service_specs import with_force_update, without_platforms
 from manager.control.credentials import seal_registry_auth
 from manager.control.operations import Operations
-from manager.control.secrets_and_configs import new_secret
 from manager.control.services import ServiceUpdate, changed_service
-from manager.store.draft import Draft
 from shoal.common.clock import Clock
-from shoal.model.changes import Change, Create, Update
 from shoal.model.defaults import Mode, endpoint_of, image_registry, is_job, mode_of
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.ids import SecretID
@@ -27,19 +24,18 @@ from shoal.model.spec.task import ContainerSpec, Limit, ResourceRequirements, Re
 from shoal.model.stack_labels import IMAGE_LABEL
 from shoal.model.states import UpdateState
 from shoal.model.units import parse_size
-from shoal.model.validate.secrets_and_configs import SECRET_BYTES, check_spec
 
-Decide = Callable[[Service], Sequence[Change]]
+Decide = Callable[[Service], Service]
 
 
 class SingleChanges:
-    """Each method returns the changes to write for a service, or raises why there are none."""
+    """Returns services as they are to be stored, or raises why a change is refused."""
 
     def __init__(self, operations: Operations, clock: Clock) -> None:
         self._operations = operations
         self._clock = clock
 
-    def pause(self, service: Service) -> Sequence[Change]:
+    def pause(self, service: Service) -> Service:
         """Leave the rollout as the updater leaves it after a failure."""
         status, progress = service.update_status, service.update
         has_begun = progress is not None and progress.spec_version == service.spec_version
@@ -49,23 +45,23 @@ class SingleChanges:
         if status.state is UpdateState.ROLLBACK_STARTED:
             state, what = UpdateState.ROLLBACK_PAUSED, "rollback"
         status = replace(status, state=state, message=f"{what} paused on request")
-        return [Update(replace(service, update_status=status, updated_at=self._clock.now()))]
+        return replace(service, update_status=status, updated_at=self._clock.now())
 
-    def resume(self, service: Service) -> Sequence[Change]:
+    def resume(self, service: Service) -> Service:
         if is_job(service.spec):
             raise Conflict(f"{service.spec.name} is a job and has no rollout; restart it")
-        return [Update(self._updated(service, service.spec))]
+        return self._updated(service, service.spec)
 
-    def rollback(self, service: Service) -> Sequence[Change]:
+    def rollback(self, service: Service) -> Service:
         if update_state(service) is UpdateState.ROLLBACK_STARTED:
             # A second one, as from a double click, would bring the bad spec back.
             raise Conflict(f"service {service.spec.name} is being rolled back already")
-        return [Update(self._updated(service, service.spec, rollback="previous"))]
+        return self._updated(service, service.spec, rollback="previous")
 
-    def restart(self, service: Service) -> Sequence[Change]:
-        return [Update(self._updated(service, _forced(service.spec)))]
+    def restart(self, service: Service) -> Service:
+        return self._updated(service, _forced(service.spec))
 
-    def change(self, wanted: ServiceChange, service: Service) -> Sequence[Change]:
+    def change(self, wanted: ServiceChange, service: Service) -> Service:
         if wanted == ServiceChange():
             fields = ", ".join(ServiceChange.__struct_encode_fields__)
             raise InvalidArgument(f"nothing to change: give some of {fields}")
@@ -80,13 +76,17 @@ class SingleChanges:
             login = RegistryAuth(username=wanted.username.strip(), password=wanted.password)
             sealed = seal_registry_auth(self._operations.sealer, service.id, encode_auth(login))
             spec = _forced(spec)
-        return [Update(replace(self._updated(service, spec), registry_auth=sealed))]
+        return replace(self._updated(service, spec), registry_auth=sealed)
 
-    def secret(self, wanted: SecretChange, service: Service) -> Sequence[Change]:
-        """The old secret stays, for other services and for a rollback."""
-        view, now = Draft(self._operations.memory), self._clock.now()
-        references = _container(service.spec).secrets
-        ids = {one.secret_name: SecretID(one.secret_id) for one in references}
+    async def create_successor(self, wanted: SecretChange, service: Service) -> Decide:
+        """Create a secret with the new value, and return how a service changes over to it.
+
+        The old secret stays, for other services and for a rollback.
+        """
+        view = self._operations.memory
+        ids = {
+            one.secret_name: SecretID(one.secret_id) for one in _container(service.spec).secrets
+        }
         if wanted.name not in ids or (old := view.secret(ids[wanted.name])) is None:
             has = ", ".join(ids) or "none"
             raise NotFound(f"{service.spec.name} has no secret {wanted.name}; it has {has}")
@@ -96,19 +96,18 @@ class SingleChanges:
             data=wanted.value.encode(),
             templating=Driver(name=old.templating) if old.templating else None,
         )
-        check_spec(payload, "secret", SECRET_BYTES)
-        identity = SecretID(self._operations.ids.new())
-        created = Create(new_secret(self._operations.sealer, payload, identity, now))
-        view.apply([created])
-        secrets = tuple(
-            replace(one, secret_id=identity, secret_name=payload.name)
-            if one.secret_id == old.id
-            else one
-            for one in references
-        )
-        spec = _with_container(service.spec, secrets=secrets)
-        request = ServiceUpdate(spec=spec, version=service.version)
-        return [created, Update(changed_service(view, service, request, now))]
+        identity = await self._operations.payloads.create_secret(payload)
+
+        def change_over(user: Service) -> Service:
+            secrets = tuple(
+                replace(one, secret_id=identity, secret_name=payload.name)
+                if one.secret_id == old.id
+                else one
+                for one in _container(user.spec).secrets
+            )
+            return self._updated(user, _with_container(user.spec, secrets=secrets))
+
+        return change_over
 
     def _updated(self, service: Service, spec: ServiceSpec, rollback: str = "") -> Service:
         request = ServiceUpdate(spec=spec, version=service.version, rollback=rollback)

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from manager.apps.readiness import trouble_of
 from manager.problems.facts import TaskOutput
-from manager.problems.wording import listed, sentences, size
+from manager.problems.wording import capitalized, listed, sentences, size
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.objects import Task
 from shoal.model.problems import ProblemKind
@@ -61,7 +61,9 @@ def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
         return Cause(ProblemKind.DISK_FILLING, "a disk is full", reason)
     if port := _PORT.search(error):
         number = port[1] or port[2]
-        reason = sentences(f"A task cannot get its port: {error}")
+        reason = sentences(
+            f"A task cannot get its port: {error[max(error.find('Bind for'), 0) :]}"
+        )
         return Cause(ProblemKind.PORT_TAKEN, f"port {number} is taken", reason, number)
     if task.status.state <= TaskState.PENDING:
         return _waiting(task)
@@ -100,7 +102,11 @@ def _image(task: Task) -> Cause:
         summary = f"registry {registry} refuses the password"
         return Cause(ProblemKind.REGISTRY_LOGIN, summary, reason, registry)
     state = "is missing or needs a login" if "access denied" in detail else "is missing"
-    reason = sentences(f"It cannot be pulled: {detail}")
+    if detail.startswith(f"registry {registry} "):
+        state = "is missing and cannot be pulled"
+    if "manifest unknown" in detail:
+        detail = f"registry {registry} has no such tag{''.join(detail.partition(';')[1:])}"
+    reason = sentences(capitalized(detail))
     return Cause(ProblemKind.IMAGE_MISSING, f"image {name} {state}", reason, name)
 
 

@@ -1,17 +1,19 @@
-"""The problems of the cluster as a whole: quorum, store, certificates and routes."""
+"""The problems of the cluster as a whole: quorum, store, backup, certificates and routes."""
 
 from collections.abc import Container, Iterator
 from shlex import quote
 from urllib import parse
 
+from manager.backup.status import overdue
 from manager.certificates.status import WARN_BEFORE
 from manager.orchestrator.slots import name_of
 from manager.problems.facts import Facts
 from manager.problems.hosts import bring_back
 from manager.problems.quorum import is_lost, quorum_of
 from manager.problems.service_actions import ServiceActions
-from manager.problems.wording import listed, sentences
+from manager.problems.wording import capitalized, listed, sentences
 from manager.view import View
+from shoal.model.backup import RUN_PATH, BackupSchedule
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import (
     CERTIFICATES_ROUTE,
@@ -81,9 +83,7 @@ def store_problems(
                 kind=ProblemKind.STORE_FILLING,
                 severity=Severity.ERROR if usage.fullness >= DATA_LIMIT else Severity.WARNING,
                 title=f"The managers' store is {usage.fullness:.0%} full",
-                reason=sentences(
-                    *(one[0].upper() + one[1:] for one in (warning, STORE_FULL_ADVICE))
-                ),
+                reason=sentences(capitalized(warning), capitalized(STORE_FULL_ADVICE)),
                 hosts=(host,),
                 actions=tuple(
                     Action(
@@ -94,6 +94,24 @@ def store_problems(
                     for kind in ("config", "secret")
                 ),
             )
+
+
+def backup_problems(view: View, facts: Facts) -> Iterator[Problem]:
+    if not (reason := overdue(view, facts.now)):
+        return
+    action = Action(label="Make a backup", command="shoal backup FILE")
+    if view.all_keyed(BackupSchedule):
+        action = Action(
+            label="Back up now", command="shoal backup now", request=Request(path=RUN_PATH)
+        )
+    yield Problem(
+        id="backup",
+        kind=ProblemKind.BACKUP_OVERDUE,
+        severity=Severity.WARNING,
+        title="A backup is overdue",
+        reason=sentences(capitalized(reason)),
+        actions=(action,),
+    )
 
 
 def certificate_problems(facts: Facts) -> Iterator[Problem]:

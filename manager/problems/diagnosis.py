@@ -48,6 +48,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *hosts.taken_ports(view),
         *(service_problem(view, group, facts) for group in by_id.values()),
         *cluster.store_problems(view, facts, full),
+        *cluster.backup_problems(view, facts),
         *cluster.certificate_problems(facts),
         *cluster.route_problems(facts, {one.name for one in troubles}),
     ]

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from shlex import quote
 
+from manager.ingress.proxy_service import proxy_service
 from manager.orchestrator.slots import name_of
 from manager.problems.advice import other_port
 from manager.problems.quorum import is_lost, quorum_of
@@ -90,7 +91,8 @@ def filling_disk(node: Node, usage: HostUsage, troubles: Sequence[Trouble]) -> P
         label="Remove unused images",
         command=on_host(node, "'docker image prune -af && docker builder prune -af'"),
         request=Request(path=f"{NODES_PATH}/{node.id}/prune"),
-        confirm=f"This removes the build cache of {name} and the images that it does not use.",
+        confirm=f"This removes the build cache of {name} and the images that it does not use."
+        " Those that no registry has would have to be built again.",
     )
     look = on_host(node, "docker system df -v")
     return Problem(
@@ -126,6 +128,8 @@ def taken_ports(view: View) -> Iterator[Problem]:
                 continue
             hosts, (node, why) = sorted(name_of(node) for node, _ in holders), holders[0]
             find = on_host(node, f"ss -lnp --{protocol} sport = :{number}")
+            stop = Action(label="Find the other program and stop it", command=find)
+            is_fixed = service is proxy_service(view)
             yield Problem(
                 id=f"port/{number}/{protocol}",
                 kind=ProblemKind.PORT_TAKEN,
@@ -137,8 +141,5 @@ def taken_ports(view: View) -> Iterator[Problem]:
                 ),
                 services=(name,),
                 hosts=tuple(hosts),
-                actions=(
-                    other_port(view, service, number),
-                    Action(label="Find the other program and stop it", command=find),
-                ),
+                actions=(stop,) if is_fixed else (other_port(view, service, number), stop),
             )

@@ -19,7 +19,7 @@ from shoal.model.problems import Problem, ProblemKind, Severity
 from shoal.model.states import TaskState
 
 SLOW = timedelta(seconds=20)
-"""A task that reports no error is a problem after so long without progress."""
+"""A task that reports no error is a problem if it does not run after so long."""
 _ROLLBACK_SHOWN = timedelta(days=1)
 _SHARED = {ProblemKind.IMAGE_MISSING: "image", ProblemKind.REGISTRY_LOGIN: "registry"}
 _NO_OUTPUT = TaskOutput()
@@ -58,8 +58,10 @@ class Trouble(Struct, frozen=True):
     def severity(self) -> Severity:
         if is_job(self.standing.service.spec):
             return Severity.ERROR
-        is_whole = self.serving >= self.standing.tasks.desired
-        if is_whole and self.cause.kind in (ProblemKind.ROLLED_BACK, ProblemKind.ROLLOUT_STUCK):
+        if self.serving and self.cause.kind in (
+            ProblemKind.ROLLED_BACK,
+            ProblemKind.ROLLOUT_STUCK,
+        ):
             return Severity.WARNING
         return Severity.ERROR if self.serving else Severity.CRITICAL
 
@@ -73,6 +75,11 @@ class Trouble(Struct, frozen=True):
             return f"The update of {self.name} was rolled back"
         if not self.serving:
             return f"{self.name} is down"
+        if (
+            self.cause.kind is ProblemKind.ROLLOUT_STUCK
+            and update_state(standing.service) not in PAUSED
+        ):
+            return f"The rollout of {self.name} is slow"
         if standing.is_rolling_out:
             return f"The rollout of {self.name} is stuck"
         if self.serving < desired:
@@ -97,9 +104,9 @@ def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
         reason = sentences(f"Its status is: {status.message}")
         cause = Cause(ProblemKind.ROLLOUT_STUCK, "it is paused", reason)
         return Trouble(standing, cause, task, service.updated_at)
-    if (slow := standing.slowest) and now - slow.status.timestamp >= SLOW:
+    if (slow := standing.slowest) and now - slow.created_at >= SLOW:
         cause = _slowness(standing, slow, facts.outputs.get(slow.id, _NO_OUTPUT))
-        return Trouble(standing, cause, slow, slow.status.timestamp)
+        return Trouble(standing, cause, slow, slow.created_at)
     if status and was_rolled_back(service) and now - status.started_at < _ROLLBACK_SHOWN:
         summary = cause.summary if cause else "a new task did not come to run"
         reason = sentences(

@@ -100,7 +100,7 @@ def standing_of(view: View, service: Service) -> Standing:
             reverse=True,
         ),
         blocked=min(blocked, key=creation_order, default=None),
-        slowest=min(coming, key=lambda task: task.status.timestamp, default=None),
+        slowest=min(coming, key=creation_order, default=None),
         undone=max(undone, key=creation_order, default=None),
     )
 

@@ -18,6 +18,11 @@ def sentences(*parts: str) -> str:
     return " ".join(f"{part.rstrip('. ')}." for part in parts if part)
 
 
+def capitalized(text: str) -> str:
+    """Unlike `str.capitalize`, leave the other letters alone."""
+    return text[:1].upper() + text[1:]
+
+
 def size(count: int) -> str:
     """Return a number of bytes for people."""
     if count < 1 << 30:

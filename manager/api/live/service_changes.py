@@ -9,7 +9,7 @@ from manager.apps.recorder import VersionRecorder
 from manager.control.lookup import find_service
 from manager.editing.single_changes import Decide, SingleChanges
 from shoal.common.engine_http.call import Call
-from shoal.model.changes import Group
+from shoal.model.changes import Group, Update
 from shoal.model.ids import ServiceID
 from shoal.model.service_api import SecretChange, ServiceChange
 
@@ -39,7 +39,10 @@ class ChangeHandlers:
         return await self._write(call, change, "updated")
 
     async def secret(self, call: Call) -> web.StreamResponse:
-        change = partial(self._changes.secret, await call.body(SecretChange))
+        wanted = await call.body(SecretChange)
+        await self._operations.barrier.wait()
+        service = find_service(self._operations.memory, call.parts["id"])
+        change = await self._changes.create_successor(wanted, service)
         return await self._write(call, change, "given a new secret")
 
     async def _write(self, call: Call, change: Decide, done: str) -> web.StreamResponse:
@@ -47,7 +50,9 @@ class ChangeHandlers:
 
         def decide(identity: ServiceID) -> tuple[Group, None]:
             service = find_service(view, identity)
-            return Group(tuple(change(service)), f"service {service.spec.name} {done}"), None
+            return Group(
+                (Update(change(service)),), f"service {service.spec.name} {done}"
+            ), None
 
         await self._operations.barrier.wait()
         named = (find_service(view, one) for one in (call.parts["id"], *call.texts("also")))

@@ -89,7 +89,8 @@ class _Feed:
         """Wait for this request's turn, then publish changes until cancelled."""
         async with self._turn, asyncio.TaskGroup() as group:
             group.create_task(self._watch.follow(), name="quorum and hosts")
-            # The first screen should not say that all is well before the disks are known.
+            # The first screen should not say that all is well before it knows.
+            await self._watch.knows_quorum.wait()
             await _wait(self._watch.hosts.have_answered, _FIRST_ANSWERS_SECONDS)
             with self._backend.operations.memory.woken_by(Object) as woken:
                 while True:

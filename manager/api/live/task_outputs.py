@@ -60,7 +60,9 @@ class TaskOutputs:
         self._next_at = {_key(task): self._next_at.get(_key(task), 0) for task in tasks}
         due = [
             (task, task.node_id, task.status.container.container_id)
-            for task in sorted(tasks, key=lambda task: self._next_at[_key(task)])
+            for task in sorted(
+                tasks, key=lambda task: (self._next_at[_key(task)], not task.ended)
+            )
             if self._next_at[_key(task)] <= self._clock.monotonic()
             if task.node_id and task.status.container and task.status.container.container_id
         ]

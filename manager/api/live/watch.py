@@ -13,6 +13,7 @@ from manager.ingress.proxy_service import active_settings
 from manager.ingress.status import ingress_status
 from manager.problems.diagnosis import diagnose
 from manager.problems.facts import Facts
+from manager.problems.quorum import is_lost
 from manager.problems.standing import Standing, standing_of
 from shoal.common.clock import Clock
 from shoal.model.errors import Unavailable
@@ -45,6 +46,7 @@ class ProblemWatch:
         self._certificates: Sequence[CertificateStatus] = ()
         self._routes: Sequence[RouteProblem] = ()
         self._confirmed_at: datetime | None = None
+        self.knows_quorum = asyncio.Event()
         self.hosts = HostUsages(self._view, agents)
         self.standings: Mapping[ServiceID, Standing] = {}
         self.lost_quorum_at: datetime | None = None
@@ -75,6 +77,7 @@ class ProblemWatch:
             self.lost_quorum_at = self.lost_quorum_at or self._last_known(asked_at)
         else:
             self.lost_quorum_at, self._confirmed_at = None, asked_at
+        self.knows_quorum.set()
 
     def _last_known(self, now: datetime) -> datetime:
         """Nobody may have watched when the quorum went; the last change was made before."""
@@ -90,8 +93,9 @@ class ProblemWatch:
             self._update_ingress()
             now = self.lost_quorum_at or self._clock.now()
             witnesses = (one.witness(now) for one in self._suspects)
+            answering = {n.id for n in self._view.nodes() if not is_lost(n)} - self.hosts.silent
             await self._outputs.fetch(
-                [task for task in witnesses if task and task.node_id not in self.hosts.silent]
+                [task for task in witnesses if task and task.node_id in answering]
             )
             facts = Facts(
                 now=now,

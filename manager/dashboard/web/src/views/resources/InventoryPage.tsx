@@ -100,7 +100,7 @@ export function InventoryPage({ title, columns, loss, name, actions }: Inventory
       <ActionButton
         label="Remove"
         title={`Remove ${shortened(row.Name)}`}
-        needs="admin"
+        needs={kind === "configs" ? "deployer" : "admin"}
         kind="danger"
         confirm={
           <p>

@@ -95,7 +95,7 @@ function Create({ kind, reload }: { kind: "secret" | "config"; reload: () => voi
     <ActionButton
       label="Create"
       title={`Create a ${kind}`}
-      needs="admin"
+      needs={kind === "config" ? "deployer" : "admin"}
       kind="primary"
       confirm={form}
       run={create}
