@@ -1,0 +1,59 @@
+"""Attack the promises: random faults on a sandbox of 3 managers and 2 workers, under load."""
+
+import argparse
+import os
+import random
+import shutil
+import signal
+import sys
+import time
+from functools import partial
+
+from tests.e2e.cluster import ROOT
+from tests.faults.faults import FAULTS
+from tests.faults.hosts import running_hosts
+from tests.faults.instrumented_host import PLANTS
+from tests.faults.trial import Trial
+
+_SECONDS = (1, 4, 8, 20)
+"""Shorter and longer than the leader's lease, and than the time after which a node is down."""
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="scripts/faults", description=__doc__)
+    parser.add_argument(
+        "--seed", type=int, default=1, help="chooses the faults and their hosts"
+    )
+    parser.add_argument("--minutes", type=float, default=10, help="no fault begins after that")
+    parser.add_argument("--fault", action="append", choices=FAULTS, help="only of these kinds")
+    parser.add_argument("--plant", choices=PLANTS, help="a bug that the checks should find")
+    options = parser.parse_args()
+    if os.geteuid() != 0:
+        parser.error("a sandbox needs root")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    records = ROOT / "build" / "faults" / str(options.seed)
+    shutil.rmtree(records, ignore_errors=True)
+    records.mkdir(parents=True)
+    say = partial(print, flush=True)
+    say(f"requests, answers and the hosts' logs go to {records}")
+    chance, kinds = random.Random(options.seed), options.fault or list(FAULTS)
+    with running_hosts(records, options.plant) as hosts:
+        try:
+            trial = Trial(hosts, options.seed)
+            end, deck = time.monotonic() + 60 * options.minutes, list[str]()
+            while time.monotonic() < end:
+                deck = deck or chance.sample(kinds, len(kinds))  # each kind gets its turn
+                names = [deck.pop() for _ in deck[: chance.randint(1, 2)]]
+                trial.attack(names, chance.choice(_SECONDS), say)
+            trial.finish()
+        except AssertionError as violation:
+            for path in ("/nodes", "/services", "/tasks"):  # for the record
+                hosts.request("m1", "GET", path)
+            say(f"seed {options.seed}: VIOLATION: {violation}")
+            return 1
+    operations = sum(map(len, trial.objects.operations.values()))
+    say(f"seed {options.seed}: no violation, with {operations} operations on objects")
+    return 0
+
+
+sys.exit(main())

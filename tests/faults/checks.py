@@ -1,0 +1,98 @@
+"""What must hold once the faults are mended. Each check yields what is wrong, in sentences."""
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from tests.e2e.leftovers import store, things
+from tests.faults.faults import Round
+from tests.faults.hosts import HOSTS, MANAGERS, Hosts
+from tests.faults.services import PORT
+
+Processes = dict[tuple[str, str], int]
+"""Process ids, by host and name of the container."""
+
+_TASK_ID = "com.docker.swarm.task.id"
+_OF_OBJECTS = re.compile("shoal/(service|spec|task|status|network|config|secret|name|port|ref)")
+_MOST_STOPPED = 2
+"""One is being replaced; the one before may run without having said so yet."""
+
+
+def differences_from_specs(hosts: Hosts) -> Iterator[str]:
+    """Compare nodes, tasks, containers and published ports with what is stored."""
+    roles = [(host, "ready", "reachable" if host in MANAGERS else None) for host in HOSTS]
+    for manager in MANAGERS:
+        nodes = hosts.request(manager, "GET", "/nodes")
+        seen = sorted(map(_role, nodes.body), key=str) if nodes.is_success else nodes.body
+        if seen != roles:
+            yield f"{manager} says of the nodes: {seen}"
+    services, tasks = hosts.call("m1", "/services"), hosts.call("m1", "/tasks")
+    if services is None or tasks is None:
+        yield "m1 lists no services or tasks"
+        return
+    running = [t for t in tasks if t["Status"]["State"] == t["DesiredState"] == "running"]
+    for service in services:
+        spec = service["Spec"]
+        wanted = spec["Mode"].get("Replicated", {}).get("Replicas", len(HOSTS))
+        found = [t["Spec"]["ForceUpdate"] for t in running if t["ServiceID"] == service["ID"]]
+        if found != [spec["TaskTemplate"]["ForceUpdate"]] * wanted:
+            yield f"{spec['Name']} wants {wanted} tasks of its last version, and has {found}"
+    containers = [one for host in HOSTS for one in hosts.call(host, "/containers/json") or ()]
+    present = Counter(each["Labels"].get(_TASK_ID, "plain") for each in containers)
+    expected = Counter([task["ID"] for task in running] + ["plain"] * len(HOSTS))
+    if present != expected:
+        yield f"containers missing: {[*expected - present]}, too many: {[*present - expected]}"
+    for host in HOSTS:
+        if "demo/web" not in hosts.get(host, PORT):
+            yield f"port {PORT} of {host} does not answer"
+
+
+def _role(node: dict[str, Any]) -> tuple[str, str, str | None]:
+    reachability = (node.get("ManagerStatus") or {}).get("Reachability")
+    return node["Description"].get("Hostname", ""), node["Status"]["State"], reachability
+
+
+def unchanging_processes(hosts: Hosts) -> Processes:
+    found = {}
+    for host in HOSTS:
+        for container in hosts.insist(host, "GET", "/containers/json").body:
+            name = container["Names"][0][1:]
+            if name.startswith(("steady.", "plain")):
+                details = hosts.insist(host, "GET", f"/containers/{name}/json").body
+                found[host, name] = details["State"]["Pid"]
+    return found
+
+
+def needless_restarts(now: Round, before: Processes, after: Processes) -> Iterator[str]:
+    for (host, name), pid in before.items():
+        excused = now.powerless if name == "plain" else now.unreachable
+        if host not in excused and after.get((host, name)) != pid:
+            yield f"{name} on {host} was ended without need"
+
+
+def hasty_updates(witnessed: Sequence[str]) -> Iterator[str]:
+    stopped: set[str] = set()
+    for event, slot, _ in map(str.split, witnessed):
+        stopped = stopped | {slot} if event == "stop" else stopped - {slot}
+        if len(stopped) > _MOST_STOPPED:
+            yield f"an update of one task at a time stopped slots {sorted(stopped)} at once"
+            return
+
+
+def second_starts(witnessed: Sequence[str]) -> Iterator[str]:
+    for line, count in Counter(witnessed).items():
+        if line.startswith("start") and count > 1:
+            yield f"task {line.split()[-1]} was started {count} times"
+
+
+def inventory(hosts: Hosts) -> Counter[str]:
+    """Return what services and containers could leave on the hosts and in the store."""
+    found = Counter(key for key in store(hosts, "m1") if _OF_OBJECTS.match(key))
+    for host in HOSTS:
+        present = things(hosts, host)
+        present["containers"] = hosts.docker(host, "ps", "-a", "--format={{.Names}}").split()
+        for kind in ("containers", "links", "namespaces", "mounts", "cgroups", "processes"):
+            found.update(f"{kind} of {host}: {each}" for each in present[kind])
+        found.update(f"rules of {host}: {r}" for r in present["rules"] if str(PORT) in r)
+    return found

@@ -1,0 +1,206 @@
+"""The faults. Each is a generator that breaks something, yields, and mends it."""
+
+import os
+import random
+import shutil
+import signal
+import subprocess
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+
+from tests.e2e.cluster import eventually
+from tests.faults.hosts import EARLIER_VERSION, HOSTS, MANAGERS, WORKERS, Hosts
+from tests.faults.instrumented_host import CLOCK_OFFSET, REPLAY
+from tests.upgrade.versions import FIRST, earlier
+
+
+class Round:
+    """Faults that are there at the same time, each on hosts of its own.
+
+    Attributes:
+        unreachable: hosts that the cluster may rightly give up, with their tasks.
+        powerless: hosts whose containers have ended.
+        can_start_tasks: whether an update has no reason to lose replicas.
+    """
+
+    def __init__(self, hosts: Hosts, chance: random.Random) -> None:
+        self.hosts = hosts
+        self.chance = chance
+        self.descriptions: list[str] = []
+        self.unreachable: set[str] = set()
+        self.powerless: set[str] = set()
+        self.can_start_tasks = True
+        self._taken: set[str] = set()
+
+    def victim(self, among: Sequence[str] = HOSTS, *, unreachable: bool = False) -> str:
+        host = self.chance.choice([each for each in among if each not in self._taken])
+        self._taken.add(host)
+        if unreachable:
+            self.unreachable.add(host)
+            self.can_start_tasks = False
+        return host
+
+    def describe(self, fault: str) -> None:
+        self.descriptions.append(fault)
+        self.hosts.record(fault=fault)
+
+
+def _daemons(host: str) -> list[str]:
+    return ["agent", "manager", "etcd"] if host in MANAGERS else ["agent"]
+
+
+def _send(pids: Iterable[int | None], number: signal.Signals) -> None:
+    for pid in filter(None, pids):
+        with suppress(ProcessLookupError):  # its supervisor has replaced it
+            os.kill(pid, number)
+
+
+def _until_done(hosts: Hosts, host: str, *words: str) -> str:
+    done = eventually(lambda: hosts.run(host, *words), lambda done: done.returncode == 0)
+    return done.stdout.strip()
+
+
+def change_role(now: Round) -> Iterator[None]:
+    host = now.victim()
+    asked = next(each for each in MANAGERS if each != host)
+    there, back = ("demote", "promote") if host in MANAGERS else ("promote", "demote")
+    now.describe(f"{host} is {there}d")
+    _until_done(now.hosts, asked, "node", there, host)
+    yield
+    _until_done(now.hosts, asked, "node", back, host)
+
+
+def rejoin(now: Round) -> Iterator[None]:
+    hosts, host = now.hosts, now.victim(WORKERS, unreachable=True)
+    now.describe(f"{host} leaves the cluster")
+    hosts.docker(host, "swarm", "leave")
+    yield
+    hosts.insist("m1", "DELETE", f"/nodes/{host}?force=1")
+    token = _until_done(hosts, "m1", "swarm", "join-token", "-q", "worker")
+    _until_done(hosts, host, "swarm", "join", "--token", token, hosts.hosts["m1"]["address"])
+
+
+def upgrade(now: Round) -> Iterator[None]:
+    host = now.victim()
+    now.describe(f"{host} returns to {FIRST} and is upgraded")
+    link = now.hosts.scratch / host / EARLIER_VERSION
+    with earlier(FIRST) as version:
+        link.symlink_to(version.shoal)
+        now.hosts.sandbox("stop", host)
+        now.hosts.sandbox("start", host)
+        yield
+        link.unlink()
+        now.hosts.sandbox("stop", host)
+        now.hosts.sandbox("start", host)
+
+
+def kill(now: Round) -> Iterator[None]:
+    host = now.victim()
+    daemon = now.chance.choice(_daemons(host))
+    now.describe(f"the {daemon} of {host} is killed")
+    _send([now.hosts.pids(host)[daemon]], signal.SIGKILL)
+    yield
+
+
+def power_cut(now: Round) -> Iterator[None]:
+    host = now.victim(unreachable=True)
+    now.describe(f"{host} loses power")
+    now.powerless.add(host)
+    now.hosts.sandbox("kill", host)
+    yield
+    now.hosts.sandbox("start", host)
+
+
+def pause(now: Round) -> Iterator[None]:
+    names = now.chance.choice([["agent"], ["manager"], ["etcd"], ["host", *_daemons("m1")]])
+    host = now.victim(HOSTS if "agent" in names else MANAGERS, unreachable="agent" in names)
+    now.describe(f"{host} pauses its {', '.join(names)}")
+    pids = [pid for name, pid in now.hosts.pids(host).items() if name in names]
+    _send(pids, signal.SIGSTOP)
+    yield
+    _send(pids, signal.SIGCONT)
+
+
+def unplug(now: Round) -> Iterator[None]:
+    host = now.victim(unreachable=True)
+    now.describe(f"{host} is unplugged")
+    now.hosts.sandbox("link", host, "down")
+    yield
+    now.hosts.sandbox("link", host, "up")
+
+
+_IN = "in ip saddr {peers}"
+_OUT = "out ip daddr {peers}"
+_PARTITIONS = {
+    "cut off from": (_IN, _OUT),
+    "deaf to": (_IN,),
+    "unheard by": (_OUT,),
+    "losing a third of the packets of": (f"{_IN} numgen random mod 3 0",),
+    "losing the large packets of": (f"{_IN} meta length gt 600",),
+}
+_CHAINS = """table ip faults {
+    chain in { type filter hook prerouting priority -500; }
+    chain out { type filter hook postrouting priority 500; }
+}
+"""
+
+
+def partition(now: Round) -> Iterator[None]:
+    """One or two hosts are parted from all others or from some, in one of several ways."""
+    side = [now.victim(unreachable=True) for _ in range(now.chance.choice([1, 1, 2]))]
+    peers = [host for host in HOSTS if host not in side]
+    if now.chance.random() < 0.5:
+        peers = now.chance.sample(peers, now.chance.randint(1, 2))
+    if len(now.unreachable.intersection(MANAGERS)) > 1:  # the majority is on this side
+        now.unreachable.update(peers)
+    way = now.chance.choice(list(_PARTITIONS))
+    now.describe(f"{' and '.join(side)} {way} {', '.join(peers)}")
+    addresses = "{" + ", ".join(now.hosts.hosts[peer]["address"] for peer in peers) + "}"
+    rules = [f"add rule ip faults {r.format(peers=addresses)} drop" for r in _PARTITIONS[way]]
+
+    def filter_packets(script: str) -> None:
+        for host in side:
+            nft = ["ip", "netns", "exec", now.hosts.hosts[host]["netns"], "nft", "-f", "-"]
+            subprocess.run(nft, input=script + "\n", text=True, check=True)
+
+    filter_packets(_CHAINS + "\n".join(rules))
+    yield
+    filter_packets("delete table ip faults")
+
+
+def full_disk(now: Round) -> Iterator[None]:
+    host = now.victim()
+    now.describe(f"the disk of {host} is full")
+    now.can_start_tasks = False
+    filler = now.hosts.scratch / host / "disk" / "filler"
+    with filler.open("wb", buffering=0) as file:
+        while shutil.disk_usage(filler).free:
+            with suppress(OSError):  # a daemon has taken the last block
+                file.write(bytes(1 << 20))
+    yield
+    filler.unlink()
+
+
+def clock_jump(now: Round) -> Iterator[None]:
+    host, seconds = now.victim(), now.chance.choice([-86400, -3600, -30, 30, 3600, 86400])
+    now.describe(f"the clock of {host} jumps by {seconds} s")
+    now.hosts.set_switch(host, CLOCK_OFFSET, str(seconds))
+    yield
+    now.hosts.set_switch(host, CLOCK_OFFSET, "0")
+
+
+def late_message(now: Round) -> Iterator[None]:
+    host = now.victim()
+    now.describe(f"{host} gets its first assignments again")
+    now.hosts.set_switch(host, REPLAY)
+    yield
+
+
+FAULTS: dict[str, Callable[[Round], Iterator[None]]] = {
+    fault.__name__.replace("_", "-"): fault
+    for fault in (
+        *(rejoin, change_role, upgrade, kill, power_cut, pause, unplug, partition),
+        *(full_disk, clock_jump, late_message),
+    )
+}
+"""They begin in this order and end in the reverse one: the first two need a quorum."""

@@ -1,0 +1,120 @@
+"""The sandbox under attack: each host has its own disk, and every request is recorded."""
+
+import http.client
+import json
+import os
+import shlex
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from tests.e2e.cluster import ROOT, Cluster, build_images, eventually
+from tests.faults.instrumented_host import CLOCK_OFFSET
+
+MANAGERS = ("m1", "m2", "m3")
+WORKERS = ("w1", "w2")
+HOSTS = (*MANAGERS, *WORKERS)
+NOT_SENT = 0
+NO_ANSWER = 599
+EARLIER_VERSION = "earlier-version"
+
+# The sandbox calls it with `host --state DIRECTORY ...`. A power cut takes the bind mount away.
+_LAUNCHER = """#!/bin/sh -e
+own={scratch}/$(hostname)
+exec >>{records}/"$(hostname).log" 2>&1
+mountpoint -q "$3" || mount --bind "$own/disk" "$3"
+[ ! -e "$own/{earlier}" ] || exec "$own/{earlier}" "$@"
+PYTHONPATH={root} exec {python} -m tests.faults.instrumented_host "$own" "$@"
+"""
+
+
+class Answer(NamedTuple):
+    """The status is HTTP's, `NOT_SENT` or `NO_ANSWER`."""
+
+    status: int
+    body: Any
+    began: float
+    ended: float
+
+    @property
+    def is_success(self) -> bool:
+        return 200 <= self.status < 300
+
+
+class Hosts(Cluster):
+    """Three managers and two workers. `records` outlasts them, `scratch` does not."""
+
+    def __init__(self, scratch: Path, records: Path) -> None:
+        super().__init__(f"x{os.getpid() % 100000}")
+        self.scratch = scratch
+        self.records = records
+        self.shoal = ("env", f"SHOAL_SANDBOX_PROGRAM={scratch / 'shoal'}", *self.shoal)
+
+    def set_switch(self, host: str, name: str, value: str = "") -> None:
+        """Write a file for `instrumented_host`, which never sees half of it."""
+        new = self.scratch / host / "new"
+        new.write_text(value)
+        new.rename(new.with_name(name))
+
+    def record(self, **entry: object) -> None:
+        with (self.records / "history.jsonl").open("ab", buffering=0) as history:
+            history.write(json.dumps({"time": time.monotonic(), **entry}).encode() + b"\n")
+
+    def request(self, host: str, method: str, path: str, body: object = None) -> Answer:
+        began, status = time.monotonic(), NOT_SENT
+        with closing(http.client.HTTPConnection("docker")) as connection:
+            connection.sock = socket.socket(socket.AF_UNIX)
+            connection.sock.settimeout(10)
+            try:
+                connection.sock.connect(str(self.run_directory(host) / "docker.sock"))
+                status = NO_ANSWER
+                data = None if body is None else json.dumps(body)
+                headers = {"Content-Type": "application/json"}
+                connection.request(method, f"/v1.50{path}", data, headers)
+                with connection.getresponse() as response:
+                    told, status = json.loads(response.read() or "null"), response.status
+            except (OSError, http.client.HTTPException) as error:
+                told = repr(error)
+        answer = Answer(status, told, began, time.monotonic())
+        self.record(host=host, request=f"{method} {path}", sent=body, **answer._asdict())
+        return answer
+
+    def insist(self, host: str, method: str, path: str, body: object = None) -> Answer:
+        """Repeat a request until it is carried out or refused."""
+        return eventually(
+            lambda: self.request(host, method, path, body),
+            lambda answer: NOT_SENT < answer.status < 500,
+        )
+
+
+@contextmanager
+def running_hosts(records: Path, plant: str | None) -> Iterator[Hosts]:
+    """Bring the sandbox up, with a bug of `instrumented_host.PLANTS` if one is named."""
+    build_images()
+    with ExitStack() as stack:
+        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shoal-faults-")))
+        hosts = Hosts(scratch, records)
+        paths = {"scratch": scratch, "records": records, "root": ROOT, "python": sys.executable}
+        quoted = {name: shlex.quote(str(path)) for name, path in paths.items()}
+        (scratch / "shoal").write_text(_LAUNCHER.format(**quoted, earlier=EARLIER_VERSION))
+        (scratch / "shoal").chmod(0o755)
+        for host in HOSTS:
+            disk = scratch / host / "disk"
+            disk.mkdir(parents=True)
+            mount = ["mount", "--make-private", "-t", "tmpfs", "-o", "size=600m", "none"]
+            subprocess.run([*mount, disk], check=True)
+            stack.callback(subprocess.run, ["umount", str(disk)], check=True)
+            hosts.set_switch(host, CLOCK_OFFSET, "0")
+            if plant:
+                hosts.set_switch(host, plant)
+        stack.callback(hosts.sandbox, "down")
+        hosts.up(len(MANAGERS), len(WORKERS))
+        for image in ("busybox-latest", "demo-web-1"):
+            hosts.load(image)
+        yield hosts

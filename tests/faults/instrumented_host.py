@@ -1,0 +1,82 @@
+"""`shoal host` with switches for faults that cannot be caused from outside.
+
+`python -m tests.faults.instrumented_host SWITCHES host ...`: files in that directory set
+the clock, deliver an old message again, or plant a bug. The daemons are forks of this process.
+"""
+
+import sys
+from collections.abc import Callable
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+from agent.cluster.session import Session
+from proto import dispatcher_pb2
+from shoal.cli.__main__ import main
+from shoal.common.clock import SystemClock
+
+CLOCK_OFFSET = "clock-offset"
+REPLAY = "replay"
+
+
+def _shift_clock(switches: Path) -> None:
+    true_time = SystemClock.now
+
+    def now(clock: SystemClock) -> datetime:
+        return true_time(clock) + timedelta(seconds=int((switches / CLOCK_OFFSET).read_text()))
+
+    patch.object(SystemClock, "now", now).start()
+
+
+def _replay_first_assignments(switches: Path) -> None:
+    register, kept = Session._register, switches / "first-assignments"
+
+    async def register_and_intercept(session: Session) -> None:
+        await register(session)
+        receive = session._stream.read
+
+        async def read() -> Any:
+            if (switches / REPLAY).exists():
+                (switches / REPLAY).unlink(missing_ok=True)
+                return dispatcher_pb2.ManagerMessage.FromString(kept.read_bytes())
+            message = await receive()
+            if message.HasField("assignments") and not kept.exists():
+                kept.write_bytes(message.SerializeToString())
+            return message
+
+        patch.object(session._stream, "read", read).start()
+
+    patch.object(Session, "_register", register_and_intercept).start()
+
+
+def _take_any_stamp() -> None:
+    from agent.cluster.worker import Worker
+    from tests.simulation.planted_faults import TakesAnyStamp
+
+    patch.object(Worker, "stamp", TakesAnyStamp.stamp).start()
+
+
+def _update_all_at_once() -> None:
+    from msgspec.structs import force_setattr
+
+    from manager.loops.table import TABLE
+    from tests.simulation.planted_faults import update_all_at_once
+
+    [row] = [row for row in TABLE if row.name == "update"]
+    force_setattr(row, "decide", update_all_at_once)
+
+
+PLANTS: dict[str, Callable[[], None]] = {
+    "any-stamp": _take_any_stamp,
+    "all-at-once": _update_all_at_once,
+}
+
+if __name__ == "__main__":
+    directory = Path(sys.argv.pop(1))
+    _shift_clock(directory)
+    _replay_first_assignments(directory)
+    for name, plant in PLANTS.items():
+        if (directory / name).exists():
+            plant()
+    sys.exit(main())

@@ -1,0 +1,96 @@
+"""One trial: rounds of faults under a workload, with the checks after each and at the end."""
+
+import random
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+
+from tests.e2e.cluster import eventually
+from tests.faults import checks, services
+from tests.faults.faults import FAULTS, Round
+from tests.faults.hosts import HOSTS, Hosts
+from tests.faults.objects import Objects
+
+CLIENTS = 4
+CONVERGENCE_SECONDS = 60
+
+
+class Trial:
+    """Starts the services. A violation raises `AssertionError`."""
+
+    def __init__(self, hosts: Hosts, seed: int) -> None:
+        self._hosts = hosts
+        self._chance = random.Random(seed)
+        self.objects = Objects(hosts)
+        for host in HOSTS:  # the first container makes what all of them share
+            hosts.docker(host, "run", "--rm", "busybox", "true")
+        self._inventory = checks.inventory(hosts)
+        services.start(hosts)
+        self._await_convergence()
+
+    def attack(self, names: Sequence[str], seconds: float, say: Callable[[str], None]) -> None:
+        """Cause one or two of `FAULTS` for a time, mend them, and check the cluster."""
+        now = Round(self._hosts, self._chance)
+        before, known = checks.unchanging_processes(self._hosts), len(self._witnessed())
+        with self._workload():
+            time.sleep(self._chance.uniform(0.2, 1))
+            with ExitStack() as faults:
+                for name in sorted(names, key=list(FAULTS).index):
+                    faults.enter_context(contextmanager(FAULTS[name])(now))
+                say(f"for {seconds:.0f} s: {'; '.join(now.descriptions)}")
+                time.sleep(seconds)
+            self._hosts.record(fault=None)
+            mended = time.monotonic()
+            time.sleep(1)  # a manager that has just come back must not answer with old state
+        self._await_convergence(mended)
+        say(f"  converged after {time.monotonic() - mended:.0f} s")
+        _expect_none(
+            checks.needless_restarts(now, before, checks.unchanging_processes(now.hosts))
+        )
+        _expect_none(checks.second_starts(self._witnessed()))
+        if now.can_start_tasks:
+            _expect_none(checks.hasty_updates(self._witnessed()[known:]))
+
+    def finish(self) -> None:
+        """Judge all answers, remove everything, and look for what is left."""
+        _expect_none(self.objects.violations())
+        services.remove(self._hosts)
+        eventually(
+            lambda: [
+                f"left: {each}" for each in checks.inventory(self._hosts) - self._inventory
+            ],
+            lambda left: not left,
+            CONVERGENCE_SECONDS,
+        )
+
+    @contextmanager
+    def _workload(self) -> Iterator[None]:
+        stop, seed = threading.Event(), self._chance.random
+        with ThreadPoolExecutor(CLIENTS + 1) as pool:
+            clients = [pool.submit(self.objects.use, seed(), stop) for _ in range(CLIENTS)]
+            clients.append(pool.submit(services.change, self._hosts, seed(), stop))
+            try:
+                yield
+            finally:
+                stop.set()
+        for client in clients:
+            client.result()
+
+    def _await_convergence(self, since: float | None = None) -> None:
+        spent = 0 if since is None else round(time.monotonic() - since)
+        eventually(
+            lambda: next(checks.differences_from_specs(self._hosts), ""),
+            lambda difference: not difference,
+            CONVERGENCE_SECONDS - spent,
+            pause=0.5,
+        )
+
+    def _witnessed(self) -> list[str]:
+        return services.witness_file(self._hosts).read_text().splitlines()
+
+
+def _expect_none(violations: Iterable[str]) -> None:
+    found = list(violations)
+    assert not found, "\n".join(found)
