@@ -46,12 +46,12 @@ class RemoteMemberAPI:
         self,
         config: HostConfig,
         identity: Identity,
-        managers: Sequence[str],
+        managers: Callable[[], Sequence[str]],
         files: ManagerFiles,
     ) -> None:
         self._config = config
         self._identity = identity
-        self._managers = tuple(managers)
+        self._managers = managers
         self._files = files
 
     async def add_learner(self, name: str, peer_url: str) -> AddedLearner:
@@ -112,7 +112,7 @@ class RemoteMemberAPI:
 
     async def _ask_any_manager(self, ask: Callable[[str], Awaitable[T]]) -> T:
         last_error: Unavailable | None = None
-        for address in self._managers:
+        for address in self._managers():
             try:
                 return await ask(address)
             except Unavailable as error:

@@ -70,10 +70,11 @@ class ManagerList:
         if found.spec.role == NodeRole.MANAGER.value:
             await self.add(node, info)
 
-    async def remove(self, node: NodeID) -> None:
+    async def remove(self, node: NodeID, *, is_leaving: bool = False) -> None:
         """Remove a manager from the etcd members, then from the list.
 
-        Refuses if that would lose the quorum.
+        Refuses if that would lose the quorum. Unless it is leaving, its wanted role stays: a
+        user may have promoted it again meanwhile, and then it joins anew.
         """
         await self._barrier.wait()
         found = self._memory.node(node)
@@ -85,7 +86,7 @@ class ManagerList:
             _log.info("node has no etcd member to remove", node=node)
         else:
             await self._membership.remove(member.id, self.reachable())
-        await self._change(node, NodeRole.WORKER, None)
+        await self._change(node, NodeRole.WORKER, None, is_wanted=is_leaving)
 
     def reachable(self) -> frozenset[str]:
         """Return the managers whose agents have a session: their hosts are up."""
@@ -95,7 +96,9 @@ class ManagerList:
             if node.manager is not None and node.is_connected
         )
 
-    async def _change(self, node: NodeID, role: NodeRole, info: ManagerInfo | None) -> None:
+    async def _change(
+        self, node: NodeID, role: NodeRole, info: ManagerInfo | None, *, is_wanted: bool = False
+    ) -> None:
         for _ in range(ATTEMPTS):
             await self._barrier.wait()
             found = self._memory.node(node)
@@ -103,11 +106,12 @@ class ManagerList:
                 raise NotFound(f"node {node} not found")
             if found.manager == info and found.role is role:
                 return
+            wanted = role.value if is_wanted else found.spec.role
             entry: Node = msgspec.structs.replace(
                 found,
                 role=role,
                 manager=info,
-                spec=msgspec.structs.replace(found.spec, role=role.value),
+                spec=msgspec.structs.replace(found.spec, role=wanted),
                 updated_at=self._clock.now(),
             )
             outcome = await self._commit.commit(
@@ -181,7 +185,7 @@ class MembersService(members_pb2_grpc.MembersServicer):
         self, request: members_pb2.RemoveRequest, context: Any
     ) -> members_pb2.RemoveResponse:
         await self._caller(context)
-        await self._manager_list.remove(NodeID(request.node_id))
+        await self._manager_list.remove(NodeID(request.node_id), is_leaving=True)
         return members_pb2.RemoveResponse()
 
     async def _refusal(self, request: members_pb2.AdmitRequest) -> str:
