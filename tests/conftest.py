@@ -23,5 +23,5 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--seeds", type=int, default=200, help="how many histories are simulated")
     group.addoption("--seed", type=int, default=None, help="the one history to simulate")
     group = parser.getgroup("e2e")
-    group.addoption("--full", action="store_true", help="take the whole numbers of test_leaks")
+    group.addoption("--full", action="store_true", help="run the long forms of tests")
     group.addoption("--sandbox", help="a running sandbox to use as `cluster`; it stays")

@@ -1,0 +1,55 @@
+"""The short form of `scripts/faults`; with `--full`, also that it finds planted bugs."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.cluster import eventually
+from tests.faults.hosts import running_hosts
+from tests.faults.trial import Trial
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
+
+ROUNDS = (("kill", "late-message"), ("partition", "clock-jump"), ("power-cut", "pause"))
+
+
+def test_the_promises_hold_under_faults(tmp_path: Path) -> None:
+    with running_hosts(tmp_path, None) as hosts:
+        trial = Trial(hosts, seed=1)
+        for faults in ROUNDS:
+            trial.attack(faults, 4, print)
+        trial.finish()
+    done = {
+        o.verb for of in trial.objects.operations.values() for o in of if o.outcome == "done"
+    }
+    assert done == {"create", "read", "update", "remove"}
+
+
+@pytest.mark.parametrize(
+    ("plant", "violation"), [("any-stamp", "ended without need"), ("all-at-once", "at once")]
+)
+def test_a_planted_bug_is_found(
+    tmp_path: Path, request: pytest.FixtureRequest, plant: str, violation: str
+) -> None:
+    if not request.config.getoption("--full"):
+        pytest.skip("runs with --full")
+    with running_hosts(tmp_path, plant) as hosts:
+        trial = Trial(hosts, seed=1)
+        with pytest.raises(AssertionError, match=violation):
+            trial.attack(["late-message"], 4, print)
+
+
+def test_a_founder_that_has_missed_its_demotion_can_be_promoted(tmp_path: Path) -> None:
+    with running_hosts(tmp_path, None) as hosts:
+
+        def change_role(verb: str) -> None:
+            eventually(lambda: hosts.run("m2", "node", verb, "m1").returncode, lambda c: c == 0)
+
+        hosts.sandbox("link", "m1", "down")
+        change_role("demote")
+        eventually(
+            lambda: hosts.call("m2", "/nodes/m1"), lambda n: n and "ManagerStatus" not in n
+        )
+        change_role("promote")
+        hosts.sandbox("link", "m1", "up")
+        eventually(lambda: hosts.call("m1", "/nodes/m1"), lambda n: n and "ManagerStatus" in n)
