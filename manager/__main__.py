@@ -37,7 +37,6 @@ from manager.store.etcd import connect, unix_target
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.upgrade.format_follower import follow_format
-from manager.view import managers_in
 from shoal.common import log
 from shoal.common.advertise import with_advertised_addresses
 from shoal.common.background_loops import LoopSupervisor
@@ -185,7 +184,9 @@ class Manager:
         member = EtcdMember(
             self._config, identity.node_id, identity.cluster_id, files.tls, self._host, kv
         )
-        member_api = RemoteMemberAPI(self._config, identity, self._known_managers, files)
+        member_api = RemoteMemberAPI(
+            self._config, identity, partial(load_managers, self._config.state), files
+        )
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(
@@ -197,11 +198,6 @@ class Manager:
         except* MemberRemoved as removed:
             _log.warning("rejoining the cluster", reason=str(removed.exceptions[0]))
             await member.stop(purge_state=True)
-
-    def _known_managers(self) -> list[str]:
-        """Return the addresses that the store had last, then those known at the start."""
-        stored = {} if self._manager is None else managers_in(self._manager.memory)
-        return list(dict.fromkeys([*stored.values(), *load_managers(self._config.state)]))
 
     def _in_store(self) -> bool:
         return self._manager is not None and self._manager.in_store

@@ -225,6 +225,8 @@ class HostCluster:
         if self._current is None or self._renewal is None:
             return
         own = self._current.get()
+        if own.role is Role.MANAGER:
+            self._manager.set_managers([each.address for each in assignments.managers.managers])
         if assignments.role != own.role.value or assignments.trust not in ("", own.trust):
             self._renewal.force()
 

@@ -177,12 +177,16 @@ class LocalManager:
 
     async def start(self, known: Sequence[str]) -> None:
         """Start the manager; it joins the store through one of the known managers."""
+        self.set_managers(known)
+        await self._host.start_manager()
+
+    def set_managers(self, known: Sequence[str]) -> None:
+        """Tell the manager whom it can ask when it has to join the store, or to join again."""
         if known:
             try:
-                save_managers(self._config.state, known)
-            except OSError as error:  # only a manager that joins for the first time needs them
+                save_managers(self._config.state, sorted(known))
+            except OSError as error:  # a manager that is in the store works without them
                 _log.warning("manager addresses not saved", reason=error.strerror)
-        await self._host.start_manager()
 
     async def wait_until_joined(self, seconds: float) -> None:
         try:

@@ -1,6 +1,6 @@
 """The managers' addresses on disk, through which a host reaches its cluster after a restart.
 
-The agent writes them when it founds or joins a cluster and before it starts a manager. That
+The agent writes them when it founds or joins a cluster and while its host has a manager. That
 manager reads them, and so does an agent that has not had a newer list from a manager.
 """
 

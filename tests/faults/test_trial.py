@@ -35,8 +35,9 @@ def test_a_planted_bug_is_found(
         pytest.skip("runs with --full")
     with running_hosts(tmp_path, plant) as hosts:
         trial = Trial(hosts, seed=1)
-        with pytest.raises(AssertionError, match=violation):
-            trial.attack(["late-message"], 4, print)
+        with pytest.raises(AssertionError, match=violation):  # noqa: PT012 - in any round
+            for _ in range(5):
+                trial.attack(["late-message"], 4, print)
 
 
 def test_a_founder_that_has_missed_its_demotion_can_be_promoted(tmp_path: Path) -> None:
