@@ -157,7 +157,10 @@ class ImageHosts:
 
         Those of its spec, of the one it may go back to, and of older ones with tasks.
         """
-        older = [each.spec for each in self._view.versions_of_service(service.id)]
+        versions = self._view.versions_of_service(service.id)
+        tasks = self._view.tasks_of_service(service.id) if len(versions) > 1 else ()
+        used = {task.spec_version for task in tasks}
+        older = [each.spec for each in versions if each.number in used]
         specs = (service.spec, service.previous_spec, *older)
         return _digests(spec for spec in specs if spec is not None)
 

@@ -21,6 +21,8 @@ from shoal.model.ids import ConfigID, IdSource, NodeID, SecretID, ServiceID
 from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.states import NodeState, TaskState
 
+KEPT_SPECS = 10
+"""A service's last specs stay without tasks, so that users can go back to them."""
 ORPHANED_AFTER = timedelta(hours=24)
 ABANDONED_AFTER = timedelta(hours=1)
 """How long an unfinished deploy keeps the versions of an app that has no service."""
@@ -46,11 +48,9 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         for _, task in sorted(deletable.items())
     ]
     used = {task.spec_version for task in tasks if task.id not in deletable}
-    if service is not None:
-        used.add(service.spec_version)
     for version in view.versions_of_service(service_id):
-        beyond = service is not None and version.number > service.spec_version
-        if version.number not in used and not beyond:
+        recent = service is not None and version.number > service.spec_version - KEPT_SPECS
+        if version.number not in used and not recent:
             groups.append(Group((Delete(version),), reason="no task has this spec"))
     return Decision(groups=tuple(groups)) if groups else NOTHING
 

@@ -296,7 +296,7 @@ class Service(Object, frozen=True, kw_only=True, gc=False):
 
 
 class ServiceVersion(Object, frozen=True, kw_only=True, gc=False):
-    """A spec that tasks are made from; deleted after the last of them."""
+    """A spec that tasks are made from; an old one is deleted after the last of them."""
 
     id: str  # "<service id>/<number>"
     service_id: ServiceID
