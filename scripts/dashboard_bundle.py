@@ -35,7 +35,7 @@ def ensure_bundle() -> None:
         digest = _digest([*(WEB / name for name in _SETTINGS), *sources])
         if _stamp(STATIC) == digest and (STATIC / "index.html").exists():
             return
-        _ensure_libraries()
+        _install_libraries()
         made = STATIC.with_name("static.new")
         shutil.rmtree(made, ignore_errors=True)
         _run("node", "bundle.mjs", str(made))
@@ -46,12 +46,17 @@ def ensure_bundle() -> None:
 
 def run_script(name: str) -> None:
     """Run one of the scripts of the page's `package.json`."""
-    with _locked():
-        _ensure_libraries()
+    ensure_libraries()
     _run("npm", "run", "--silent", name)
 
 
-def _ensure_libraries() -> None:
+def ensure_libraries() -> None:
+    """Install what the lock file names, unless it is there."""
+    with _locked():
+        _install_libraries()
+
+
+def _install_libraries() -> None:
     libraries = WEB / "node_modules"
     digest = _digest([WEB / "package.json", WEB / "package-lock.json"])
     if _stamp(libraries) != digest:

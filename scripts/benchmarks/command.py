@@ -9,6 +9,7 @@ from typing import Any
 from scripts.benchmarks import (
     api,
     build,
+    dashboard,
     endpoints,
     failover,
     idle,
@@ -65,11 +66,18 @@ def main() -> int:
     image_parser = benchmarks.add_parser("image")
     for flag, default in (("replicas", 20), ("megabytes", 200)):
         image_parser.add_argument(f"--{flag}", type=int, default=default)
+    _add_dashboard_flags(benchmarks.add_parser("dashboard"))
     _add_ingress_flags(benchmarks.add_parser("ingress"))
     arguments = parser.parse_args()
     found = _MEASURES[arguments.what](arguments)
     print(json.dumps(found))
     return 0
+
+
+def _add_dashboard_flags(parser: argparse.ArgumentParser) -> None:
+    for flag, default in (("replicas", 50), ("tasks", 1000), ("pages", 10), ("seconds", 30)):
+        number = partial(_number_in, range(1, 10_001))
+        parser.add_argument(f"--{flag}", type=number, default=default)
 
 
 def _add_ingress_flags(parser: argparse.ArgumentParser) -> None:
@@ -98,6 +106,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     ),
     "ingress": lambda arguments: ingress.ingress(
         arguments.deploys, arguments.routes, arguments.websockets, arguments.rate
+    ),
+    "dashboard": lambda arguments: dashboard.dashboard(
+        arguments.replicas, arguments.tasks, arguments.pages, arguments.seconds
     ),
     "logs": lambda arguments: logs.logs(arguments.megabytes, arguments.rounds),
     "names": lambda arguments: names.names(

@@ -16,6 +16,7 @@ from tests.e2e.cluster import Cluster, eventually
 
 PHONE: Any = {"width": 375, "height": 740}
 HOSTILE = "<img src=x onerror=alert(1)>\"'></td><script>alert(2)</script>{{7*7}}"
+TRANSFERRED_BYTES = "performance.getEntries().reduce((n, e) => n + (e.transferSize ?? 0), 0)"
 _PATIENCE_MS = 60_000
 
 

@@ -10,6 +10,7 @@ from playwright.sync_api import Browser
 from scripts.dashboard_bundle import ensure_bundle
 from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import Dashboard, chromium, one_time_address
+from tests.e2e.dashboard.workloads import Workloads
 
 
 @pytest.fixture(scope="session")
@@ -51,3 +52,10 @@ def dashboard(cluster: Cluster, open_dashboard: Callable[..., Dashboard]) -> Das
     opened = open_dashboard(one_time_address(cluster, "m1"))
     opened.await_state()
     return opened
+
+
+@pytest.fixture
+def workloads(cluster: Cluster) -> Iterator[Workloads]:
+    made = Workloads(cluster)
+    yield made
+    made.remove_all()

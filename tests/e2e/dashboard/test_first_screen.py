@@ -1,0 +1,131 @@
+"""The first screen, and what holds for all views: phones, hostile names, lost managers."""
+
+import re
+from collections.abc import Callable, Iterator
+from urllib.parse import quote
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.dashboard.browser import (
+    HOSTILE,
+    PHONE,
+    TRANSFERRED_BYTES,
+    Dashboard,
+    one_time_address,
+)
+from tests.e2e.dashboard.workloads import Workloads
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+
+MANAGERS = ("m1", "m2", "m3")
+UNNAMED_CONTROL = re.compile(r"- (button|link|textbox|searchbox|combobox|checkbox)(:|$)", re.M)
+
+
+def test_a_crash_is_explained_and_its_remedy_ends_it(
+    cluster: Cluster, workloads: Workloads, dashboard: Dashboard
+) -> None:
+    hosts = dashboard.page.get_by_role("region", name="Hosts")
+    expect(hosts.get_by_role("link")).to_have_text(sorted(cluster.hosts))
+    script = '[ -z "$BAD" ] || { echo "no database at $BAD"; exit 3; }; sleep 3600'
+    flags = ("--constraint", "node.hostname==m1", "--rollback-monitor", "1ms")
+    workloads.create("crashing", *flags, script=script)
+    cluster.await_running("m1", "crashing", 1)
+    workloads.update("crashing", "--env-add", "BAD=db:5432")
+
+    problem = dashboard.page.get_by_role("article", name="crashing")
+    expect(problem.get_by_label("Last log lines")).to_contain_text("no database at db:5432")
+    expect(problem).to_contain_text("Exit code 3")
+    expect(problem).to_contain_text("Host m1")
+    expect(dashboard.page).to_have_title(re.compile(r"\d+ problem"))
+    assert 10_000 < dashboard.page.evaluate(TRANSFERRED_BYTES) < 100_000
+    problem.get_by_role("button", name="Roll back").click()
+    dashboard.submit()
+    expect(problem).to_have_count(0)
+    cluster.await_running("m1", "crashing", 1)
+
+
+def test_every_view_fits_a_phone_names_its_controls_and_keeps_text_as_text(
+    cluster: Cluster, workloads: Workloads, open_dashboard: Callable[..., Dashboard]
+) -> None:
+    name = "w" * 63
+    flags = ("-l", f"com.docker.stack.namespace={HOSTILE}", "-e", f"TEXT={HOSTILE}")
+    workloads.create(name, *flags, "--restart-delay", "1h", script='echo "$TEXT"; exit 1')
+    phone = open_dashboard(one_time_address(cluster, "m1"), viewport=PHONE, color_scheme="dark")
+    page = phone.page
+    expect(page.get_by_role("article", name=name)).to_contain_text(HOSTILE)
+
+    def check(path: str, text: str = "") -> None:
+        phone.go(path)
+        expect(phone.main.get_by_role("heading", level=1)).to_be_visible()
+        expect(phone.main.locator(".loading")).to_have_count(0)
+        expect(phone.main).to_contain_text(text)
+        assert not phone.overflows(), path
+        assert page.locator("body img, body script").count() == 0, path
+        assert not UNNAMED_CONTROL.search(page.locator("body").aria_snapshot()), path
+
+    for tab in ("", "/logs", "/spec", "/versions"):
+        check(f"/services/{name}{tab}", HOSTILE)
+    check(f"/stacks/{quote(HOSTILE, safe='')}", name)
+    check(f"/services/{quote(HOSTILE, safe='')}%", "no such service")
+    phone.press("Menu")
+    phone.press("Dark or light")
+    expect(page.locator("html")).to_have_css("color-scheme", "light")
+    links = page.get_by_role("navigation", name="Main").get_by_role("link")
+    paths = links.evaluate_all("links => links.map((link) => link.hash.slice(1))")
+    links.first.click()
+    assert "/stacks" in paths
+    for path in paths:
+        check(path)
+
+
+def await_whole(cluster: Cluster) -> None:
+    form = "{{.Status}}{{.ManagerStatus}}"
+    whole = ["Ready", "Ready", "ReadyLeader", "ReadyReachable", "ReadyReachable"]
+    eventually(
+        lambda: [cluster.run(m, "node", "ls", "--format", form).stdout for m in MANAGERS],
+        lambda answers: all(sorted(each.split()) == whole for each in answers),
+        120,
+    )
+
+
+@pytest.fixture
+def restarted(cluster: Cluster) -> Iterator[None]:
+    await_whole(cluster)
+    yield
+    for manager in MANAGERS:
+        cluster.sandbox("start", manager)
+    await_whole(cluster)
+
+
+@pytest.mark.usefixtures("restarted")
+def test_pages_outlast_the_leader_and_the_quorum(
+    cluster: Cluster, open_dashboard: Callable[..., Dashboard]
+) -> None:
+    leader = cluster.leader("m1")
+    survivor, third = (manager for manager in MANAGERS if manager != leader)
+    at_leader, page = (open_dashboard(one_time_address(cluster, m)) for m in (leader, survivor))
+    at_leader.expect_errors("WebSocket connection")
+    at_leader.await_state()
+    page.await_state()
+
+    cluster.sandbox("kill", leader)
+    expect(page.page.get_by_role("article", name=leader).first).to_be_visible()
+    leads = page.page.locator(".host-tiles .card", has_text="leader").get_by_role("link")
+    expect(leads).to_have_text(re.compile(f"{survivor}|{third}"))
+
+    cluster.sandbox("kill", third)
+    expect(page.main).to_contain_text("No quorum. This is the last known state")
+    page.page.reload()
+    expect(page.main).to_contain_text("No quorum. This is the last known state")
+    expect(page.page.get_by_role("region", name="Hosts").get_by_role("link")).to_have_count(5)
+    way_out = at_leader.main.get_by_role("alert").get_by_role("link", name=survivor)
+    expect(way_out).to_have_attribute("href", f"{page.origin}/#/")
+    expect(at_leader.main).not_to_contain_text("All is well")
+
+    for manager in (leader, third):
+        cluster.sandbox("start", manager)
+    for each in (page, at_leader):
+        expect(each.page.get_by_role("banner")).to_contain_text("live")
+        expect(each.main).not_to_contain_text("last known state")

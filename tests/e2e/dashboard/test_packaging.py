@@ -1,0 +1,104 @@
+"""Each way to build the package brings the page, or fails."""
+
+import os
+import shutil
+import subprocess
+import sys
+import zipfile
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+from scripts.dashboard_bundle import ROOT, STATIC, WEB, ensure_bundle, ensure_libraries
+from shoal.cli.sandbox.boot import PROGRAM_VARIABLE
+from tests.e2e.cluster import Cluster
+from tests.e2e.dashboard.browser import Dashboard, one_time_address
+from tests.machine.image import sources
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+
+PAGE = WEB.relative_to(ROOT)
+BUNDLE = STATIC.relative_to(ROOT)
+
+
+@pytest.fixture
+def checkout(tmp_path: Path) -> Path:
+    """As git gives it, but with this checkout's npm libraries, so that nothing is fetched."""
+    ensure_libraries()
+    copy = tmp_path / "checkout"
+    for name in sources():
+        if not name.startswith("tests/"):
+            (copy / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / name, copy / name)
+    (copy / PAGE / "node_modules").symlink_to(WEB / "node_modules")
+    return copy
+
+
+def attempt(project: Path, kind: str) -> "subprocess.CompletedProcess[str]":
+    """Call the build backend as pip does."""
+    return subprocess.run(
+        [sys.executable, "-c", f"import build_backend; build_backend.build_{kind}('dist')"],
+        cwd=project,
+        env={**os.environ, "PYTHONPATH": str(project / "scripts")},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+
+def build(project: Path, kind: str) -> Path:
+    done = attempt(project, kind)
+    assert done.returncode == 0, done.stderr
+    return next((project / "dist").iterdir())
+
+
+def reword(checkout: Path, words: str) -> None:
+    file = checkout / PAGE / "src/views/stacks/Stacks.tsx"
+    file.write_text(file.read_text().replace("No stacks yet", words))
+
+
+def test_a_wheel_from_the_source_archive_serves_the_page(
+    checkout: Path,
+    tmp_path: Path,
+    open_dashboard: Callable[..., Dashboard],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    reword(checkout, "From the wheel")
+    subprocess.run(["tar", "-xf", build(checkout, "sdist"), "-C", tmp_path], check=True)
+    unpacked = next(tmp_path.glob("shoal-*"))
+    site = tmp_path / "site"
+    with zipfile.ZipFile(build(unpacked, "wheel")) as wheel:
+        wheel.extractall(site)
+    assert not (unpacked / PAGE / "node_modules").exists()
+    assert not (site / PAGE).exists()
+
+    program = site / "run-shoal"  # Python looks for modules beside a script first
+    shutil.copy(Path(sys.executable).with_name("shoal"), program)
+    monkeypatch.setenv(PROGRAM_VARIABLE, str(program))
+    installed = Cluster(f"wh{os.getpid() % 10000}")
+    try:
+        installed.up(1, 0)
+        dashboard = open_dashboard(one_time_address(installed, "m1"))
+        expect(dashboard.main).to_contain_text("No services yet")
+        dashboard.go("/stacks")
+        expect(dashboard.main).to_contain_text("From the wheel")
+        dashboard.page.close()
+    finally:
+        installed.sandbox("down")
+
+
+def test_the_bundle_follows_its_sources_and_no_build_does_without(checkout: Path) -> None:
+    ensure_bundle()
+    shutil.copytree(STATIC, checkout / BUNDLE)
+    reword(checkout, "Other words")
+    build(checkout, "editable")
+    (bundled,) = (checkout / BUNDLE).glob("assets/Stacks-*.js")
+    assert "Other words" in bundled.read_text()
+
+    (checkout / PAGE / "src/main.tsx").write_text("import './missing';")
+    for kind in ("wheel", "sdist", "editable"):
+        done = attempt(checkout, kind)
+        assert done.returncode != 0
+        assert 'Could not resolve "./missing"' in done.stderr

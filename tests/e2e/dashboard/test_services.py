@@ -1,0 +1,158 @@
+"""Services and stacks in the browser: each screen, and each action up to its effect."""
+
+import re
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.dashboard.browser import Dashboard
+from tests.e2e.dashboard.workloads import NOWHERE, Workloads
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+
+STACK = """
+version: "3.9"
+services:
+  web:
+    image: demo/sleep:1
+    environment: {COLOUR: red}
+    deploy: {update_config: {monitor: 1ms}}
+"""
+
+
+def edit(dashboard: Dashboard, old: str, new: str) -> None:
+    editor = dashboard.page.get_by_role("textbox", name="Spec")
+    expect(editor).to_have_value(re.compile(old))
+    editor.fill(editor.input_value().replace(old, new))
+
+
+def test_a_service_is_found_scaled_restarted_and_removed(
+    cluster: Cluster, workloads: Workloads, dashboard: Dashboard
+) -> None:
+    page, keys = dashboard.page, dashboard.page.keyboard
+    workloads.create("keyed")
+    keys.press(":")
+    expect(page.get_by_role("combobox")).to_be_focused()
+    keys.type("services\n")
+    expect(page.get_by_role("searchbox")).to_be_visible()
+    keys.type("/KEYED\n")
+    page.reload()  # the search is part of the link
+    expect(page.get_by_role("searchbox")).to_have_value("KEYED")
+    expect(page.locator("tbody tr")).to_have_text([re.compile("keyed.*1/1")])
+    keys.type("j\n")
+    expect(page.get_by_role("heading", level=1)).to_have_text("keyed")
+    keys.press("s")
+    expect(page.get_by_role("spinbutton")).to_be_focused()
+    keys.type("2\n")
+    expect(dashboard.main).to_contain_text("2 of 2")
+    cluster.await_running("m1", "keyed", 2)
+    for host, _ in cluster.tasks("m1", "keyed"):
+        expect(page.get_by_role("list", name="Tasks by host")).to_contain_text(host)
+
+    dashboard.press("Restart")
+    dashboard.submit()
+    dashboard.press("Show ended")
+    dashboard.row("shutdown").get_by_role("link", name="keyed.2").first.click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("keyed.2")
+    page.go_back()
+    dashboard.press("Remove")
+    dashboard.submit()
+    expect(page.get_by_role("heading", level=1)).to_have_text("Services")
+    expect(dashboard.row("keyed")).to_have_count(0)
+
+
+def test_one_key_stops_continues_or_rolls_back_a_rollout(
+    cluster: Cluster, workloads: Workloads, dashboard: Dashboard
+) -> None:
+    flags = ("--replicas", "2", "--update-order", "start-first", "--rollback-monitor", "1ms")
+    workloads.create("rolling", *flags, "-e", "V=1")
+    cluster.await_running("m1", "rolling", 2)
+    dashboard.go("/services/rolling")
+    workloads.update("rolling", "--env-add", "V=2", "--constraint-add", NOWHERE[1])
+    rollout = dashboard.page.get_by_role("region", name="Rollout")
+    expect(rollout).to_contain_text("0 new 1 starting 2 old 0 failed")
+    expect(rollout).to_contain_text(re.compile(r"Deadline\s*in \d+ \w+, then it stops"))
+
+    for key, button, state in (("p", "Continue", "paused"), ("c", "Stop", "updating")):
+        dashboard.page.keyboard.press(key)
+        expect(rollout.get_by_role("button", name=button)).to_be_visible()
+        assert cluster.update_state("m1", "rolling") == state
+    dashboard.page.keyboard.press("b")
+    eventually(lambda: workloads.environment("rolling"), lambda found: found == "V=1")
+    expect(rollout).to_have_count(0)
+
+
+def test_an_edit_is_reviewed_first_and_any_version_comes_back(
+    cluster: Cluster, workloads: Workloads, dashboard: Dashboard
+) -> None:
+    dashboard.expect_errors("status of 400.*/preview")
+    workloads.create("edited", "-e", "WORD=alpha")
+    cluster.await_running("m1", "edited", 1)
+    dashboard.go("/services/edited/spec")
+    edit(dashboard, "alpha", "beta: [")
+    dashboard.press("Review changes")
+    expect(dashboard.main.get_by_role("alert")).to_contain_text("line")
+    dashboard.press("Discard")
+
+    edit(dashboard, "alpha", "beta")
+    workloads.update("edited", "--label-add", "by=another")
+    dashboard.press("Keep my text")
+    dashboard.press("Review changes")
+    expect(dashboard.dialog).to_contain_text("restarts 1 task")
+    expect(dashboard.dialog.locator(".difference .good")).to_contain_text(["beta"])
+    expect(dashboard.dialog.locator(".difference .bad")).to_contain_text(["another"])
+    assert workloads.environment("edited") == "WORD=alpha"
+    dashboard.submit()
+    assert workloads.environment("edited") == "WORD=beta"
+
+    workloads.update("edited", "--env-add", "WORD=gamma")
+    dashboard.go("/services/edited/versions")
+    dashboard.row("v2").get_by_role("button").click()  # no task ever had this one
+    dashboard.submit()
+    assert workloads.environment("edited") == "WORD=alpha"
+
+
+@pytest.fixture
+def stack(cluster: Cluster, workloads: Workloads) -> Iterator[None]:
+    deploy = ("stack", "deploy", "--resolve-image", "never", "-c", "-", "paint")
+    cluster.docker("m1", *deploy, stdin=STACK)
+    yield
+    cluster.docker("m1", "stack", "rm", "paint")
+    workloads.await_no_containers("label=com.docker.stack.namespace=paint")
+
+
+@pytest.mark.usefixtures("stack")
+def test_a_stack_of_the_cli_is_edited_and_taken_back(
+    workloads: Workloads, dashboard: Dashboard
+) -> None:
+    dashboard.go("/stacks")
+    dashboard.row("1/1").get_by_role("link", name="paint", exact=True).click()
+    dashboard.main.get_by_role("link", name="Spec", exact=True).click()
+    edit(dashboard, "COLOUR: red", "COLOUR: blue")
+    dashboard.page.keyboard.press("Control+Enter")
+    dashboard.submit()
+    assert workloads.environment("paint_web") == "COLOUR=blue"
+
+    dashboard.main.get_by_role("link", name="Versions").click()
+    expect(dashboard.row("current")).to_contain_text("web: env")
+    dashboard.row("v1").get_by_role("button").click()
+    expect(dashboard.dialog.locator(".difference .good")).to_contain_text(["COLOUR: red"])
+    dashboard.submit()
+    assert workloads.environment("paint_web") == "COLOUR=red"
+
+
+def test_a_thousand_tasks_scroll_with_few_rows_drawn(
+    workloads: Workloads, dashboard: Dashboard
+) -> None:
+    workloads.create("many", "--replicas", "1000", *NOWHERE)
+    dashboard.go("/services/many")
+    table = dashboard.page.get_by_role("table", name="Tasks")
+    expect(table).to_have_attribute("aria-rowcount", "1001")
+    expect(dashboard.page.get_by_role("article")).to_contain_text("nowhere")
+    dashboard.page.evaluate("scrollTo(0, document.body.scrollHeight)")
+    expect(dashboard.row("many.1000")).to_be_visible()
+    assert table.get_by_role("row").count() < 60
+    dashboard.page.keyboard.type("/many.777")
+    expect(table.get_by_role("link")).to_have_text(["many.777"])

@@ -1,0 +1,48 @@
+"""Services that a test makes on the shared cluster, and that go with it."""
+
+from tests.e2e.cluster import Cluster, eventually
+
+NOWHERE = ("--constraint", "node.hostname==nowhere")
+
+
+class Workloads:
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._names: list[str] = []
+
+    def create(self, name: str, *flags: str, script: str = "") -> None:
+        """Create a service that sleeps, or runs a shell script."""
+        self._names.append(name)
+        program = ("busybox:latest", "sh", "-c", script) if script else ("demo/sleep:1",)
+        create = ("service", "create", "-d", "--no-resolve-image", "--init", "--name", name)
+        self._cluster.docker("m1", *create, "--update-monitor", "1ms", *flags, *program)
+
+    def update(self, name: str, *flags: str) -> None:
+        self._cluster.docker(
+            "m1", "service", "update", "-d", "--no-resolve-image", *flags, name
+        )
+
+    def environment(self, name: str) -> str:
+        form = "{{.Spec.TaskTemplate.ContainerSpec.Env}}"
+        return self._cluster.docker("m1", "service", "inspect", "-f", form, name).strip("[]")
+
+    def remove_all(self) -> None:
+        for name in self._names:
+            self._remove(name)
+
+    def _remove(self, name: str) -> None:
+        eventually(
+            lambda: self._cluster.run("m1", "service", "rm", name),
+            lambda done: done.returncode == 0 or "not found" in done.stderr,
+        )
+        label = f"label=com.docker.swarm.service.name={name}"
+        self.await_no_containers(label)
+
+    def await_no_containers(self, selector: str) -> None:
+        cluster = self._cluster
+        eventually(
+            lambda: [
+                cluster.docker(host, "ps", "-aq", "-f", selector) for host in cluster.hosts
+            ],
+            lambda left: not any(left),
+        )
