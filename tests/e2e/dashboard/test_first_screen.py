@@ -20,7 +20,9 @@ from tests.e2e.dashboard.workloads import Workloads
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 MANAGERS = ("m1", "m2", "m3")
-UNNAMED_CONTROL = re.compile(r"- (button|link|textbox|searchbox|combobox|checkbox)(:|$)", re.M)
+UNNAMED_CONTROL = re.compile(
+    r"- (button|link|textbox|searchbox|combobox|checkbox)(:|$)", re.MULTILINE
+)
 
 
 def test_a_crash_is_explained_and_its_remedy_ends_it(

@@ -164,8 +164,8 @@ def version(number: int) -> ServiceVersion:
     )
 
 
-def test_a_spec_goes_with_its_last_task() -> None:
-    service = make_service(spec_version=3)
+def test_a_spec_before_the_last_ten_goes_with_its_last_task() -> None:
+    service = make_service(spec_version=12)
     versions = [version(n) for n in range(1, 5)]
     task = make_task("t1", service, spec_version=2)
     assert reap(service, make_node(), task, *versions) == ["s1/1"]

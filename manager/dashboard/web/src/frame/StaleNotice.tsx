@@ -13,7 +13,7 @@ export function StaleNotice() {
     const others = nodes.filter((node) => node.Role === "manager" && node.ID !== cluster?.Manager);
     return (
       <Notice tone="bad">
-        <strong>Not connected.</strong> {broken.reason}{" "}
+        <strong>Not connected.</strong> {broken.reason.replace(/\.?$/, ".")}{" "}
         {cluster && `This is the last known state, of ${clockTime(broken.since)}.`} The page keeps trying.
         {others.length > 0 && (
           <div class="row">
