@@ -20,7 +20,7 @@ ROOTS = {
     "host_api": ("HostForecast", "Inventory", "Pruned"),
     "live_state": ("StateChange",),
     "log_search": ("LogPage",),
-    "service_api": ("Preview", "Source"),
+    "service_api": ("Preview", "Source", "SpecVersion"),
 }
 """By module of `shoal.model`, the structs that the page reads; those inside them follow."""
 

@@ -8,6 +8,8 @@ POST /shoal/v1/services/ID/change      ServiceChange
 POST /shoal/v1/services/ID/secret      SecretChange
 GET  /shoal/v1/services/ID/source      Source; `?version=previous` for the spec before
 POST /shoal/v1/services/ID/preview     Source -> Preview; changes nothing
+GET  /shoal/v1/services/ID/versions    a list of SpecVersion, the oldest first
+GET  /shoal/v1/services/ID/versions/N/preview    the Preview of going back to it
 GET  /shoal/v1/apps/APP/source         Source; `?version=N` for a kept version
 POST /shoal/v1/apps/APP/preview        Source -> Preview; changes nothing
 GET  /shoal/v1/apps/APP/versions/N/preview    the Preview of a rollback
@@ -62,6 +64,15 @@ class Source(FullJSON, frozen=True, kw_only=True):
 
     text: str
     base: str = ""
+
+
+class SpecVersion(FullJSON, frozen=True, kw_only=True):
+    """A kept spec of a service; `changes` names the fields that differ from the one before."""
+
+    version: int
+    current: bool
+    image: str
+    changes: tuple[str, ...]
 
 
 class Preview(FullJSON, frozen=True, kw_only=True):

@@ -193,6 +193,11 @@ CLUSTER = (
     _delete(access.DASHBOARD_PATH, access.DASHBOARD_PATH),
     _post(access.TUNNEL_PATH),
     _get("/shoal/v1/services/{id}/source", "/shoal/v1/services/nosuch/source"),
+    _get("/shoal/v1/services/{id}/versions", "/shoal/v1/services/nosuch/versions"),
+    _get(
+        "/shoal/v1/services/{id}/versions/{number}/preview",
+        "/shoal/v1/services/nosuch/versions/1/preview",
+    ),
     _get("/shoal/v1/apps/{app}/source", "/shoal/v1/apps/nosuch/source"),
     _post(
         "/shoal/v1/apps/{app}/preview",

@@ -35,6 +35,8 @@ _ROUTES = {
     "sources.SourceHandlers": (
         ("GET", "/services/{id}/source", "service"),
         ("POST", "/services/{id}/preview", "preview"),
+        ("GET", "/services/{id}/versions", "versions"),
+        ("GET", "/services/{id}/versions/{number}/preview", "preview_version"),
         ("GET", "/apps/{app}/source", "app"),
         ("POST", "/apps/{app}/preview", "preview"),
         ("GET", "/apps/{app}/versions/{number}/preview", "preview_rollback"),

@@ -21,6 +21,7 @@ from manager.control.lookup import find_service
 from manager.editing.compose_text import compose_text
 from manager.editing.edits import Edit, edited
 from manager.editing.preview import base_of, difference, named, preview
+from manager.editing.service_versions import kept_spec, spec_versions
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
 from shoal.model.app_api import APPS_PATH, DeployRequest, RollbackRequest
@@ -75,6 +76,18 @@ class SourceHandlers:
             )
         edit = await self._pinned(edit, services)
         today = await asyncio.to_thread(tables_of, objects)
+        now, ids = self._backend.clock.now(), self._operations.ids
+        return call.json(await asyncio.to_thread(preview, today, services, edit, now, ids))
+
+    async def versions(self, call: Call) -> web.StreamResponse:
+        (service,) = await self._services(call)
+        return call.json(spec_versions(self._view, service))
+
+    async def preview_version(self, call: Call) -> web.StreamResponse:
+        services = await self._services(call)
+        spec = kept_spec(self._view, services[0], call.parts["number"])
+        edit = Edit(named(self._view, [spec]), ())
+        today = await asyncio.to_thread(tables_of, self._view.objects())
         now, ids = self._backend.clock.now(), self._operations.ids
         return call.json(await asyncio.to_thread(preview, today, services, edit, now, ids))
 

@@ -218,3 +218,22 @@ async def test_a_stack_gains_and_loses_services_and_shows_the_way_back(client: C
     back = await client.get(f"{SHOP}/versions/1/preview")
     assert {"-  cache:", "+  db:", "-      replicas: 2"} <= set(back["Difference"])
     assert back["Requests"][0]["Body"] == {"Version": 1}
+
+
+async def test_a_service_goes_back_to_any_kept_version(client: Client) -> None:
+    await create(client)
+    first = (await client.get("/services/web"))["Spec"]
+    for replicas in (2, 3):
+        await client.ask("POST", f"{WEB}/change", {"Replicas": replicas})
+    versions = await client.get(f"{WEB}/versions")
+    assert [(one["Version"], one["Current"]) for one in versions] == [
+        (1, False),
+        (2, False),
+        (3, True),
+    ]
+    assert versions[1]["Changes"] == ["replicas"]
+    status, refusal = await client.ask("GET", f"{WEB}/versions/x/preview")
+    assert status == 404
+    assert "its versions are: 1, 2, 3" in refusal["message"]
+    await send(client, await client.get(f"{WEB}/versions/1/preview"))
+    assert (await client.get("/services/web"))["Spec"] == first

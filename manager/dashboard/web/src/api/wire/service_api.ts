@@ -27,3 +27,10 @@ export interface Source {
   Text: string;
   Base: string;
 }
+
+export interface SpecVersion {
+  Version: number;
+  Current: boolean;
+  Image: string;
+  Changes: string[];
+}

@@ -2,7 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import { type Live, useLive } from "@/api/live";
-import type { NodeRow } from "@/api/wire/live_state";
+import type { NodeRow, ServiceRow } from "@/api/wire/live_state";
 import { bytes, cpus, plural, sum } from "@/format";
 import { link } from "@/router";
 import { Badge, Card, Copy, Icon, Meter } from "@/ui";
@@ -81,6 +81,7 @@ function Verdict(live: Live) {
 }
 
 function Totals({ nodes, services }: Live) {
+  const isWhole = (each: ServiceRow) => each.Running >= each.Desired || serviceTone(each) === "plain";
   const ready = nodes.filter(isReady);
   const lasting = services.filter(({ Mode }) => !Mode.includes("job"));
   const total = (label: string, view: string, part: ComponentChildren, whole: ComponentChildren) => (
@@ -94,12 +95,7 @@ function Totals({ nodes, services }: Live) {
   return (
     <section class="totals" aria-label="At a glance">
       {total("Hosts ready", "hosts", ready.length, nodes.length)}
-      {total(
-        "Services healthy",
-        "services",
-        services.filter((each) => ["good", "plain"].includes(serviceTone(each))).length,
-        services.length,
-      )}
+      {total("Services healthy", "services", services.filter(isWhole).length, services.length)}
       {total(
         "Tasks running",
         "tasks",

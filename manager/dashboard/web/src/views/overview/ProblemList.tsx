@@ -35,11 +35,9 @@ function ProblemCard({ problem }: { problem: Problem }) {
   return (
     <article class={`card problem ${tone}`} aria-label={Title}>
       <header>
-        <div class="row">
-          <h2>{Title}</h2>
+        <h2>{Title}</h2>
+        <small class="row muted">
           <Badge tone={tone}>{Severity}</Badge>
-        </div>
-        <small class="muted">
           <Ago time={Since} />
         </small>
       </header>

@@ -42,7 +42,7 @@ export function ServicePage({ name, tab }: { name: string; tab: string }) {
       actions={<Actions service={service} />}
     >
       <Tabs base={home} tabs={tabs} current={tab} />
-      <Rollout service={service} title="Rollout" keys />
+
       {tab === "" && <Standing service={service} />}
       {tab === "logs" && <Logs service={service.Name} />}
       {tab === "charts" && <Charts service={service.Name} />}
@@ -70,6 +70,7 @@ function Standing({ service }: { service: ServiceRow }) {
   return (
     <>
       <ProblemList problems={troubles} />
+      <Rollout service={service} title="Rollout" keys />
       <Card>
         <Facts facts={facts} />
         <TaskMap tasks={own} />

@@ -3,6 +3,7 @@ import type { ServiceRow, TaskRow } from "@/api/wire/live_state";
 import { Badge, type Tone } from "@/ui";
 
 const SERVICE_TONES: Record<string, Tone> = {
+  down: "bad",
   failing: "bad",
   paused: "warn",
   waiting: "warn",
@@ -21,7 +22,8 @@ const ENDED_TONES: Record<string, Tone> = {
   orphaned: "bad",
 };
 
-function serviceState({ State, Desired }: ServiceRow): string {
+function serviceState({ State, Running, Desired }: ServiceRow): string {
+  if (["paused", "waiting"].includes(State) && Running === 0 && Desired > 0) return "down";
   return State === "running" && Desired === 0 ? "stopped" : State;
 }
 

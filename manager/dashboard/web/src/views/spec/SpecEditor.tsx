@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import { post } from "@/api/client";
+import { session } from "@/api/session";
 import { useGet } from "@/api/useGet";
 import type { Preview, Source } from "@/api/wire/service_api";
 import { messageOf } from "@/format";
@@ -10,6 +11,7 @@ import { Review } from "./Review";
 
 /** By route. An edit outlasts a look at the logs, but is never stored: it may hold passwords. */
 const drafts = new Map<string, Source>();
+session.subscribe(() => session.value || drafts.clear());
 addEventListener("beforeunload", (event) => drafts.size > 0 && event.preventDefault());
 
 interface Props {

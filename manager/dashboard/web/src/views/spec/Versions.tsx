@@ -1,17 +1,57 @@
 // Earlier versions, and the way back to each.
 import { useState } from "preact/hooks";
-import { get, path, post } from "@/api/client";
-import { useGet } from "@/api/useGet";
+import { get, path } from "@/api/client";
+import { type Fetched, useGet } from "@/api/useGet";
 import type { HistoryEntry } from "@/api/wire/app_api";
 import type { ServiceRow } from "@/api/wire/live_state";
-import type { Preview, Source } from "@/api/wire/service_api";
+import type { Preview, SpecVersion } from "@/api/wire/service_api";
+import { imageName } from "@/format";
 import { link, navigate } from "@/router";
-import { ActionButton, Ago, Badge, Card, type Column, Loaded, Table } from "@/ui";
+import { ActionButton, Ago, Badge, type Column, Loaded, Table } from "@/ui";
 import { Review } from "./Review";
 
 export function StackVersions({ stack, revision }: { stack: string; revision: number }) {
   const route = path`/shoal/v1/apps/${stack}`;
+  const columns: Column<HistoryEntry>[] = [
+    { title: "Made by", minor: true, cell: ({ Source }) => <code>{Source}</code> },
+    { title: "When", minor: true, cell: ({ CreatedAt }) => <Ago time={CreatedAt} /> },
+  ];
   const history = useGet<HistoryEntry[]>(`${route}/history`, revision);
+  return (
+    <Versions name={stack} route={route} home={link("stacks", stack)} history={history} columns={columns} />
+  );
+}
+
+export function ServiceVersions({ service: { ID, Name, App, Version } }: { service: ServiceRow }) {
+  const route = path`/shoal/v1/services/${ID}`;
+  const columns: Column<SpecVersion>[] = [
+    { title: "Image", minor: true, cell: ({ Image }) => <code title={Image}>{imageName(Image)}</code> },
+  ];
+  const history = useGet<SpecVersion[]>(`${route}/versions`, Version);
+  return (
+    <>
+      <Versions name={Name} route={route} home={link("services", Name)} history={history} columns={columns} />
+      {App && (
+        <p class="muted">
+          These take back this service alone.{" "}
+          <a href={link("stacks", App, "versions")}>Versions of the whole stack</a>
+        </p>
+      )}
+    </>
+  );
+}
+
+type Entry = Pick<HistoryEntry, "Version" | "Current" | "Changes" | "State">;
+
+interface Props<T> {
+  name: string;
+  route: string;
+  home: string;
+  history: Fetched<T[]>;
+  columns: Column<T>[];
+}
+
+function Versions<T extends Entry>({ name, route, home, history, columns }: Props<T>) {
   const [chosen, setChosen] = useState<{ version: number; preview: Preview }>();
   const compare = async (version: number) =>
     setChosen({ version, preview: await get(`${route}/versions/${version}/preview`) });
@@ -19,28 +59,10 @@ export function StackVersions({ stack, revision }: { stack: string; revision: nu
     setChosen(undefined);
     history.reload();
   };
-  const columns: Column<HistoryEntry>[] = [
-    {
-      title: "Version",
-      cell: ({ Version, State, Failed, Current }) => (
-        <div class="row">
-          <strong>v{Version}</strong>
-          {Current && <Badge tone="good">current</Badge>}
-          {State && State !== "deployed" && <Badge tone={Failed ? "bad" : "plain"}>{State}</Badge>}
-        </div>
-      ),
-    },
-    { title: "Changes", cell: ({ Changes }) => Changes?.join("; ") },
-    { title: "Made by", minor: true, cell: ({ Source }) => <code>{Source}</code> },
-    {
-      title: "When",
-      minor: true,
-      cell: ({ CreatedAt }) => (
-        <span class="muted">
-          <Ago time={CreatedAt} />
-        </span>
-      ),
-    },
+  const all: Column<T>[] = [
+    { title: "Version", cell: (entry) => <Label entry={entry} /> },
+    { title: "Changes", cell: ({ Changes, Version }) => Changes?.join("; ") || (Version === 1 && "created") },
+    ...columns,
     {
       title: "",
       right: true,
@@ -49,55 +71,36 @@ export function StackVersions({ stack, revision }: { stack: string; revision: nu
     },
   ];
   return (
-    <Card title={`Versions of the stack ${stack}`}>
-      {chosen && (
-        <Review
-          title={`Take ${stack} back to version ${chosen.version}`}
-          submit="Roll back"
-          preview={chosen.preview}
-          onClose={close}
-          onDone={() => navigate(link("stacks", stack))}
-        />
-      )}
+    <>
       <Loaded from={history}>
         {(entries) => (
           <Table
             label="Versions"
             rows={entries.toReversed()}
-            columns={columns}
+            columns={all}
             rowKey={({ Version }) => `${Version}`}
           />
         )}
       </Loaded>
-    </Card>
-  );
-}
-
-export function ServiceVersions({ service }: { service: ServiceRow }) {
-  const route = path`/shoal/v1/services/${service.ID}`;
-  const [preview, setPreview] = useState<Preview>();
-  const compare = async () =>
-    setPreview(await post(`${route}/preview`, await get<Source>(`${route}/source?version=previous`)));
-  return (
-    <>
-      <Card
-        title="Previous spec"
-        actions={service.CanRollBack && <ActionButton label="Go back…" needs="deployer" run={compare} />}
-      >
-        <p class="muted">
-          {service.CanRollBack ? "What this service was before its last change." : "This service has none."}
-        </p>
-      </Card>
-      {service.App && <StackVersions stack={service.App} revision={service.Version} />}
-      {preview && (
+      {chosen && (
         <Review
-          title={`Take ${service.Name} back`}
+          title={`Take ${name} back to version ${chosen.version}`}
           submit="Roll back"
-          preview={preview}
-          onClose={() => setPreview(undefined)}
-          onDone={() => navigate(link("services", service.Name))}
+          preview={chosen.preview}
+          onClose={close}
+          onDone={() => navigate(home)}
         />
       )}
     </>
+  );
+}
+
+function Label({ entry: { Version, Current, State } }: { entry: Entry }) {
+  return (
+    <div class="row">
+      <strong>v{Version}</strong>
+      {Current && <Badge tone="good">current</Badge>}
+      {State && State !== "deployed" && <Badge tone={State === "failed" ? "bad" : "plain"}>{State}</Badge>}
+    </div>
   );
 }

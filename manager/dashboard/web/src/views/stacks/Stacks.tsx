@@ -108,7 +108,6 @@ function StackPage({ tab, ...stack }: Stack & { tab: string }) {
       </Page>
     );
   const home = link("stacks", name);
-  const rolling = services.filter(isRollingOut);
   const revision = sum(services, ({ Version }) => Version);
   const tabs = {
     "": "Services",
@@ -120,14 +119,7 @@ function StackPage({ tab, ...stack }: Stack & { tab: string }) {
   return (
     <Page title={name} parents={parents} status={<StackState {...stack} />}>
       <Tabs base={home} tabs={tabs} current={tab} />
-      {rolling.map((service) => (
-        <Rollout
-          key={service.ID}
-          service={service}
-          title={`Rollout of ${service.Name}`}
-          keys={rolling.length === 1}
-        />
-      ))}
+
       {tab === "" && <Standing {...stack} />}
       {tab === "logs" && <Logs app={name} />}
       {tab === "charts" && <Charts app={name} />}
@@ -139,6 +131,7 @@ function StackPage({ tab, ...stack }: Stack & { tab: string }) {
 
 function Standing({ services }: Stack) {
   const { tasks, problems } = useLive();
+  const rolling = services.filter(isRollingOut);
   const own = useMemo(() => {
     const ids = new Set(services.map(({ ID }) => ID));
     return tasks.filter(({ ServiceID }) => ids.has(ServiceID));
@@ -148,6 +141,14 @@ function Standing({ services }: Stack) {
       <ProblemList
         problems={problems.filter(({ Services }) => services.some(({ Name }) => Services.includes(Name)))}
       />
+      {rolling.map((service) => (
+        <Rollout
+          key={service.ID}
+          service={service}
+          title={`Rollout of ${service.Name}`}
+          keys={rolling.length === 1}
+        />
+      ))}
       <ServiceTable services={services} />
       <TaskMap tasks={own} />
       <TaskTable tasks={own} />

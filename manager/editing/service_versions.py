@@ -1,0 +1,41 @@
+"""The kept specs of one service, which users can go back to. Pure."""
+
+from manager.view import View
+from shoal.model.defaults import image_of
+from shoal.model.errors import NotFound
+from shoal.model.objects import Service
+from shoal.model.service_api import SpecVersion
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec_differences import differing_fields
+
+
+def spec_versions(view: View, service: Service) -> list[SpecVersion]:
+    """Return the versions as the API shows them, the oldest first."""
+    specs = _kept_specs(view, service)
+    return [
+        SpecVersion(
+            version=number,
+            current=number == service.spec_version,
+            image=image_of(spec),
+            changes=differing_fields(specs.get(number - 1, spec), spec),
+        )
+        for number, spec in specs.items()
+    ]
+
+
+def kept_spec(view: View, service: Service, version: str) -> ServiceSpec:
+    """Return the spec of a version, or raise which versions there are."""
+    specs = {str(number): spec for number, spec in _kept_specs(view, service).items()}
+    if version not in specs:
+        raise NotFound(
+            f"service {service.spec.name} has no version {version};"
+            f" its versions are: {', '.join(specs)}"
+        )
+    return specs[version]
+
+
+def _kept_specs(view: View, service: Service) -> dict[int, ServiceSpec]:
+    specs = {one.number: one.spec for one in view.versions_of_service(service.id)}
+    if service.previous_spec is not None:  # a leader of an older release may have reaped it
+        specs.setdefault(service.previous_spec_version, service.previous_spec)
+    return dict(sorted(specs.items()))
