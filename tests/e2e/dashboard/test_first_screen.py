@@ -1,6 +1,7 @@
 """The first screen, and what holds for all views: phones, hostile names, lost managers."""
 
 import re
+import shlex
 from collections.abc import Callable, Iterator
 from urllib.parse import quote
 
@@ -52,8 +53,8 @@ def test_every_view_fits_a_phone_names_its_controls_and_keeps_text_as_text(
     cluster: Cluster, workloads: Workloads, open_dashboard: Callable[..., Dashboard]
 ) -> None:
     name = "w" * 63
-    flags = ("-l", f"com.docker.stack.namespace={HOSTILE}", "-e", f"TEXT={HOSTILE}")
-    workloads.create(name, *flags, "--restart-delay", "1h", script='echo "$TEXT"; exit 1')
+    flags = ("-l", f"com.docker.stack.namespace={HOSTILE}", "--restart-delay", "1h")
+    workloads.create(name, *flags, script=f"echo {shlex.quote(HOSTILE)}; exit 1")
     phone = open_dashboard(one_time_address(cluster, "m1"), viewport=PHONE, color_scheme="dark")
     page = phone.page
     expect(page.get_by_role("article", name=name)).to_contain_text(HOSTILE)

@@ -15,7 +15,8 @@ export function duration(seconds: number): string {
   if (seconds < 60) return `${Math.max(0, Math.floor(seconds))} s`;
   if (seconds < 3600) return `${Math.floor(seconds / 60)} min`;
   if (seconds < 2 * 86400) return `${Math.floor(seconds / 3600)} h`;
-  return `${Math.floor(seconds / 86400)} days`;
+  const days = Math.floor(seconds / 86400);
+  return days < 730 ? `${days} days` : `${Math.floor(days / 365)} years`;
 }
 
 export function plural(count: number, noun: string): string {

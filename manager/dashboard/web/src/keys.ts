@@ -10,12 +10,18 @@ export interface Shortcut {
 /** Those of the components on the page. Of two with one key, the later one wins. */
 export const shortcuts: Shortcut[] = [];
 
+const OFF = "shoal.keys-off";
+
+/** Speech input presses keys by accident, so users can switch all but `?` off. */
+export const areKeysOn = () => !localStorage.getItem(OFF);
+export const switchKeys = (on: boolean) => localStorage.setItem(OFF, on ? "" : "yes");
+
 addEventListener("keydown", (event) => {
   const typing = event.target instanceof Element && event.target.closest("input, textarea, select");
-  if (typing || event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]"))
-    return;
+  const combined = (event.ctrlKey || event.metaKey || event.altKey) && !event.getModifierState("AltGraph");
+  if (typing || combined || document.querySelector("dialog[open]")) return;
   const shortcut = shortcuts.findLast(({ key }) => key === event.key);
-  if (!shortcut) return;
+  if (!shortcut || !(areKeysOn() || event.key === "?")) return;
   event.preventDefault();
   shortcut.run();
 });

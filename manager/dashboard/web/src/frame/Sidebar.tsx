@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { useLive } from "@/api/live";
 import { may, session, signOut } from "@/api/session";
-import { shortcuts, useKey } from "@/keys";
+import { areKeysOn, shortcuts, switchKeys, useKey } from "@/keys";
 import { link } from "@/router";
 import { Badge, Dialog, Icon } from "@/ui";
 import { MENU } from "@/views/table";
@@ -106,6 +106,14 @@ function Keys({ onClose }: { onClose: () => void }) {
           </>
         ))}
       </dl>
+      <label class="row muted">
+        <input
+          type="checkbox"
+          defaultChecked={areKeysOn()}
+          onChange={(event) => switchKeys(event.currentTarget.checked)}
+        />
+        Use single keys
+      </label>
     </Dialog>
   );
 }

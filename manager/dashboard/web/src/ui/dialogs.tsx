@@ -18,7 +18,9 @@ export function Dialog({ title, wide, onClose, children }: DialogProps) {
   useLayoutEffect(() => {
     const dialog = ref.current;
     dialog?.showModal();
-    dialog?.querySelector<HTMLElement>("input, textarea, select, [type=submit]")?.focus();
+    dialog
+      ?.querySelector<HTMLElement>("input, textarea, select, [type=submit]")
+      ?.focus({ preventScroll: true });
     return () => dialog?.close();
   }, []);
   return (

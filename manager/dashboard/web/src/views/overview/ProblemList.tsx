@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import { call } from "@/api/client";
 import { useLive } from "@/api/live";
-import type { Role } from "@/api/session";
+import { may, type Role } from "@/api/session";
 import type { Action, Problem, Request } from "@/api/wire/live_state";
 import { link } from "@/router";
 import { ActionButton, Ago, Badge, Copy, Field } from "@/ui";
@@ -31,7 +31,7 @@ function ProblemCard({ problem }: { problem: Problem }) {
   const { Title, Reason, Severity, Since, Logs, Actions } = problem;
   const [more, setMore] = useState(false);
   const tone = Severity === "warning" ? "warn" : "bad";
-  const commands = Actions.filter(({ Command, Request, Link }) => Command && (more || !(Request || Link)));
+  const commands = Actions.filter((action) => action.Command && (more || !hasButton(action)));
   return (
     <article class={`card problem ${tone}`} aria-label={Title}>
       <header>
@@ -55,7 +55,7 @@ function ProblemCard({ problem }: { problem: Problem }) {
       ))}
       <div class="row spread">
         <div class="row">
-          {Actions.map((action, index) => (
+          {Actions.filter(hasButton).map((action, index) => (
             <Remedy key={action.Label} action={action} problem={Title} first={index === 0} />
           ))}
           {(more || commands.length < Actions.length || Logs.length > LAST_LINES) && (
@@ -100,14 +100,20 @@ function roleFor({ Path }: Request): Role {
   return /\/(services|apps)\//.test(Path) && !Path.endsWith("/secret") ? "deployer" : "admin";
 }
 
+/** Otherwise the user gets the command, to run it or to pass it on. */
+function hasButton({ Request: request, Link }: Action): boolean {
+  if (request) return may(roleFor(request));
+  return Link.endsWith("/spec") ? may("deployer") : Link !== "";
+}
+
 function Remedy({ action, problem, first }: { action: Action; problem: string; first: boolean }) {
   const { Label, Request: request, Inputs, Link, Confirm } = action;
   if (!request)
-    return Link ? (
+    return (
       <a class={first ? "button primary" : "button"} href={`#${Link}`}>
         {Label}
       </a>
-    ) : null;
+    );
   // The list moves as problems come and go, so a click alone changes nothing.
   const question = (
     <>

@@ -5,7 +5,7 @@ import { may } from "@/api/session";
 import type { ServiceRow } from "@/api/wire/live_state";
 import { imageName, plural } from "@/format";
 import { link, navigate } from "@/router";
-import { ActionButton, Ago, Card, Empty, Facts, Field, Page, Tabs } from "@/ui";
+import { ActionButton, Ago, Card, Facts, Field, Notice, Page, Tabs } from "@/ui";
 import { ProblemList } from "@/views/overview/ProblemList";
 import { SpecEditor } from "@/views/spec/SpecEditor";
 import { ServiceVersions } from "@/views/spec/Versions";
@@ -22,7 +22,11 @@ export function ServicePage({ name, tab }: { name: string; tab: string }) {
   if (!service)
     return (
       <Page title={name} parents={parents}>
-        <Empty>There is no such service. It may have been removed.</Empty>
+        <Notice>
+          There is no such service. If it was removed, its hosts keep{" "}
+          <a href={link("services", name, "logs")}>its logs</a> for some days.
+        </Notice>
+        {tab === "logs" && <Logs service={name} />}
       </Page>
     );
   if (service.App) parents.push([service.App, link("stacks", service.App)]);

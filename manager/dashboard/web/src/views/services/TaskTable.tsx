@@ -1,5 +1,6 @@
 import { useMemo } from "preact/hooks";
 import { useLive } from "@/api/live";
+import { may } from "@/api/session";
 import type { TaskRow } from "@/api/wire/live_state";
 import { compareNames } from "@/format";
 import { link, useQuery } from "@/router";
@@ -44,7 +45,7 @@ const COLUMNS: Column<Row>[] = [
   },
   {
     title: "Message",
-    width: "34%",
+    width: "28%",
     minor: true,
     cell: (task) => (
       <span class="muted" title={note(task)}>
@@ -52,21 +53,31 @@ const COLUMNS: Column<Row>[] = [
       </span>
     ),
   },
+  {
+    title: "",
+    width: "84px",
+    minor: true,
+    right: true,
+    cell: (task) =>
+      task.State === "running" && may("deployer") && <a href={link("tasks", task.ID, "shell")}>Shell</a>,
+  },
 ];
 
 /** Tasks with a search. Those that have been replaced show on request. */
 export function TaskTable({ tasks }: { tasks: TaskRow[] }) {
-  const { nodes, services, complete } = useLive();
+  const { nodes, services, complete, tasks: all } = useLive();
   const [ended, setEnded] = useQuery("ended");
   const rows = useMemo(() => {
     const names = new Map([...nodes, ...services].map(({ ID, Name }) => [ID, Name]));
-    const named = tasks.map((task) => {
-      const host = names.get(task.NodeID) ?? "";
-      return { ...task, host, name: taskName(task, names.get(task.ServiceID), host) };
-    });
-    named.sort((a, b) => compareNames(a.name, b.name) || Date.parse(b.Since) - Date.parse(a.Since));
-    return named.filter((task, index) => ended || !hasEnded(task) || !isReplaced(task, named[index - 1]));
-  }, [tasks, nodes, services, ended]);
+    const standing = standingTasks(all);
+    const named = tasks
+      .filter((task) => ended || standing.has(task))
+      .map((task) => {
+        const host = names.get(task.NodeID) ?? "";
+        return { ...task, host, name: taskName(task, names.get(task.ServiceID), host) };
+      });
+    return named.sort((a, b) => compareNames(a.name, b.name) || newestFirst(a, b));
+  }, [tasks, all, nodes, services, ended]);
   const found = useSearch(rows, (task) => `${task.name} ${task.host} ${task.State} ${task.Error}`);
   const actions = (
     <>
@@ -89,7 +100,20 @@ export function TaskTable({ tasks }: { tasks: TaskRow[] }) {
   );
 }
 
-/** The last task of a slot that failed or completed still says how that slot stands. */
-function isReplaced(task: Row, newer?: Row): boolean {
-  return task.State === "shutdown" || task.DesiredState === "remove" || newer?.name === task.name;
+/** Live tasks, and the last of each slot that has none: it tells how that slot has ended. */
+function standingTasks(tasks: TaskRow[]): Set<TaskRow> {
+  const slots = Map.groupBy(tasks, (task) => `${task.ServiceID} ${task.Slot || task.NodeID}`);
+  return new Set(
+    [...slots.values()].flatMap((slot) => {
+      const living = slot.filter((task) => !hasEnded(task));
+      return living.length
+        ? living
+        : slot
+            .sort(newestFirst)
+            .slice(0, 1)
+            .filter(({ State }) => State !== "shutdown");
+    }),
+  );
 }
+
+const newestFirst = (a: TaskRow, b: TaskRow) => Date.parse(b.Since) - Date.parse(a.Since);

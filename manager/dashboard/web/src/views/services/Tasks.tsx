@@ -1,7 +1,7 @@
 import { useLive } from "@/api/live";
 import { may } from "@/api/session";
 import { link, type ViewProps } from "@/router";
-import { Ago, Card, Empty, Facts, Notice, Page, Tabs } from "@/ui";
+import { Ago, Empty, Facts, Notice, Page, Tabs } from "@/ui";
 import { Files, Logs, Shell, Stats } from "./embedded";
 import { TaskState, taskName } from "./states";
 import { TaskMap } from "./TaskMap";
@@ -38,18 +38,21 @@ function TaskPage({ id, tab }: { id: string; tab: string }) {
   const facts = {
     Host: host && <a href={link("hosts", task.NodeID)}>{host}</a>,
     Since: <Ago time={task.Since} />,
-    "Desired state": task.DesiredState,
+    "Desired state": task.DesiredState !== task.State && task.DesiredState,
     "Exit code": task.ExitCode,
     Task: <code>{id}</code>,
     Container: container && <code>{container.slice(0, 12)}</code>,
   };
   const idle = <Empty>This task has no running container.</Empty>;
   return (
-    <Page title={taskName(task, service, host)} parents={parents} status={<TaskState task={task} />}>
+    <Page
+      title={taskName(task, service, host)}
+      parents={parents}
+      status={<TaskState task={task} />}
+      actions={<Facts facts={facts} />}
+    >
       {task.Error && <Notice tone="warn">{task.Error}</Notice>}
-      <Card>
-        <Facts facts={facts} />
-      </Card>
+
       <Tabs
         base={link("tasks", id)}
         current={tab}
