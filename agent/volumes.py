@@ -29,6 +29,7 @@ _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _RECORD = "volume.json"
 _OPTIONS = ("type", "o", "device")
 _REMOVED = ".removed-"
+_STAGING = ".staging"
 UsersOf = Callable[[str], Sequence[str]]
 """Returns the containers that use a volume."""
 ANONYMOUS = "com.docker.volume.anonymous"
@@ -69,6 +70,7 @@ class Volumes:
         self._clock = clock
         self._lock = threading.Lock()  # held only while a volume is created or removed
         self._claims: dict[str, set[str]] = {}
+        remove_tree_if_possible(directory / _STAGING)
         self._volumes = {volume.name: volume for volume in _load(directory)}
         self.report = _report(self._volumes.values())
 
@@ -106,7 +108,7 @@ class Volumes:
             labels[ANONYMOUS] = ""
         with self._lock:
             if name not in self._volumes:
-                _check(name, driver, options or {})
+                check_volume(name, driver, options or {})
                 self._volumes[name] = self._make(name, labels, options or {})
                 self.report = _report(self._volumes.values())
             if claimed_by:
@@ -121,6 +123,13 @@ class Volumes:
     def release(self, container: str) -> None:
         """Drop a container's claims: its record names its volumes, or its creation failed."""
         self._claims.pop(container, None)
+
+    def new_staging_directory(self) -> Path:
+        """Return a directory on the volumes' file system; the next start deletes it."""
+        directory = self._directory / _STAGING / new_hex_id()
+        directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        directory.mkdir(mode=0o755)
+        return directory
 
     def _make(self, name: str, labels: Mapping[str, str], options: Mapping[str, str]) -> Volume:
         volume = Volume(
@@ -199,7 +208,7 @@ def is_empty(directory: Path) -> bool:
         return next(entries, None) is None
 
 
-def _check(name: str, driver: str, options: Mapping[str, str]) -> None:
+def check_volume(name: str, driver: str, options: Mapping[str, str]) -> None:
     if not _NAME.fullmatch(name) or len(name) > 255:
         raise InvalidArgument(
             f'create {name}: "{name}" includes invalid characters for a local volume name, only'

@@ -22,6 +22,7 @@ from agent.api.other_hosts import ContainerRouter
 from agent.api.registries import RegistryHandlers
 from agent.api.release import ReleaseHandlers
 from agent.api.system import HostInfo, SystemHandlers
+from agent.api.volume_archives import VolumeArchiveHandlers
 from agent.api.volumes import VolumeHandlers
 from agent.buildkit.server import BuildKitServer
 from agent.engine.engine import Engine
@@ -67,6 +68,7 @@ def build(
     BuildKitHandlers(builds).add_routes(router)
     ImageSharingHandlers(images, ImageSharing(images, clock)).add_routes(router)
     RegistryHandlers(images, engine.events, new_images.import_image).add_routes(router)
+    VolumeArchiveHandlers(engine, gateway).add_routes(router)
     VolumeHandlers(engine, clock).add_routes(router)
     cluster_networks = ClusterNetworks(gateway, engine.registry)
     local = LocalNetworks(engine.networks, engine.registry, *subnet, clock)

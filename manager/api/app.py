@@ -24,6 +24,7 @@ from manager.api.services import ServiceHandlers
 from manager.api.swarm import SwarmHandlers
 from manager.api.tasks import TaskHandlers
 from manager.api.upgrade import UpgradeHandlers
+from manager.api.volume_transfers import VolumeTransferHandlers
 from shoal.common.engine_http.router import Router
 
 
@@ -48,6 +49,7 @@ def cluster_api(backend: Backend) -> Router:
         AppHandlers(backend),
         LiveRoutes(backend),
         BackupHandlers(backend),
+        VolumeTransferHandlers(backend),
         CertificateHandlers(backend),
         IngressHandlers(backend),
         AuditHandlers(backend),

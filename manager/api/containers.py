@@ -57,7 +57,7 @@ class ContainerHandlers:
 
     async def container(self, call: Call) -> web.StreamResponse:
         _refuse_forwarded(call, "container", call.parts["id"])
-        return await self._forward(call, await self._node_of(call.parts["id"]))
+        return await self.forward(call, await self._node_of(call.parts["id"]))
 
     async def connect_or_disconnect(self, call: Call) -> web.StreamResponse:
         await call.keep_json()
@@ -69,7 +69,7 @@ class ContainerHandlers:
             if request.force:  # a removed container is on no network
                 return call.empty(200)
             raise
-        return await self._forward(call, node)
+        return await self.forward(call, node)
 
     async def _node_of(self, name_or_id: str) -> NodeID:
         node = container_node(self._backend.operations.memory, name_or_id)
@@ -84,7 +84,7 @@ class ContainerHandlers:
         node = await self._search(f"/exec/{quote(call.parts['id'], safe='')}/json")
         if node is None:
             raise NotFound(f"No such exec instance: {call.parts['id']}")
-        return await self._forward(call, node)
+        return await self.forward(call, node)
 
     async def _search(self, target: str) -> NodeID | None:
         """Ask all other ready nodes at once; return one that has the target, or None."""
@@ -113,7 +113,7 @@ class ContainerHandlers:
             _log.info("node search timed out", target=target)
         return min(found, default=None)
 
-    async def _forward(self, call: Call, node: NodeID) -> web.StreamResponse:
+    async def forward(self, call: Call, node: NodeID) -> web.StreamResponse:
         connection = await self._backend.agents.connect(node)
         try:
             head = request_head(

@@ -23,7 +23,6 @@ from manager.dispatcher.secrets_and_configs import (
     ResolvedContainer,
     resolve_secrets_and_configs,
 )
-from manager.dispatcher.task_context import context_of
 from manager.ingress.servers import is_routed
 from manager.serving import gets_requests
 from manager.view import View, ingress_of, managers_in
@@ -57,6 +56,7 @@ from shoal.model.run_options import run_options
 from shoal.model.spec.service import PortConfig
 from shoal.model.spec.task import ContainerSpec, SecretReference
 from shoal.model.states import TaskState
+from shoal.model.task_context import context_of
 from shoal.model.task_labels import SERVICE_NAME_LABEL, TASK_NAME_LABEL
 from shoal.model.template import expand_container
 

@@ -9,7 +9,6 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from manager.dispatcher.task_context import context_of
 from manager.serving import gets_requests, is_down, is_wanted_and_running
 from manager.view import View
 from shoal.model import shoal_labels
@@ -35,6 +34,7 @@ from shoal.model.objects import (
 )
 from shoal.model.spec.network import is_encrypted, mtu_of
 from shoal.model.states import TaskState
+from shoal.model.task_context import context_of
 from shoal.model.template import expand
 
 

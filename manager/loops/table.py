@@ -32,7 +32,7 @@ from manager.orchestrator import (
     restart,
     update,
 )
-from manager.scheduler import rebalance, schedule, volume_claims
+from manager.scheduler import rebalance, schedule, volume_claims, volume_holds
 from manager.view import View
 from shoal.model.apps import AppVersion, app_of
 from shoal.model.changes import Event
@@ -51,6 +51,7 @@ from shoal.model.objects import (
 from shoal.model.shoal_labels import ABANDON_VOLUMES
 from shoal.model.states import TaskState
 from shoal.model.volume_locations import NodeVolumes, VolumeClaim
+from shoal.model.volume_transfer import VolumeHold
 
 ALL = ""
 """The only key of rows that decide on everything at once."""
@@ -281,7 +282,7 @@ def _scheduler(event: Event, view: View) -> Iterable[str]:
         pending = isinstance(after, Task) and after.status.state is TaskState.PENDING
         relevant = pending or task_changed(event)
     else:
-        relevant = isinstance(event.object, Service | NodeVolumes | VolumeClaim)
+        relevant = isinstance(event.object, Service | NodeVolumes | VolumeClaim | VolumeHold)
     return (ALL,) if relevant and view.has_pending_tasks else ()
 
 
@@ -295,6 +296,16 @@ def _volume_users(event: Event, view: View) -> Iterable[str]:
             return [each.id for each in view.services() if ABANDON_VOLUMES in each.spec.labels]
         case _:
             return _service(event, view)
+
+
+def _hold_names(view: View) -> Iterable[str]:
+    return [hold.name for hold in view.all_keyed(VolumeHold)]
+
+
+def _holds(event: Event, view: View) -> Iterable[str]:
+    return (
+        _hold_names(view) if isinstance(event.object, VolumeHold) or task_changed(event) else ()
+    )
 
 
 def _names_with_claims(view: View) -> Iterable[str]:
@@ -362,6 +373,7 @@ def _app(event: Event, view: View) -> Iterable[str]:
 TABLE: tuple[Row, ...] = (
     Row("node health", _node, _nodes, node_health.decide, NODE_MESSAGE),
     Row("enforcer", _changed_node, _nodes, enforcer.decide, NODE_MESSAGE),
+    Row("volume holds", _holds, _hold_names, volume_holds.decide),
     Row("orphans", _node, _nodes_of_tasks, reaper.orphan_tasks, NODE_MESSAGE),
     Row("removal", _service, _services_of_tasks, removal.decide, UPDATE_MESSAGE),
     Row("replicated", _tasks_or_their_node, _services, replicated_mode.decide, UPDATE_MESSAGE),

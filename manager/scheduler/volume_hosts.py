@@ -17,6 +17,7 @@ from manager.scheduler.volume_claims import (
     meets_constraints,
     report_of,
 )
+from manager.scheduler.volume_holds import why_held
 from manager.view import View
 from shoal.model.ids import NodeID
 from shoal.model.local_volumes import is_named_by_node, local_volumes, volumes_of_task
@@ -161,11 +162,13 @@ def pinned_volumes(view: View, task: Task) -> tuple[str, ...]:
 
 
 def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
-    """Say which earlier task of the slot may still use the task's volumes on a node.
+    """Say which copy, or earlier task of the slot, may still use the task's volumes on a node.
 
     The orchestrator holds a task only for the one that it replaces: not for one on a host that
     was down, of a slot that was scaled away, or of a removed service with the same name.
     """
+    if held := why_held(view, task, node):
+        return held
     volumes = set(pinned_volumes(view, task))
     for other in view.tasks_of_node(node) if volumes else ():
         if other.slot != task.slot or other.service_spec.name != task.service_spec.name:

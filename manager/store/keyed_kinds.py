@@ -14,6 +14,7 @@ from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.objects import KeyedObject
 from shoal.model.releases import ClusterFormat
 from shoal.model.volume_locations import NodeVolumes, VolumeClaim
+from shoal.model.volume_transfer import VolumeHold
 
 KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     ClusterFormat,  # cluster/format
@@ -28,6 +29,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     EndedSession,  # ended-session/<id>
     BackupSchedule,  # backup-schedule/scheduled
     LastBackup,  # last-backup/<scheduled or manual>
+    VolumeHold,  # volume-hold/<id>
     NodeVolumes,  # node-volumes/<node>
     VolumeClaim,  # volume-claim/<service name>/<slot>.<volume>
     ExposedPorts,  # exposed-ports/<service>

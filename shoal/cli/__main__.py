@@ -47,6 +47,7 @@ VERBS = (
         "shoal.cli.backup.restore",
         "make this host the manager of a backup's cluster",
     ),
+    Verb("volume", "shoal.cli.backup.volume", "back up, restore or move a volume"),
     Verb("sandbox", "shoal.cli.sandbox.command", "several hosts on this machine, to try it on"),
     Verb("dial-stdio", "shoal.cli.client.dial_stdio", "this host's end of an ssh:// address"),
 )

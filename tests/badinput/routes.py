@@ -15,6 +15,7 @@ from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.execs import ExecCreate
 from shoal.model import backup
+from shoal.model import volume_transfer as volumes
 from shoal.model.access import api as access
 from shoal.model.alert_api import ChannelSpec, SettingsSpec, SilenceSpec
 from shoal.model.app_api import DeployRequest, RollbackRequest
@@ -62,6 +63,12 @@ def _delete(pattern: str, path: str, **more: Any) -> Entry:
     return Entry(route=f"DELETE {pattern}", path=path, **more)
 
 
+_VOLUME_FILES = (
+    _get(volumes.VOLUME_PATH, query=("name",)),
+    _delete(volumes.VOLUME_PATH, volumes.VOLUME_PATH + "?name=nosuch"),
+    _get(volumes.ARCHIVE_PATH, volumes.ARCHIVE_PATH + "?name=nosuch"),
+    _post(volumes.ARCHIVE_PATH),
+)
 SERVICE: dict[str, Any] = {
     "Name": "web",
     "Labels": {"a": "b"},
@@ -163,6 +170,14 @@ CLUSTER = (
     _delete("/shoal/v1/alerts/silences", "/shoal/v1/alerts/silences?match=nosuch"),
     _get("/shoal/v1/audit", query=("limit", "since", "until")),
     _get("/shoal/v1/timeline", query=("limit", "since", "until")),
+    *_VOLUME_FILES,
+    _get(volumes.PLACES_PATH, query=("name",)),
+    _post(volumes.HOLDS_PATH, model=volumes.HoldRequest, body={"Volumes": []}),
+    _delete(volumes.HOLDS_PATH + "/{id}", volumes.HOLDS_PATH + "/nosuch"),
+    *(
+        _post(f"{volumes.HOLDS_PATH}/{{id}}/{verb}", f"{volumes.HOLDS_PATH}/nosuch/{verb}")
+        for verb in ("renew", "copy", "finish")
+    ),
     _get(backup.BACKUP_PATH),
     _post(backup.BACKUP_PATH, body={}),
     _post(backup.VERIFY_PATH),
@@ -403,6 +418,7 @@ HOST = (
     ),
     _post("/build/cancel", "/build/cancel?id=nosuch"),
     _get("/shoal/images/allow", "/shoal/images/allow?node=a&image=nosuch", query=("image",)),
+    *_VOLUME_FILES,
     _get("/shoal/release"),
     _get("/shoal/images/steps", "/shoal/images/steps"),
     _get("/shoal/images/steps/{digest}/allow", "/shoal/images/steps/nosuch/allow"),

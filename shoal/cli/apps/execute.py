@@ -9,7 +9,7 @@ import signal
 import sys
 import termios
 import tty
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
@@ -99,6 +99,20 @@ async def _execute(client: Client, arguments: argparse.Namespace) -> int:
             if arguments.tty and arguments.interactive:
                 stack.enter_context(_raw_terminal())
             await _print_output(reader, None if arguments.tty else LineSplitter(terminal=False))
+    return await _exit_code(client, path)
+
+
+async def run_in_container(client: Client, container: str, command: Sequence[str]) -> int:
+    """Run a command without input; all its output goes to stderr. Return its exit status."""
+    config = {"Cmd": command, "AttachStdout": True, "AttachStderr": True}
+    created = await client.call("POST", f"/containers/{container}/exec", _Created, body=config)
+    async with client.hijack(f"/exec/{created.id}/start", body={}) as (reader, _):
+        with contextlib.redirect_stdout(sys.stderr):
+            await _print_output(reader, LineSplitter(terminal=False))
+    return await _exit_code(client, f"/exec/{created.id}")
+
+
+async def _exit_code(client: Client, path: str) -> int:
     code = (await client.get(f"{path}/json", _Ended)).exit_code
     if code is None:
         raise Unavailable("the connection has ended, and the command may still run")

@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import http.client
 import io
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
@@ -30,7 +30,7 @@ class _ErrorBody(msgspec.Struct, frozen=True):
 
 
 class Client:
-    """The API of one host. Paths are not percent-encoded; a body is bytes, or is sent as JSON.
+    """The API of one host. Paths are not percent-encoded; a body is bytes, chunks or JSON.
 
     Attributes:
         url: the host's address as the user gave it.
@@ -93,12 +93,13 @@ class Client:
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """Send a request and yield the body of its response as it arrives."""
         url = URL.build(scheme="http", host="shoal", path=path, query=query)
-        content, content_headers = _encode(body)
+        upload = aiter(body) if isinstance(body, AsyncIterable) else None
+        content, content_headers = _encode(body if upload is None else None)
         with self._connection_errors():
             response = await self._session.request(
                 method,
                 url,
-                data=io.BytesIO(content) if content else None,
+                data=io.BytesIO(content) if content else upload,
                 headers={**content_headers, **(headers or {})},
             )
             if not response.ok:
@@ -139,6 +140,8 @@ class Client:
         try:
             yield
         except (aiohttp.ClientError, OSError, asyncio.IncompleteReadError) as error:
+            if isinstance(error.__cause__, ClusterError):  # of a body that was being read
+                raise error.__cause__ from None
             raise Unavailable(f"the connection to {self.url} was lost") from error
 
 

@@ -1,0 +1,133 @@
+"""Handles `/shoal/v1/volume`: reads and replaces all files of a volume, here or on `?node=`."""
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import structlog
+from aiohttp import web
+
+from agent.api.cluster import WORKER, Cluster
+from agent.backup import volume_archives
+from agent.engine.engine import Engine
+from agent.tree_removal import remove_tree_if_possible
+from agent.volumes import Volume, check_volume, is_empty
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.hop import HOP
+from shoal.common.engine_http.router import Handler, Router
+from shoal.common.uninterrupted import uninterrupted
+from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
+from shoal.model.volume_transfer import ARCHIVE_PATH, VOLUME_PATH, VolumeUse, VolumeUser
+
+_SERVICE = "com.docker.swarm.service.name"
+
+log = structlog.get_logger(__name__)
+
+
+class VolumeArchiveHandlers:
+    """Handlers for `shoal volume`."""
+
+    def __init__(self, engine: Engine, cluster: Cluster) -> None:
+        self._engine = engine
+        self._volumes = engine.volumes
+        self._cluster = cluster
+
+    def add_routes(self, router: Router) -> None:
+        for method, path, handler in (
+            ("GET", VOLUME_PATH, self.use),
+            ("DELETE", VOLUME_PATH, self.remove),
+            ("GET", ARCHIVE_PATH, self.read),
+            ("POST", ARCHIVE_PATH, self.replace),
+        ):
+            router.add(
+                method, path, partial(self._on_its_node, handler), stream=method != "DELETE"
+            )
+
+    async def _on_its_node(self, handler: Handler, call: Call) -> web.StreamResponse:
+        check_volume(call.text("name"), "", {})
+        if call.text("node") and HOP not in call.request.headers:
+            return await self._cluster.forward(call, Unavailable(WORKER))
+        return await handler(call)
+
+    async def use(self, call: Call) -> web.StreamResponse:
+        return call.json(await self._use(call.text("name")))
+
+    async def read(self, call: Call) -> web.StreamResponse:
+        volume = self._plain(call.text("name"))
+        reader = f"a copy ({id(call):x})"
+        self._volumes.claim(volume.name, reader)
+        try:
+            stream = await call.stream("application/gzip")
+            await volume_archives.pack(Path(volume.mountpoint), stream.write)
+        except FailedPrecondition as error:
+            log.warning("volume not read", volume=volume.name, reason=str(error))
+            # The answer must not end properly: the client would keep an incomplete archive.
+            if call.request.transport is not None:
+                call.request.transport.abort()
+            raise ConnectionResetError(str(error)) from error
+        finally:
+            self._volumes.release(reader)
+        return stream.response
+
+    async def replace(self, call: Call) -> web.StreamResponse:
+        """The old files stay until all new ones are on disk. A new volume gets the labels."""
+        name = call.text("name")
+        labels = {
+            key: value for key, _, value in (one.partition("=") for one in call.texts("label"))
+        }
+        await self._check_replaceable(call)
+        staged = await asyncio.to_thread(self._volumes.new_staging_directory)
+        try:
+            await volume_archives.unpack(call.chunks(1 << 18), staged)
+            volume = await asyncio.to_thread(self._volumes.ensure, name, labels=labels)
+            await self._check_replaceable(call)
+            volume_archives.exchange(staged, Path(volume.mountpoint))
+            await asyncio.to_thread(volume_archives.sync_file_system, staged)
+        finally:
+            await uninterrupted(asyncio.to_thread(remove_tree_if_possible, staged))
+        self._engine.events.publish("volume", "create", name, {"driver": "local"})
+        return call.empty()
+
+    async def remove(self, call: Call) -> web.StreamResponse:
+        """Remove a volume that has moved, with the containers of ended tasks that name it."""
+        name = self._plain(call.text("name")).name
+        for container in [self._engine.find(one) for one in self._engine.users_of(name)]:
+            if _SERVICE in container.record.config.labels and not container.state.running:
+                with suppress(NotFound):  # its task was reaped meanwhile
+                    await self._engine.remove(container.id)
+        await asyncio.to_thread(self._volumes.remove, name, self._engine.users_of)
+        self._engine.events.publish("volume", "destroy", name, {"driver": "local"})
+        return call.empty()
+
+    async def _check_replaceable(self, call: Call) -> None:
+        use = await self._use(name := call.text("name"))
+        if use.users:
+            raise Conflict(f"container {use.users[0].name} uses volume {name}: stop it first")
+        if use.has_files and not call.flag("force"):
+            raise Conflict(f"volume {name} has files: add --force to replace them")
+
+    async def _use(self, name: str) -> VolumeUse:
+        try:
+            volume = self._plain(name)
+        except NotFound:
+            return VolumeUse()
+        has_files = not await asyncio.to_thread(is_empty, Path(volume.mountpoint))
+        users = tuple(
+            VolumeUser(
+                id=one.id,
+                name=one.record.name.lstrip("/"),
+                service=one.record.config.labels.get(_SERVICE, ""),
+            )
+            for one in map(self._engine.find, self._engine.users_of(name))
+            if one.state.running
+        )
+        return VolumeUse(exists=True, has_files=has_files, labels=volume.labels, users=users)
+
+    def _plain(self, name: str) -> Volume:
+        volume = self._volumes.get(name)
+        if volume.options:
+            raise FailedPrecondition(
+                f"volume {name} only mounts {volume.options.get('device')}: back that up"
+            )
+        return volume

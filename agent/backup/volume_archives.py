@@ -1,0 +1,87 @@
+"""Packs and unpacks the files of a volume, as a gzipped tar.
+
+GNU tar does it, since a database needs more than `docker cp` keeps: holes, ACLs, and owner and
+mode of the directory itself. gzip's checksum shows an archive that broke off on its way.
+"""
+
+import asyncio
+import ctypes
+import os
+from asyncio.subprocess import PIPE, Process
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, closing, suppress
+from pathlib import Path
+
+from shoal.common.child_processes import child_process
+from shoal.model.errors import FailedPrecondition
+
+_TAR = ("tar", "--file=-", "--use-compress-program=gzip -1", "--warning=none")
+_KEPT = ("--numeric-owner", "--acls", "--xattrs", "--xattrs-include=*")
+_FILES_CHANGED = 1
+_AT_FDCWD, _RENAME_EXCHANGE = -100, 2
+
+
+async def pack(directory: Path, write: Callable[[bytes], Awaitable[None]]) -> None:
+    """Write the archive of a directory, whose files may change meanwhile."""
+    words = ("--create", "--format=pax", "--sparse", "--one-file-system", ".")
+    async with _tar(directory, words, (0, _FILES_CHANGED)) as tar:
+        assert tar.stdout is not None  # noqa: S101 - it was asked for
+        while chunk := await tar.stdout.read(1 << 18):
+            await write(chunk)
+
+
+async def unpack(archive: AsyncIterable[bytes], directory: Path) -> None:
+    """Fill a directory, durably. It must be empty: then tar lets no entry lead out of it."""
+    async with _tar(directory, ("--extract", "--same-permissions"), (0,)) as tar:
+        assert tar.stdin is not None  # noqa: S101 - it was asked for
+        # If tar fails, the rest is still read: only then does the sender listen for the reason.
+        async for chunk in archive:
+            if not tar.stdin.is_closing():
+                tar.stdin.write(chunk)
+                with suppress(ConnectionError):
+                    await tar.stdin.drain()
+    await asyncio.to_thread(sync_file_system, directory)
+
+
+@asynccontextmanager
+async def _tar(
+    directory: Path, words: tuple[str, ...], good: tuple[int, ...]
+) -> AsyncIterator[Process]:
+    environment = {"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C.UTF-8"}
+    # In memory, because the reason may be that the disk is full.
+    with os.fdopen(os.memfd_create("tar"), "rb") as errors:
+        async with child_process(
+            *_TAR,
+            *_KEPT,
+            *words,
+            cwd=directory,
+            env=environment,
+            stdin=PIPE,
+            stdout=PIPE,
+            stderr=errors,
+        ) as tar:
+            assert tar.stdin is not None  # noqa: S101 - it was asked for
+            with closing(tar.stdin):
+                yield tar
+            if await tar.wait() not in good:
+                said = os.pread(errors.fileno(), 1000, 0).decode(errors="replace").strip()
+                raise FailedPrecondition("; ".join(said.splitlines()[:2]) or "tar was killed")
+
+
+def exchange(one: Path, other: Path) -> None:
+    """Swap two directories in one step: a crash leaves the old files or the new ones."""
+    rename = ctypes.CDLL(None, use_errno=True).renameat2
+    _check(rename(_AT_FDCWD, bytes(one), _AT_FDCWD, bytes(other), _RENAME_EXCHANGE), other)
+
+
+def sync_file_system(directory: Path) -> None:
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        _check(ctypes.CDLL(None, use_errno=True).syncfs(descriptor), directory)
+    finally:
+        os.close(descriptor)
+
+
+def _check(result: int, path: Path) -> None:
+    if result != 0:
+        raise FailedPrecondition(f"cannot write {path}: {os.strerror(ctypes.get_errno())}")

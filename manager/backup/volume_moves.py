@@ -1,0 +1,170 @@
+"""Begins and ends holds on volumes; at the end, claims follow the data. Pure."""
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.control.lookup import find_node
+from manager.orchestrator.slots import name_of
+from manager.scheduler.volume_claims import meets_constraints, report_of
+from manager.scheduler.volume_holds import mounted_volumes, users_of
+from manager.scheduler.volume_hosts import pinned_volumes
+from manager.view import View
+from shoal.model.changes import Delete, Group, Update
+from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node, Task
+from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.volume_locations import VolumeClaim
+from shoal.model.volume_transfer import HOLD_TIME, HoldRequest, VolumeHold, VolumePlace
+
+MAX_VOLUMES = 100
+
+
+def places_of(view: View, volume: str) -> Iterator[VolumePlace]:
+    for node in view.nodes():
+        claims, report = _claims(view, (volume,), node.id), report_of(view, node.id)
+        if claims or volume in (*report.local, *report.other):
+            yield VolumePlace(
+                node_id=node.id,
+                hostname=name_of(node),
+                is_claimed=bool(claims),
+                waiting=tuple(_waiting(view, volume, node.id, claims)),
+            )
+
+
+def _waiting(view: View, volume: str, node: NodeID, claims: list[VolumeClaim]) -> Iterator[str]:
+    for task in (*view.tasks_of_node(node), *_pending(view, claims)):
+        is_late = task.wanted and task.status.state not in (
+            TaskState.RUNNING,
+            TaskState.COMPLETE,
+        )
+        if is_late and volume in mounted_volumes(view, task, node):
+            yield f"{task.service_spec.name}: {task.status.err or task.status.message}"
+
+
+def _pending(view: View, claims: list[VolumeClaim]) -> list[Task]:
+    slots = {(claim.service, claim.slot) for claim in claims}
+    return [
+        task for task in view.pending_tasks() if (task.service_spec.name, task.slot) in slots
+    ]
+
+
+def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> VolumeHold:
+    """Refuse now what would leave a service without its data later."""
+    volumes = request.volumes
+    if not 0 < len(volumes) <= MAX_VOLUMES or not all(0 < len(one) < 256 for one in volumes):
+        raise InvalidArgument(f"name 1 to {MAX_VOLUMES} volumes", field="Volumes")
+    source, target = (
+        find_node(view, one) if one else None for one in (request.source, request.target)
+    )
+    if source is target:
+        raise InvalidArgument("source and target must be different hosts", field="Target")
+    hold = VolumeHold(
+        id=VolumeHold.id_for(name),
+        created_at=now,
+        volumes=volumes,
+        source=source.id if source is not None else None,
+        target=target.id if target is not None else None,
+        until=now + HOLD_TIME,
+    )
+    for other in view.all_keyed(VolumeHold):
+        if _overlap(hold, other):
+            raise Conflict(
+                f"another command copies volume {other.volumes[0]}; if it was killed, try again"
+                f" in {HOLD_TIME.seconds} s"
+            )
+    if source is not None and target is not None:
+        _check_source(view, volumes, source)
+        _check_target(view, volumes, source, target)
+    return hold
+
+
+def _check_source(view: View, volumes: tuple[str, ...], source: Node) -> None:
+    waiting = _pending(view, _claims(view, volumes, source.id))
+    for task in (*users_of(view, volumes, source.id), *waiting):
+        service, pinned = task.service_spec.name, set(pinned_volumes(view, task))
+        if not task.slot or mounted_volumes(view, task, source.id) & {*volumes} - pinned:
+            raise FailedPrecondition(
+                f"service {service} cannot follow: it is global, has shoal.volumes.pin=false,"
+                " or names the volume after its node. Stop it first"
+            )
+        if rest := pinned.difference(volumes):
+            raise FailedPrecondition(
+                f"service {service} needs all its volumes on one host:"
+                f" also move {' '.join(sorted(rest))}"
+            )
+
+
+def _check_target(view: View, volumes: tuple[str, ...], source: Node, target: Node) -> None:
+    host = name_of(target)
+    for claim in _claims(view, volumes, target.id):
+        if view.service_named(claim.service) is not None:
+            raise FailedPrecondition(
+                f"{claim.service}.{claim.slot} has its own volume {claim.volume} on {host}"
+            )
+    for claim in _claims(view, volumes, source.id):
+        if (service := view.service_named(claim.service)) is None:
+            continue
+        if target.spec.availability != Availability.ACTIVE:
+            raise FailedPrecondition(
+                f"{host} takes no tasks: it is set to {target.spec.availability}"
+            )
+        if not meets_constraints(service.spec, target):
+            raise FailedPrecondition(
+                f"the constraints of service {claim.service} rule out {host}: change them first"
+            )
+
+
+def find_hold(view: View, name: str) -> VolumeHold:
+    hold = view.keyed(VolumeHold, name)
+    if hold is None:
+        raise NotFound(
+            "the hold on the volume has expired, and its services run where they did"
+        )
+    return hold
+
+
+def stopped_hold(view: View, name: str) -> VolumeHold:
+    """Return a hold under which the volumes may be copied."""
+    hold = find_hold(view, name)
+    if not hold.stopped or any(users_of(view, hold.volumes, node) for node in hold.nodes):
+        raise FailedPrecondition(f"tasks still use volume {', '.join(hold.volumes)}")
+    if any(
+        other.id != hold.id and _overlap(hold, other) for other in view.all_keyed(VolumeHold)
+    ):
+        raise Conflict("another command has begun to copy the volume at the same moment")
+    return hold
+
+
+def finish(view: View, hold: VolumeHold) -> Group:
+    """End a hold, and lead the slots that belong to the copied data to its target."""
+    target = view.node(hold.target) if hold.target is not None else None
+    if target is None:
+        return Group((Delete(hold),), "volume read")
+    claims = _claims(view, hold.volumes, hold.source or _lost_host(view, hold))
+    moved = (
+        Update(replace(one, node_id=target.id, hostname=name_of(target))) for one in claims
+    )
+    return Group((*moved, Delete(hold)), "volume moved" if hold.source else "volume restored")
+
+
+def _lost_host(view: View, hold: VolumeHold) -> NodeID | None:
+    """Return the host whose volume a restore replaces, unless the target has its own users."""
+    claims = [claim for claim in view.all_keyed(VolumeClaim) if claim.volume in hold.volumes]
+    if any(claim.node_id == hold.target for claim in claims):
+        return None
+    for claim in claims:
+        node = view.node(claim.node_id)
+        if node is None or node.state is NodeState.DOWN:
+            return claim.node_id
+    return None
+
+
+def _claims(view: View, volumes: tuple[str, ...], node: NodeID | None) -> list[VolumeClaim]:
+    return [c for c in view.all_keyed(VolumeClaim) if c.node_id == node and c.volume in volumes]
+
+
+def _overlap(one: VolumeHold, other: VolumeHold) -> bool:
+    return bool({*one.nodes} & {*other.nodes} and {*one.volumes} & {*other.volumes})

@@ -1,0 +1,64 @@
+"""Stops the tasks that mount a held volume; their successors wait until the hold ends. Pure."""
+
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.view import View
+from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
+from shoal.model.ids import IdSource, NodeID
+from shoal.model.objects import Task
+from shoal.model.states import TaskState
+from shoal.model.task_context import context_of
+from shoal.model.template import expand
+from shoal.model.volume_transfer import VolumeHold
+
+
+def mounted_volumes(view: View, task: Task, node: NodeID) -> set[str]:
+    """Return the names that a task's volumes have on a node."""
+    container, host = task.spec.container_spec, view.node(node)
+    if container is None or host is None:
+        return set()
+    sources = (mount.source for mount in container.mounts if mount.type == "volume")
+    return {expand(source, context_of(task, host)) for source in sources}
+
+
+def users_of(view: View, volumes: tuple[str, ...], node: NodeID) -> list[Task]:
+    """Return the tasks that a node was given, that have not ended and mount one of these."""
+    return [
+        task
+        for task in view.tasks_of_node(node)
+        if task.status.state >= TaskState.ASSIGNED
+        and not task.ended
+        and not mounted_volumes(view, task, node).isdisjoint(volumes)
+    ]
+
+
+def why_held(view: View, task: Task, node: NodeID) -> str | None:
+    """Say for which copy a task has to wait on a node."""
+    for hold in view.all_keyed(VolumeHold):
+        if node in hold.nodes and (held := mounted_volumes(view, task, node) & {*hold.volumes}):
+            return f"waits while volume {min(held)} is copied"
+    return None
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Stop the users of one hold's volumes, say when they have ended, and let it expire."""
+    del ids
+    hold = view.keyed(VolumeHold, key)
+    if hold is None:
+        return NOTHING
+    if now >= hold.until:
+        return Decision(groups=(Group((Delete(hold),), "the hold was not renewed"),))
+    reason = f"volume {', '.join(hold.volumes)} is copied"
+    users = [task for node in hold.nodes for task in users_of(view, hold.volumes, node)]
+    if users and hold.stopped:  # a leader of an earlier version has started one meanwhile
+        return Decision(groups=(Group((Delete(hold),), "the hold was broken"),))
+    changes = [
+        Update(replace(task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=reason))
+        for task in users
+        if task.wanted
+    ]
+    if not users and not hold.stopped:
+        changes.append(Update(replace(hold, stopped=True)))
+    return Decision(groups=tuple(Group((one,), reason) for one in changes), wake_at=hold.until)

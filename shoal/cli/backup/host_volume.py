@@ -1,0 +1,194 @@
+"""A volume on one host: finding it, running hooks at it, and keeping its services stopped."""
+
+import asyncio
+import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from msgspec import Struct
+
+from shoal.cli.apps.execute import run_in_container
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import first_error
+from shoal.model.errors import (
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    Unavailable,
+)
+from shoal.model.json_names import SwarmJSON
+from shoal.model.volume_transfer import (
+    HOLD_TIME,
+    HOLDS_PATH,
+    PLACES_PATH,
+    VOLUME_PATH,
+    HoldRequest,
+    HoldStatus,
+    VolumePlace,
+    VolumeUse,
+    VolumeUser,
+)
+
+ON_A_MANAGER = "run this on a manager, or add -H ssh://USER@MANAGER"
+_POLL_SECONDS = 0.25
+_START_SECONDS = 300
+
+
+class _Swarm(SwarmJSON, frozen=True, kw_only=True):
+    node_id: str = ""
+    control_available: bool = False
+
+
+class _Info(SwarmJSON, frozen=True, kw_only=True):
+    name: str
+    swarm: _Swarm
+
+
+class _Description(SwarmJSON, frozen=True, kw_only=True):
+    hostname: str = ""
+
+
+class _Node(SwarmJSON, frozen=True, kw_only=True):
+    id: str
+    description: _Description = _Description()
+
+
+class HostVolume(Struct, frozen=True):
+    """`node` is empty if the client's host is no manager, and knows only its own volumes."""
+
+    client: Client
+    name: str
+    node: str
+    hostname: str
+
+    @property
+    def query(self) -> dict[str, str]:
+        return {"name": self.name, "node": self.node}
+
+    @property
+    def title(self) -> str:
+        return f"volume {self.name} on {self.hostname}"
+
+    async def use(self) -> VolumeUse:
+        return await self.client.get(VOLUME_PATH, VolumeUse, query=self.query)
+
+    async def check_exists(self) -> None:
+        if not (await self.use()).exists:
+            others = "" if self.node else f"; for those of other hosts, {ON_A_MANAGER}"
+            raise NotFound(f"there is no {self.title}{others}")
+
+    async def check_stoppable(self) -> None:
+        for user in (await self.use()).users:
+            if not user.service:
+                raise FailedPrecondition(
+                    f"container {user.name} uses {self.title}: stop it first"
+                )
+            if not self.node:
+                raise FailedPrecondition(f"service {user.service} has to stop: {ON_A_MANAGER}")
+
+    async def check_writable(self, *, force: bool) -> None:
+        await self.check_stoppable()
+        if (await self.use()).has_files and not force:
+            raise FailedPrecondition(f"{self.title} has files: add --force to replace them")
+
+    async def hook_container(self, wanted: str) -> VolumeUser:
+        users = [
+            one for one in (await self.use()).users if wanted in ("", one.service, one.name)
+        ]
+        names = sorted({user.service or user.name for user in users})
+        if not names:
+            whose = f" of {wanted}" if wanted else ""
+            raise FailedPrecondition(f"hooks need a running container{whose} with {self.title}")
+        if len(names) > 1:
+            raise InvalidArgument(f"say where hooks run: --in {' or --in '.join(names)}")
+        return users[0]
+
+    async def run_hook(self, command: str, wanted: str) -> None:
+        if not command:
+            return
+        container = await self.hook_container(wanted)
+        if code := await run_in_container(self.client, container.id, ("sh", "-c", command)):
+            raise FailedPrecondition(f"the hook in {container.name} ended with status {code}")
+
+    async def wait_for_services(self) -> None:
+        loop = asyncio.get_running_loop()
+        deadline, said = loop.time() + _START_SECONDS, set[str]()
+        while self.node:
+            places = await places_of(self.client, self.name)
+            waiting = [why for one in places if one.node_id == self.node for why in one.waiting]
+            if not waiting:
+                return
+            if loop.time() > deadline:
+                raise Unavailable(
+                    f"{self.title} is in place, but this does not run: {waiting[0]}"
+                )
+            if loop.time() > deadline - _START_SECONDS + 5 and waiting[0] not in said:
+                print(f"Waiting for {waiting[0]}", file=sys.stderr)
+                said.add(waiting[0])
+            await asyncio.sleep(_POLL_SECONDS)
+
+
+async def places_of(client: Client, name: str) -> list[VolumePlace]:
+    return await client.get(PLACES_PATH, list[VolumePlace], query={"name": name})
+
+
+async def find_volume(client: Client, name: str, node: str) -> HostVolume:
+    """Without `node`: the host where services use it, the one that has it, or the client's."""
+    info = await client.get("/info", _Info)
+    if not info.swarm.control_available:
+        if node not in ("", info.name, info.swarm.node_id):
+            raise FailedPrecondition(f"{info.name} cannot reach other hosts: {ON_A_MANAGER}")
+        return HostVolume(client, name, "", info.name)
+    if node:
+        found = await client.get(f"/nodes/{node}", _Node)
+        return HostVolume(client, name, found.id, found.description.hostname or found.id)
+    places = await places_of(client, name)
+    match [place for place in places if place.is_claimed] or places:
+        case []:
+            return HostVolume(client, name, info.swarm.node_id, info.name)
+        case [place]:
+            return HostVolume(client, name, place.node_id, place.hostname)
+        case several:
+            hosts = ", ".join(sorted(place.hostname for place in several))
+            raise InvalidArgument(f"volume {name} is on {hosts}: choose one with --node")
+
+
+@asynccontextmanager
+async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterator[str]:
+    """Yield the path of a hold. Services follow the data only if the block succeeds."""
+    if not request.source and not request.target:  # no manager, and so no service
+        yield ""
+        return
+    hold = await client.call("POST", HOLDS_PATH, HoldStatus, body=request)
+    path, stopped = f"{HOLDS_PATH}/{hold.id}", asyncio.Event()
+    try:
+        with first_error():
+            async with asyncio.TaskGroup() as group:
+                renewing = group.create_task(_renew(client, path, stopped))
+                await stopped.wait()
+                yield path
+                renewing.cancel()
+        await client.send("POST", f"{path}/finish")
+    except BaseException:
+        try:
+            await client.send("DELETE", path)
+        except ClusterError:
+            print(f"Services start again within {HOLD_TIME.seconds} s.", file=sys.stderr)
+        raise
+
+
+async def _renew(client: Client, path: str, stopped: asyncio.Event) -> None:
+    loop = asyncio.get_running_loop()
+    begun = renewed = loop.time()
+    while True:
+        try:
+            if (await client.call("POST", f"{path}/renew", HoldStatus)).stopped:
+                stopped.set()
+            renewed = loop.time()
+        except Unavailable:  # a change of the leader must not end a long copy
+            if loop.time() - renewed > HOLD_TIME.seconds:
+                raise
+        if not stopped.is_set() and loop.time() - begun > _START_SECONDS:
+            raise Unavailable("the volume's tasks do not stop, or the leader is not upgraded")
+        await asyncio.sleep(2 if stopped.is_set() else _POLL_SECONDS)

@@ -1,0 +1,164 @@
+"""`shoal volume backup|restore|move`."""
+
+import argparse
+import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from msgspec.structs import replace
+from multidict import MultiDict
+
+from shoal.cli.backup import files
+from shoal.cli.backup.host_volume import HostVolume, find_volume, places_of, services_stopped
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.common.backup.encryption import encrypt
+from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.volume_transfer import ARCHIVE_PATH, HOLDS_PATH, VOLUME_PATH, HoldRequest
+
+_COMMON_FLAGS = (
+    ("--node", "node", "HOST", "the volume's host (default: the one that has it)"),
+    ("--before", "before", "COMMAND", "run this first, by `sh -c` in the volume's container"),
+    ("--after", "after", "COMMAND", "run this there at the end"),
+    ("--in", "hook_user", "NAME", "the service or container for hooks, if there are several"),
+)
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add_connection_arguments(parser)
+    commands = parser.add_subparsers(metavar="COMMAND", required=True)
+    backup = commands.add_parser("backup", help="write a volume into an encrypted file")
+    restore = commands.add_parser("restore", help="fill a volume from such a file")
+    move = commands.add_parser("move", help="move volumes and their services to another host")
+    for command in (backup, restore):
+        command.add_argument("volume", metavar="VOLUME")
+        files.add_file_arguments(command)
+    backup.add_argument("--stop", action="store_true", help="stop its services meanwhile")
+    move.add_argument("volumes", metavar="VOLUME", nargs="+")
+    move.add_argument("--to", required=True, metavar="HOST", help="the new host")
+    move.add_argument("--keep", action="store_true", help="leave a copy on the old host")
+    for command in (restore, move):
+        command.add_argument(
+            "--force", action="store_true", help="replace files that are there"
+        )
+    for command, action in ((backup, _backup), (restore, _restore), (move, _move)):
+        for flag, name, metavar, text in _COMMON_FLAGS:
+            command.add_argument(flag, dest=name, metavar=metavar, default="", help=text)
+        add_connection_arguments(command)
+        command.set_defaults(action=action)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    if arguments.action is not _move:
+        arguments.passphrase = files.ask_passphrase(is_new=arguments.action is _backup)
+    return run_with_client(arguments, arguments.action, needs_manager=False)
+
+
+async def _backup(client: Client, arguments: argparse.Namespace) -> int:
+    volume = await find_volume(client, arguments.volume, arguments.node)
+    await volume.check_exists()
+    if arguments.stop:
+        await volume.check_stoppable()
+    elif not arguments.before and (await volume.use()).users:
+        print(
+            f"The {volume.title} is in use: a database needs --before or --stop.",
+            file=sys.stderr,
+        )
+    hold = HoldRequest(volumes=(volume.name,), source=volume.node if arguments.stop else "")
+    if arguments.after:
+        await volume.hook_container(arguments.hook_user)
+    await volume.run_hook(arguments.before, arguments.hook_user)
+    async with (
+        _after_backup(volume, arguments),
+        services_stopped(client, hold),
+        client.stream("GET", ARCHIVE_PATH, query=volume.query) as archive,
+    ):
+        await files.write_file(arguments, encrypt(archive, arguments.passphrase))
+    return 0
+
+
+@asynccontextmanager
+async def _after_backup(
+    volume: HostVolume, arguments: argparse.Namespace
+) -> AsyncIterator[None]:
+    """Run the second hook even after a failure: it may undo a lock of the first."""
+
+    async def finish() -> None:
+        if arguments.stop:
+            await volume.wait_for_services()
+        await volume.run_hook(arguments.after, arguments.hook_user)
+
+    try:
+        yield
+    except BaseException:
+        try:
+            await finish()
+        except ClusterError as error:
+            print(f"shoal: {error}", file=sys.stderr)
+        raise
+    await finish()
+
+
+async def _restore(client: Client, arguments: argparse.Namespace) -> int:
+    volume = await find_volume(client, arguments.volume, arguments.node)
+    async with files.open_file(arguments) as archive:
+        if await files.is_of_cluster(archive):
+            raise InvalidArgument(f"{arguments.file} is of a cluster: see `shoal restore`")
+        await volume.check_writable(force=arguments.force)
+        await volume.run_hook(arguments.before, arguments.hook_user)
+        async with services_stopped(
+            client, HoldRequest(volumes=(volume.name,), target=volume.node)
+        ):
+            query = volume.query | {"force": str(int(arguments.force))}
+            await client.send("POST", ARCHIVE_PATH, body=archive, query=query)
+    print(f"Restored {volume.title}", flush=True)
+    used = (
+        [one for one in await places_of(client, volume.name) if one.is_claimed]
+        if volume.node
+        else []
+    )
+    if used and all(one.node_id != volume.node for one in used):
+        print(f"Its services stay with the volume of that name on {used[0].hostname}.")
+    await volume.wait_for_services()
+    await volume.run_hook(arguments.after, arguments.hook_user)
+    return 0
+
+
+async def _move(client: Client, arguments: argparse.Namespace) -> int:
+    names = tuple(dict.fromkeys(arguments.volumes))
+    source = await find_volume(client, names[0], arguments.node)
+    target = await find_volume(client, names[0], arguments.to)
+    sources = [replace(source, name=name) for name in names]
+    for volume in sources:
+        await volume.check_exists()
+    if source.node == target.node:
+        print(f"Nothing to move: {', '.join(names)} is on {target.hostname}")
+        return 0
+    for volume in sources:
+        await volume.check_stoppable()
+        await replace(target, name=volume.name).check_writable(force=arguments.force)
+    hold = HoldRequest(volumes=names, source=source.node, target=target.node)
+    await client.send("POST", HOLDS_PATH, body=hold, query={"check": "1"})
+    await source.run_hook(arguments.before, arguments.hook_user)
+    async with services_stopped(client, hold) as path:
+        for volume in sources:
+            print(f"Copying {volume.title} to {target.hostname}", flush=True)
+            query = MultiDict({"name": volume.name, "force": str(int(arguments.force))})
+            query.extend(
+                [("label", f"{k}={v}") for k, v in (await volume.use()).labels.items()]
+            )
+            await client.send("POST", f"{path}/copy", query=query)
+    print(f"Moved {', '.join(names)} to {target.hostname}", flush=True)
+    for name in names:
+        await replace(target, name=name).wait_for_services()
+    await target.run_hook(arguments.after, arguments.hook_user)
+    for volume in () if arguments.keep else sources:
+        await _remove_old_copy(volume)
+    return 0
+
+
+async def _remove_old_copy(volume: HostVolume) -> None:
+    try:
+        await volume.client.send("DELETE", VOLUME_PATH, query=volume.query)
+    except ClusterError as error:
+        print(f"The old {volume.title} stays: {error}", file=sys.stderr)

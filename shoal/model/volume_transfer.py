@@ -1,0 +1,83 @@
+"""Backing up, restoring and moving volumes: routes, their bodies, and the stored hold."""
+
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+
+from msgspec import field
+
+from shoal.model.app_api import API_VERSION
+from shoal.model.ids import NodeID
+from shoal.model.json_names import FullJSON, SwarmJSON
+from shoal.model.objects import KeyedObject
+
+VOLUME_PATH = f"/shoal/{API_VERSION}/volume"
+"""With `?name=`; `&node=` leads to another host. So does `ARCHIVE_PATH`."""
+ARCHIVE_PATH = f"{VOLUME_PATH}/archive"
+PLACES_PATH = f"{VOLUME_PATH}/places"
+HOLDS_PATH = f"{VOLUME_PATH}/holds"
+
+HOLD_TIME = timedelta(seconds=30)
+
+
+class VolumeUser(FullJSON, frozen=True, kw_only=True):
+    """A running container that mounts a volume; `service` is empty unless it is a task."""
+
+    id: str
+    name: str
+    service: str
+
+
+class VolumeUse(FullJSON, frozen=True, kw_only=True):
+    """A volume as its host sees it."""
+
+    exists: bool = False
+    has_files: bool = False
+    labels: Mapping[str, str] = field(default_factory=dict)
+    users: tuple[VolumeUser, ...] = ()
+
+
+class VolumePlace(FullJSON, frozen=True, kw_only=True):
+    """A host that has a volume. `waiting` says why tasks that belong there do not run yet."""
+
+    node_id: str
+    hostname: str
+    is_claimed: bool
+    waiting: tuple[str, ...]
+
+
+class HoldRequest(SwarmJSON, frozen=True, kw_only=True):
+    """Volumes that are read on `source`, written on `target`, or moved between the two."""
+
+    volumes: tuple[str, ...]
+    source: str = ""
+    target: str = ""
+
+
+class HoldStatus(FullJSON, frozen=True, kw_only=True):
+    """The answer to creating and renewing a hold."""
+
+    id: str
+    stopped: bool
+
+
+class VolumeHold(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Keeps tasks away from volumes while they are copied.
+
+    It ends by itself `until`, so that services start again if its client dies. `stopped`: the
+    leader has seen that no task uses the volumes any more.
+    """
+
+    table = "volume-hold"
+    volumes: tuple[str, ...]
+    source: NodeID | None = None
+    target: NodeID | None = None
+    until: datetime
+    stopped: bool = False
+
+    @property
+    def name(self) -> str:
+        return self.id.partition("/")[2]
+
+    @property
+    def nodes(self) -> tuple[NodeID, ...]:
+        return tuple(node for node in (self.source, self.target) if node is not None)
