@@ -44,6 +44,9 @@ def forget_past_tasks(view: View, states: States) -> Iterator[Change]:
         is_gone = state is not None and task.id not in state.assignments.tasks
         if not task.ended and (is_gone or task.status.state < TaskState.ASSIGNED):
             yield Delete(task)
+        elif task.ended and task.wanted and (is_gone or state is None):
+            # An agent that has forgotten a completed job would run it again.
+            yield Update(replace(task, desired_state=TaskState.SHUTDOWN))
 
 
 def adopt_tasks(view: View, states: States, now: datetime) -> Iterator[Change]:

@@ -10,6 +10,9 @@ from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster, container_of, eventually
 
 
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+
+
 @pytest.fixture
 def hosts(images: None) -> Iterator[Cluster]:
     found = Cluster(f"r{os.getpid() % 100000}")

@@ -1,0 +1,118 @@
+"""What a restore makes of a backup and of the tasks that hosts run an hour later."""
+
+from msgspec.structs import replace
+
+from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
+from manager.orchestrator import job_modes, replicated_mode, update
+from manager.restore.restorer import steps
+from manager.restore.takeover import lost_disk, next_incarnation
+from manager.store.tables import Tables
+from shoal.model.assignment import Assignments, MeshPart, Stamp
+from shoal.model.backup import HostState
+from shoal.model.changes import Decision, Group
+from shoal.model.ids import NetworkID, NodeID
+from shoal.model.objects import Endpoint, ManagerInfo, NetworkAttachment, Node, StoredObject, Task, VirtualIP
+from shoal.model.spec.service import ReplicatedJob, ServiceMode, UpdateConfig
+from shoal.model.states import NodeRole, NodeState, TaskState
+from shoal.model.volume_locations import VolumeClaim
+from tests.builders import Ids, at, created, make_cluster, make_generic, make_network, make_node, make_resources, make_service, make_spec, make_task, settle, tables
+
+NOW = at(3600)
+ME = make_node("m1", role=NodeRole.MANAGER, manager=ManagerInfo())
+N1 = make_node("n1", resources=make_resources(generic={"gpu": ("a", "b")}))
+LOST = make_node("m3", role=NodeRole.MANAGER, manager=ManagerInfo())
+
+
+def running(*tasks: Task, node: Node = N1) -> HostState:
+    secrets = DecryptedSecrets({}, lambda _: b"")
+    sent = (TaskAssignments().of(tables(), one, node, secrets, drained=False)[0] for one in tasks)
+    return HostState(
+        stamp=Stamp(incarnation=1, epoch=1, revision=9),
+        assignments=Assignments(tasks={one.id: one for one in sent}, mesh=MeshPart(subnet=node.subnet)),
+        statuses={one.id: one.status for one in tasks},
+    )
+
+
+def restored(*backup: StoredObject, **hosts: HostState) -> Tables:
+    objects = (make_cluster(), ME, N1, LOST, *backup)
+    states = {ME.id: running(node=ME)} | {NodeID(name): one for name, one in hosts.items()}
+    view = tables(*objects)
+    for step in steps(tables(*objects), states, ME.id, ManagerInfo(), 7, NOW):
+        settle(view, Decision(groups=(Group(tuple(step(view))),)))
+    return view
+
+
+def wanted(view: Tables) -> list[str]:
+    return [task.id for task in view.tasks() if task.wanted]
+
+
+def test_successors_are_adopted_and_left_alone() -> None:
+    service = make_service(spec=make_spec(replicas=2, env=("ME={{.Task.Name}}",)))
+    before = (make_task("old1", service), make_task("old2", service, slot=2, node="m3"))
+    gpu = make_generic("gpu", ("b",))
+    now = (make_task("new1", service, generic_resources=gpu), make_task("new2", service, slot=2))
+    view = restored(service, *before, n1=running(*now))
+    assert [(one.id, one.generic_resources) for one in view.tasks()] == [("new1", gpu), ("new2", ())]
+    for decider in (replicated_mode, update):
+        assert not decider.decide(view, service.id, NOW, Ids()).groups
+
+
+def test_tasks_of_a_changed_service_follow_its_update_rules() -> None:
+    rules = UpdateConfig(parallelism=1, order="start-first")
+    service = make_service(spec=make_spec(replicas=3, update=rules))
+    later = make_service(spec=make_spec(replicas=3, image="app:2"))
+    view = restored(service, n1=running(*(make_task(f"t{n}", later, slot=n) for n in (1, 2, 3))))
+    assert not replicated_mode.decide(view, service.id, NOW, Ids()).groups
+    decision = update.decide(view, service.id, NOW, Ids())
+    assert [one.service_spec for one in created(decision)] == [service.spec]
+    assert wanted(settle(view, decision)) == ["new1", "t1", "t2", "t3"]
+
+
+def test_replicas_that_were_added_go_first() -> None:
+    old = make_task("old", slot=2)
+    assert wanted(restored(make_service(), old, n1=running(make_task("added"), old))) == ["old"]
+
+
+def test_an_address_stays_with_the_task_that_uses_it() -> None:
+    network, address = NetworkID("net1"), "10.0.0.5/24"
+    attached = (NetworkAttachment(network_id=network, addresses=(address,)),)
+    endpoint = Endpoint(virtual_ips=(VirtualIP(network_id=network, addr=address),))
+    removed = make_service("s2", make_spec(name="removed"), endpoint=endpoint)
+    stale = make_task("stale", removed, node="m3", networks=attached)
+    host = running(make_task(networks=attached))
+    view = restored(make_network(), make_service(), removed, stale, n1=host)
+    assert wanted(view) == ["t1"]
+    assert not any(service.endpoint.virtual_ips for service in view.services())
+
+
+def test_a_completed_job_does_not_run_again_and_a_later_run_goes_on() -> None:
+    job = make_service(spec=make_spec(mode=ServiceMode(replicated_job=ReplicatedJob())))
+    later = make_task("later", job, job_iteration=0, desired_state=TaskState.COMPLETE)
+    done = make_task("done", job, state=TaskState.COMPLETE, job_iteration=0)
+    for host, expected in ((running(), []), (running(later), ["later"])):
+        view = restored(job, done, n1=host)
+        assert wanted(settle(view, job_modes.decide(view, job.id, NOW, Ids()))) == expected
+
+
+def test_a_host_that_joined_since_keeps_its_subnet_and_tasks() -> None:
+    new = make_node("n9", subnet=LOST.subnet)
+    view = restored(make_service(), n9=running(make_task(node="n9"), node=new))
+    assert [one.id for one in view.nodes() if one.subnet == LOST.subnet] == ["n9"]
+    assert [one.id for one in view.nodes() if one.state is not NodeState.READY] == ["m3"]
+    assert wanted(view) == ["t1"]
+
+
+def test_a_claim_leads_to_the_data_and_never_to_the_empty_new_host() -> None:
+    claim = VolumeClaim(
+        id="volume-claim/db/1.data", service="db", slot=1, volume="data", node_id=ME.id, hostname="m1", task_created_at=at(0)
+    )
+    for volumes, host in (((), lost_disk(ME.id)), (("data",), N1.id)):
+        view = restored(claim, n1=replace(running(), volumes=volumes))
+        assert [one.node_id for one in view.all_keyed(VolumeClaim)] == [host]
+
+
+def test_incarnations_grow_with_the_clock_and_despite_it() -> None:
+    first = next_incarnation(make_cluster(), {}, at(10))
+    assert next_incarnation(make_cluster(), {}, at(11)) > first > 1
+    host = replace(running(), stamp=Stamp(incarnation=first, epoch=0, revision=0))
+    assert next_incarnation(make_cluster(), {N1.id: host}, at(0)) > first

@@ -1,0 +1,101 @@
+"""The leader takes backups when they are due, and a missing one is said aloud."""
+
+import asyncio
+from datetime import datetime, timedelta
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from manager.backup.duty import ScheduledBackups
+from manager.backup.files import BackupFiles
+from manager.backup.schedule import run_now, set_schedule
+from manager.backup.snapshot import read_snapshot
+from manager.backup.status import backup_status, begun_backup, overdue
+from manager.control.wait_until import wait_until
+from manager.store.commit import Commit
+from manager.store.encryption import Sealer
+from manager.store.kv import Put
+from shoal.cli.doctor.backup import judge_backup
+from shoal.common.background_loops import stoppable_group
+from shoal.common.backup.directory import Directory
+from shoal.common.backup.encryption import decrypt
+from shoal.common.random_values import SystemIds
+from shoal.model.backup import MANUAL, SCHEDULED, BackupSchedule, Credentials, Destination, ScheduleRequest, ScheduleSpec
+from shoal.model.changes import Decision
+from shoal.model.errors import InvalidArgument
+from tests.builders import at, make_cluster, settle, tables
+from tests.unit.manager.api.manager_api import CLUSTER, running_manager
+
+KEY = b"k" * 32
+
+
+def request(location: str = "/b", cron: str = "@yearly", keep: int = 2) -> ScheduleRequest:
+    spec = ScheduleSpec(cron=cron, destination=Destination(location=location), keep=keep)
+    return ScheduleRequest(spec=spec, credentials=Credentials(passphrase="open sesame"))
+
+
+async def test_a_failure_is_said_and_the_next_backup_has_every_lasting_key(tmp_path: Path) -> None:
+    place = tmp_path / "backups"
+    place.touch()
+    old = [f"shoal-{CLUSTER[:12]}-2020010{day}T000000Z.backup" for day in (1, 2)]
+    foreign = [f"{old[0]}.keep", "shoal-another-20200101T000000Z.backup"]
+    async with running_manager() as manager, stoppable_group() as group:
+        memory, now = manager.memory, manager.clock.now()
+        lease = (await manager.kv.lease_grant(600)).id
+        await manager.kv.txn((), (Put(b"future/kind", b"\xff"), Put(b"passing", b"", lease)))
+        files = BackupFiles(manager.kv, KEY, CLUSTER, manager.clock)
+        duty = ScheduledBackups(memory, files.save, manager.clock)
+        group.start(duty.run(Commit(manager.kv, memory, SystemIds())), name="backups")
+        await manager.write(*set_schedule(memory, request(str(place)), manager.sealer, now).changes)
+        assert await wait_until(memory, lambda: "cannot write" in overdue(memory, now), 60)
+        assert judge_backup(backup_status(memory, now)).level == "warning"
+        place.unlink()
+        place.mkdir()
+        for name in (*old, *foreign):
+            (place / name).touch()
+        await manager.write(*run_now(memory, now).changes)
+        assert await wait_until(memory, lambda: bool(backup_status(memory, now).last_at), 60)
+        assert not overdue(memory, now)
+        new = Path(backup_status(memory, now).last_location).name
+        group.stop()
+    assert set(await Directory(place).names("")) == {new, old[1], *foreign}
+    snapshot = await read_snapshot(decrypt(Directory(place).read(new), "open sesame", new), 1 << 20)
+    values = {record.key: record.value for record in snapshot.records}
+    assert values["future/kind"] == b"\xff"
+    assert "passing" not in values
+    assert b"sesame" not in snapshot.memory.all_keyed(BackupSchedule)[0].sealed
+
+
+def test_a_backup_that_no_leader_takes_is_overdue() -> None:
+    view = tables(make_cluster())
+    settle(view, Decision(groups=(set_schedule(view, request(), Sealer(KEY), at(0)),)))
+    assert not overdue(view, at(60))
+    assert "is overdue" in overdue(view, at(600))
+
+
+def test_a_change_of_the_ca_makes_a_backup_due() -> None:
+    view = tables(make_cluster(root_ca="old"))
+    view.put(begun_backup(view, SCHEDULED, at(0)))
+    assert not overdue(view, at(1))
+    view.put(make_cluster(root_ca="new", updated_at=at(2)))
+    assert "the CA has changed" in overdue(view, at(3))
+    view.put(begun_backup(view, MANUAL, at(4)))
+    assert not overdue(view, at(5))
+    settle(view, Decision(groups=(set_schedule(view, request(), Sealer(KEY), at(9999)),)))
+    assert backup_status(view, at(6)).is_due
+
+
+@pytest.mark.parametrize(
+    ("wrong", "reason"),
+    [
+        (request(cron="often"), "is no schedule"),
+        (request(keep=0), "keep 1 to"),
+        (request("backups"), "absolute path"),
+        (request("ftp://host/b"), "neither a path nor s3"),
+        (request("s3://bucket"), "--s3-endpoint"),
+    ],
+)
+def test_a_schedule_that_cannot_work_is_refused(wrong: ScheduleRequest, reason: str) -> None:
+    with pytest.raises(InvalidArgument, match=reason):
+        set_schedule(tables(), wrong, Sealer(KEY), at(0))
