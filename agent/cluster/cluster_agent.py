@@ -295,7 +295,8 @@ class ClusterAgent:
         _log.info("session opened", manager=address, session=session)
 
     def _on_assignments(self, assignments: Assignments) -> None:
-        self._managers.replace(assignments.managers.managers)
+        # The worker's list: `follow` may have replaced it while these were applied.
+        self._managers.replace(self._worker.assignments.managers.managers)
         if self._on_assignments_applied is not None:
             self._on_assignments_applied(assignments)
 

@@ -10,7 +10,8 @@ from typing import NamedTuple
 from manager.store.keys import TABLES
 from manager.store.tables import Tables
 from shoal.model.apps import AppVersion, VersionState
-from shoal.model.changes import Change, Create, Delete, Group
+from shoal.model.backup import LastBackup
+from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.certificates import Certificate
 from shoal.model.objects import (
@@ -27,6 +28,7 @@ from shoal.model.objects import (
 )
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import UpdateState
+from shoal.model.volume_transfer import VolumeHold
 
 _BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec"})
 _DEPLOY_ENDS = {VersionState.DEPLOYED: "finish", VersionState.FAILED: "fail"}
@@ -48,6 +50,12 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
         match after:
             case Task() | ServiceVersion():
                 continue
+            case LastBackup():
+                yield Description("backup", "create", "")
+            case VolumeHold():
+                if not isinstance(change, Update):  # renewals would flood the log
+                    action = "hold" if isinstance(change, Create) else "release"
+                    yield Description("volume", action, ", ".join(after.volumes), group.reason)
             case AppVersion():
                 yield from _of_app(change, after)
             case _:

@@ -70,7 +70,7 @@ def steps(
         lambda view: adoption.adopt_tasks(view, states, now),
         lambda view: conflicts.free_slots_and_addresses(view, states, known),
         lambda view: conflicts.remove_surplus(view, states, known),
-        lambda view: takeover.correct_claims(view, me, states, now),
+        lambda view: takeover.correct_claims(view, me, states),
     )
 
 

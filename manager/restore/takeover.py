@@ -64,16 +64,27 @@ def mark_ready(view: View, states: States) -> Iterator[Change]:
             yield Update(replace(ready, lost_since=None, answered_at=None, doubted=""))
 
 
-def correct_claims(view: View, me: NodeID, states: States, now: datetime) -> Iterator[Change]:
-    """A node's id comes without its disk: services must wait for data, not start empty."""
-    own = states[me]
-    for claim in view.all_keyed(VolumeClaim):
-        is_here = claim.volume in own.volumes
-        was_this_host = claim.hostname == own.report.description.hostname
-        if claim.node_id == me and not is_here and not own.assignments.tasks:
-            yield Update(replace(claim, node_id=lost_disk(me), task_created_at=now))
-        elif claim.node_id not in states and is_here and was_this_host:
-            yield Update(replace(claim, node_id=me, task_created_at=now))
+def correct_claims(view: View, me: NodeID, states: States) -> Iterator[Change]:
+    """Lead claims to their data, which may have moved; a node's id comes without its disk."""
+    claims = view.all_keyed(VolumeClaim)
+    taken = {(claim.volume, claim.node_id) for claim in claims}
+    for claim in claims:
+        hosts = {
+            node: state.report.description.hostname
+            for node, state in states.items()
+            if claim.volume in state.volumes and (claim.volume, node) not in taken
+        }
+        claimed = states.get(claim.node_id)
+        is_bare = claim.node_id == me and not states[me].assignments.tasks
+        if claimed is not None and claim.volume in claimed.volumes:
+            continue
+        if claimed is None or is_bare:  # its disk is not seen: others may have a stale copy
+            hosts = {node: name for node, name in hosts.items() if name == claim.hostname}
+        if len(hosts) == 1:
+            node, hostname = hosts.popitem()
+            yield Update(replace(claim, node_id=node, hostname=hostname))
+        elif is_bare:
+            yield Update(replace(claim, node_id=lost_disk(me)))
 
 
 def lost_disk(node: NodeID) -> NodeID:

@@ -9,7 +9,6 @@ import pytest
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster, container_of, eventually
 
-
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 

@@ -12,7 +12,9 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 def test_a_volume_is_backed_up_moved_and_restored(cluster: Cluster, tmp_path: Path) -> None:
     def inside(script: str) -> str:
-        return cluster.docker("w2", "exec", container_of(cluster, "w2", "shelf"), "sh", "-c", script)
+        return cluster.docker(
+            "w2", "exec", container_of(cluster, "w2", "shelf"), "sh", "-c", script
+        )
 
     file, fill = str(tmp_path / "shelf"), "echo 7 >/v/n; chown 70 /v; chmod 700 /v"
     cluster.docker("w1", "run", "--rm", "-v", "shelf:/v", "busybox", "sh", "-c", fill)

@@ -23,13 +23,17 @@ KEYS = Credentials(access_key="test", secret_key="test/secret+")
 def bucket(tmp_path: Path) -> Iterator[Destination]:
     (tmp_path / "bucket").mkdir()
     flags = ("--addr=127.0.0.1:0", f"--auth-key={KEYS.access_key},{KEYS.secret_key}")
-    command = (str(tool("rclone")), "serve", "s3", *flags, str(tmp_path))
+    command = (str(tool("rclone", "s3")), "serve", "s3", *flags, str(tmp_path))
     environment = {"HOME": str(tmp_path)}
-    with subprocess.Popen(command, env=environment, stderr=subprocess.PIPE, text=True) as server:
+    with subprocess.Popen(
+        command, env=environment, stderr=subprocess.PIPE, text=True
+    ) as server:
         try:
             assert server.stderr is not None
             found = (re.search(r"http://127\.0\.0\.1:\d+", line) for line in server.stderr)
-            yield Destination(location="s3://bucket/a b/ü+&", endpoint=next(filter(None, found))[0])
+            yield Destination(
+                location="s3://bucket/a b/ü+&", endpoint=next(filter(None, found))[0]
+            )
         finally:
             server.kill()
 
@@ -39,13 +43,19 @@ async def once(data: bytes) -> AsyncIterator[bytes]:
 
 
 async def test_files_are_written_listed_read_and_deleted(bucket: Destination) -> None:
-    files = {"shoal-small": b"one request", "shoal-large": os.urandom(PART_BYTES + 1), "other": b"x"}
+    files = {
+        "shoal-small": b"one request",
+        "shoal-large": os.urandom(PART_BYTES + 1),
+        "other": b"x",
+    }
     async with open_storage(bucket, KEYS, SystemClock()) as storage:
         for name, content in files.items():
             await storage.write(name, once(content))
             assert b"".join([chunk async for chunk in storage.read(name)]) == content
         await storage.delete("shoal-large")
         assert await storage.names("shoal-") == ["shoal-small"]
-    async with open_storage(bucket, replace(KEYS, secret_key="wrong"), SystemClock()) as storage:
+    async with open_storage(
+        bucket, replace(KEYS, secret_key="wrong"), SystemClock()
+    ) as storage:
         with pytest.raises(FailedPrecondition, match="SignatureDoesNotMatch"):
             await storage.names("")

@@ -2,7 +2,6 @@
 
 import argparse
 import asyncio
-import getpass
 import os
 import posixpath
 import sys
@@ -11,6 +10,7 @@ from collections.abc import AsyncIterable, AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 
 from shoal.cli.ingress.certificates import read_pem_files
+from shoal.cli.secret_input import read_secret
 from shoal.common.backup import s3
 from shoal.common.backup.chunks import ChunkReader
 from shoal.common.backup.encryption import decrypt
@@ -43,13 +43,8 @@ def add_s3_arguments(parser: argparse.ArgumentParser) -> None:
 def ask_passphrase(*, is_new: bool) -> str:
     """Return the passphrase. Call it before the event loop runs, so that Ctrl-C works."""
     passphrase = os.environ.get(PASSPHRASE, "").rstrip("\r\n")
-    if not passphrase and (sys.stdin.isatty() or sys.stderr.isatty()):
-        try:
-            passphrase = getpass.getpass("Passphrase: ")
-            if passphrase and is_new and getpass.getpass("Passphrase again: ") != passphrase:
-                raise InvalidArgument("the passphrases differ")
-        except (EOFError, KeyboardInterrupt, UnicodeError) as error:
-            raise InvalidArgument("no passphrase was read") from error
+    if not passphrase and sys.stdin.isatty():
+        passphrase = read_secret("passphrase", confirm=is_new)
     if not passphrase:
         raise InvalidArgument(
             f"a passphrase is needed: type it at a terminal, or set {PASSPHRASE}"

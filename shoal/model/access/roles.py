@@ -166,6 +166,12 @@ TABLE = (
     *_rows(ADMIN, "GET POST", _V1 + "/backup"),
     *_rows(ADMIN, "POST DELETE", _V1 + "/backup/schedule"),
     *_rows(ADMIN, "POST", _V1 + "/backup/schedule/run", _V1 + "/backup/verify"),
+    *_rows(ADMIN, "POST", _V1 + "/restore"),
+    *_rows(ADMIN, "GET", _V1 + "/host/assignments", _V1 + "/volume/places"),
+    *_rows(ADMIN, "GET DELETE", _V1 + "/volume"),
+    *_rows(ADMIN, "GET POST", _V1 + "/volume/archive"),
+    *_rows(ADMIN, "POST", _V1 + "/volume/holds", _V1 + "/volume/holds/{id}/renew|copy|finish"),
+    *_rows(ADMIN, "DELETE", _V1 + "/volume/holds/{id}"),
     # Upgrades
     *_rows(VIEWER, "GET", "/shoal/release", _V1 + "/upgrade"),
     *_rows(ADMIN, "POST", _V1 + "/upgrade/finish"),

@@ -300,6 +300,21 @@ async def test_tasks_go_on_and_are_adopted_without_any_manager(lab: Lab, rig: Ri
             group.stop()
 
 
+async def test_it_leaves_a_manager_for_a_later_incarnation_only(lab: Lab, rig: Rig) -> None:
+    restored = ManagerAddress(node_id=NodeID("restored"), address="127.0.0.1:1")
+    async with lab.manager() as (manager, _), stoppable_group() as group:
+        agent = rig.make([manager])
+        group.start(agent.run(), name="agent")
+        await until(lambda: agent.worker.network_applied)
+        await agent.follow([restored], 7)
+        await until(lambda: not agent.state().manager)
+        await agent.follow([manager], 1)
+        assert agent.state().managers == (restored,)
+        assert agent.manager_addresses() == (restored.address,)
+        assert Journal(rig.state).load().stamp.incarnation == 7
+        group.stop()
+
+
 async def test_a_removed_node_is_told_so(lab: Lab, rig: Rig) -> None:
     stranger = Rig(lab, rig.state / "stranger")
     async with lab.manager() as (manager, _):

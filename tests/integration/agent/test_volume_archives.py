@@ -1,7 +1,6 @@
 """Archives of volumes, with the real tar."""
 
 import io
-import os
 import tarfile
 from collections.abc import AsyncIterator
 from pathlib import Path

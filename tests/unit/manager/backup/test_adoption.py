@@ -11,11 +11,33 @@ from shoal.model.assignment import Assignments, MeshPart, Stamp
 from shoal.model.backup import HostState
 from shoal.model.changes import Decision, Group
 from shoal.model.ids import NetworkID, NodeID
-from shoal.model.objects import Endpoint, ManagerInfo, NetworkAttachment, Node, StoredObject, Task, VirtualIP
+from shoal.model.objects import (
+    Endpoint,
+    ManagerInfo,
+    NetworkAttachment,
+    Node,
+    StoredObject,
+    Task,
+    VirtualIP,
+)
 from shoal.model.spec.service import ReplicatedJob, ServiceMode, UpdateConfig
 from shoal.model.states import NodeRole, NodeState, TaskState
 from shoal.model.volume_locations import VolumeClaim
-from tests.builders import Ids, at, created, make_cluster, make_generic, make_network, make_node, make_resources, make_service, make_spec, make_task, settle, tables
+from tests.builders import (
+    Ids,
+    at,
+    created,
+    make_cluster,
+    make_generic,
+    make_network,
+    make_node,
+    make_resources,
+    make_service,
+    make_spec,
+    make_task,
+    settle,
+    tables,
+)
 
 NOW = at(3600)
 ME = make_node("m1", role=NodeRole.MANAGER, manager=ManagerInfo())
@@ -25,10 +47,14 @@ LOST = make_node("m3", role=NodeRole.MANAGER, manager=ManagerInfo())
 
 def running(*tasks: Task, node: Node = N1) -> HostState:
     secrets = DecryptedSecrets({}, lambda _: b"")
-    sent = (TaskAssignments().of(tables(), one, node, secrets, drained=False)[0] for one in tasks)
+    sent = (
+        TaskAssignments().of(tables(), one, node, secrets, drained=False)[0] for one in tasks
+    )
     return HostState(
         stamp=Stamp(incarnation=1, epoch=1, revision=9),
-        assignments=Assignments(tasks={one.id: one for one in sent}, mesh=MeshPart(subnet=node.subnet)),
+        assignments=Assignments(
+            tasks={one.id: one for one in sent}, mesh=MeshPart(subnet=node.subnet)
+        ),
         statuses={one.id: one.status for one in tasks},
     )
 
@@ -50,9 +76,15 @@ def test_successors_are_adopted_and_left_alone() -> None:
     service = make_service(spec=make_spec(replicas=2, env=("ME={{.Task.Name}}",)))
     before = (make_task("old1", service), make_task("old2", service, slot=2, node="m3"))
     gpu = make_generic("gpu", ("b",))
-    now = (make_task("new1", service, generic_resources=gpu), make_task("new2", service, slot=2))
+    now = (
+        make_task("new1", service, generic_resources=gpu),
+        make_task("new2", service, slot=2),
+    )
     view = restored(service, *before, n1=running(*now))
-    assert [(one.id, one.generic_resources) for one in view.tasks()] == [("new1", gpu), ("new2", ())]
+    assert [(one.id, one.generic_resources) for one in view.tasks()] == [
+        ("new1", gpu),
+        ("new2", ()),
+    ]
     for decider in (replicated_mode, update):
         assert not decider.decide(view, service.id, NOW, Ids()).groups
 
@@ -61,11 +93,13 @@ def test_tasks_of_a_changed_service_follow_its_update_rules() -> None:
     rules = UpdateConfig(parallelism=1, order="start-first")
     service = make_service(spec=make_spec(replicas=3, update=rules))
     later = make_service(spec=make_spec(replicas=3, image="app:2"))
-    view = restored(service, n1=running(*(make_task(f"t{n}", later, slot=n) for n in (1, 2, 3))))
+    view = restored(
+        service, n1=running(*(make_task(f"t{n}", later, slot=n) for n in (1, 2, 3)))
+    )
     assert not replicated_mode.decide(view, service.id, NOW, Ids()).groups
     decision = update.decide(view, service.id, NOW, Ids())
     assert [one.service_spec for one in created(decision)] == [service.spec]
-    assert wanted(settle(view, decision)) == ["new1", "t1", "t2", "t3"]
+    assert wanted(settle(view, decision)) == ["new0001", "t1", "t2", "t3"]
 
 
 def test_replicas_that_were_added_go_first() -> None:
@@ -104,10 +138,17 @@ def test_a_host_that_joined_since_keeps_its_subnet_and_tasks() -> None:
 
 def test_a_claim_leads_to_the_data_and_never_to_the_empty_new_host() -> None:
     claim = VolumeClaim(
-        id="volume-claim/db/1.data", service="db", slot=1, volume="data", node_id=ME.id, hostname="m1", task_created_at=at(0)
+        id="volume-claim/db/1.data",
+        service="db",
+        slot=1,
+        volume="data",
+        node_id=ME.id,
+        hostname="m1",
+        task_created_at=at(0),
     )
-    for volumes, host in (((), lost_disk(ME.id)), (("data",), N1.id)):
-        view = restored(claim, n1=replace(running(), volumes=volumes))
+    has_it = replace(running(node=LOST), volumes=("data",))
+    for claimed, host in ((ME.id, lost_disk(ME.id)), (N1.id, LOST.id)):
+        view = restored(replace(claim, node_id=claimed), n1=running(), m3=has_it)
         assert [one.node_id for one in view.all_keyed(VolumeClaim)] == [host]
 
 

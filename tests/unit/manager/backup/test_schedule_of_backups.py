@@ -1,11 +1,8 @@
 """The leader takes backups when they are due, and a missing one is said aloud."""
 
-import asyncio
-from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from manager.backup.duty import ScheduledBackups
 from manager.backup.files import BackupFiles
@@ -21,7 +18,15 @@ from shoal.common.background_loops import stoppable_group
 from shoal.common.backup.directory import Directory
 from shoal.common.backup.encryption import decrypt
 from shoal.common.random_values import SystemIds
-from shoal.model.backup import MANUAL, SCHEDULED, BackupSchedule, Credentials, Destination, ScheduleRequest, ScheduleSpec
+from shoal.model.backup import (
+    MANUAL,
+    SCHEDULED,
+    BackupSchedule,
+    Credentials,
+    Destination,
+    ScheduleRequest,
+    ScheduleSpec,
+)
 from shoal.model.changes import Decision
 from shoal.model.errors import InvalidArgument
 from tests.builders import at, make_cluster, settle, tables
@@ -35,7 +40,9 @@ def request(location: str = "/b", cron: str = "@yearly", keep: int = 2) -> Sched
     return ScheduleRequest(spec=spec, credentials=Credentials(passphrase="open sesame"))
 
 
-async def test_a_failure_is_said_and_the_next_backup_has_every_lasting_key(tmp_path: Path) -> None:
+async def test_a_failure_is_said_and_the_next_backup_has_every_lasting_key(
+    tmp_path: Path,
+) -> None:
     place = tmp_path / "backups"
     place.touch()
     old = [f"shoal-{CLUSTER[:12]}-2020010{day}T000000Z.backup" for day in (1, 2)]
@@ -47,7 +54,9 @@ async def test_a_failure_is_said_and_the_next_backup_has_every_lasting_key(tmp_p
         files = BackupFiles(manager.kv, KEY, CLUSTER, manager.clock)
         duty = ScheduledBackups(memory, files.save, manager.clock)
         group.start(duty.run(Commit(manager.kv, memory, SystemIds())), name="backups")
-        await manager.write(*set_schedule(memory, request(str(place)), manager.sealer, now).changes)
+        await manager.write(
+            *set_schedule(memory, request(str(place)), manager.sealer, now).changes
+        )
         assert await wait_until(memory, lambda: "cannot write" in overdue(memory, now), 60)
         assert judge_backup(backup_status(memory, now)).level == "warning"
         place.unlink()
@@ -60,7 +69,9 @@ async def test_a_failure_is_said_and_the_next_backup_has_every_lasting_key(tmp_p
         new = Path(backup_status(memory, now).last_location).name
         group.stop()
     assert set(await Directory(place).names("")) == {new, old[1], *foreign}
-    snapshot = await read_snapshot(decrypt(Directory(place).read(new), "open sesame", new), 1 << 20)
+    snapshot = await read_snapshot(
+        decrypt(Directory(place).read(new), "open sesame", new), 1 << 20
+    )
     values = {record.key: record.value for record in snapshot.records}
     assert values["future/kind"] == b"\xff"
     assert "passing" not in values

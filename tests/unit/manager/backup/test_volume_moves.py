@@ -12,7 +12,17 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement
 from shoal.model.states import NodeState, TaskState
 from shoal.model.volume_transfer import HoldRequest
-from tests.builders import Ids, at, make_cluster, make_node, make_service, make_spec, make_task, settle, tables
+from tests.builders import (
+    Ids,
+    at,
+    make_cluster,
+    make_node,
+    make_service,
+    make_spec,
+    make_task,
+    settle,
+    tables,
+)
 
 DATA, LOGS = (Mount(type="volume", source=name, target=f"/{name}") for name in ("data", "logs"))
 SPEC = make_spec(mounts=(DATA,))
@@ -22,15 +32,17 @@ MOVE = HoldRequest(volumes=("data",), source="n1", target="n2")
 def lead(view: Tables, seconds: float = 0) -> list[str | None]:
     """Run all deciders once; return the nodes of the wanted tasks."""
     ids = Ids()
-    for _, _, all_keys, decide, *_ in map(astuple, TABLE):
-        for key in list(all_keys(view)):
-            settle(view, decide(view, key, at(seconds), ids))
+    for row in TABLE:
+        for key in list(row.all_keys(view)):
+            settle(view, row.decide(view, key, at(seconds), ids))
     return [task.node_id for task in view.tasks() if task.wanted]
 
 
 def cluster(spec: ServiceSpec = SPEC) -> Tables:
     service = make_service(spec=spec)
-    view = tables(make_cluster(), make_node("n1"), make_node("n2"), service, make_task("t1", service))
+    view = tables(
+        make_cluster(), make_node("n1"), make_node("n2"), service, make_task("t1", service)
+    )
     assert lead(view) == ["n1"]
     return view
 
@@ -63,7 +75,9 @@ def test_it_starts_where_it_was_if_the_client_dies() -> None:
 
 
 @pytest.mark.parametrize(("state", "host"), [(NodeState.DOWN, "n2"), (NodeState.READY, "n1")])
-def test_a_restore_elsewhere_attracts_it_only_from_a_lost_host(state: NodeState, host: str) -> None:
+def test_a_restore_elsewhere_attracts_it_only_from_a_lost_host(
+    state: NodeState, host: str
+) -> None:
     view = cluster()
     view.put(make_node("n1", state=state))
     view.put(new_hold(view, HoldRequest(volumes=("data",), target="n2"), "h", at(0)))
@@ -77,7 +91,10 @@ def test_a_restore_elsewhere_attracts_it_only_from_a_lost_host(state: NodeState,
     [
         (make_spec(mounts=(DATA, LOGS)), "also move logs"),
         (make_spec(mounts=(DATA,), labels={"shoal.volumes.pin": "false"}), "cannot follow"),
-        (make_spec(mounts=(DATA,), placement=Placement(constraints=("node.id==n1",))), "rule out"),
+        (
+            make_spec(mounts=(DATA,), placement=Placement(constraints=("node.id==n1",))),
+            "rule out",
+        ),
     ],
 )
 def test_a_move_that_would_strand_a_service_is_refused(spec: ServiceSpec, reason: str) -> None:
