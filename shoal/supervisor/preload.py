@@ -42,6 +42,7 @@ SHARED_MODULES = (
     "shoal.common.release_files",
     "shoal.common.force_new_cluster_request",
     "shoal.common.certificate_renewal",
+    "shoal.common.restore_request",
     "shoal.common.rpc",
     "shoal.common.background_loops",
     "shoal.model.assignment",
@@ -61,6 +62,7 @@ SHARED_MODULES = (
     "shoal.model.validate.network",
     "shoal.model.validate.node",
     "shoal.model.volume_locations",
+    "shoal.model.volume_transfer",
 )
 """These import all that both programs need (`tests/architecture/test_shared_modules.py`)."""
 _CERTIFICATE_VARIABLES = ("SSL_CERT_FILE", "SSL_CERT_DIR")
