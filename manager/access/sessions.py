@@ -1,7 +1,7 @@
 """Sessions of the dashboard, and the one-time codes that start them.
 
 A token is the session itself, sealed with the cluster's data key. So every manager accepts it,
-and logging in writes nothing and works without a quorum. What ends a session is in the store.
+and logging in works without a quorum. What ends a session is in the store.
 """
 
 import base64

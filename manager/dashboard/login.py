@@ -29,7 +29,7 @@ _MAX_BYTES = 16 << 10
 _PER_NAME_AND_ADDRESS = Rate(burst=5, per_second=1 / 30)
 _PER_ADDRESS = Rate(burst=30, per_second=1 / 2)
 _PER_NAME = Rate(burst=30, per_second=1 / 10)
-# Logouts and new passwords are audited; nobody may flush the log with them.
+# Logins, logouts and new passwords are audited; nobody may flush the log with them.
 _SESSIONS_PER_NAME = Rate(burst=100, per_second=1 / 60)
 
 
@@ -76,7 +76,8 @@ class LoginHandlers:
             raise
         if principal.source:
             self._take(self._started, principal.name)
-        _log.info("logged in", peer=peer.address, user=principal.name)
+        with acting_as(self._caller(call, principal)):
+            await self._access.operations.writer.record("user", "login", principal.name)
         return self._start(call, principal)
 
     async def session(self, call: Call) -> web.StreamResponse:

@@ -110,6 +110,8 @@ def of_network(spec: NetworkSpec) -> Iterator[str]:
     """Yield what ties a network to the hosts' interfaces, or to all published ports."""
     if spec.driver not in ("", "bridge", "overlay"):
         yield f"the driver {spec.driver}"
+    if spec.ipam.driver not in ("", "default"):
+        yield f"the IPAM driver {spec.ipam.driver}"
     if spec.ingress:
         yield "the routing mesh"
     if spec.config_only or spec.config_from.network:
@@ -119,7 +121,9 @@ def of_network(spec: NetworkSpec) -> Iterator[str]:
 
 def is_host_volume(driver: str, options: Mapping[str, str]) -> bool:
     """Whether a volume is a directory or a device of the host under another name."""
-    if driver not in ("", "local") or not options.keys() - {"size"}:
+    if driver not in ("", "local"):  # plugins such as local-persist take a host's path
+        return any(value.startswith("/") for value in options.values())
+    if not options.keys() - {"size"}:
         return False
     is_elsewhere = options.get("type") in ("nfs", "nfs4", "cifs", "smb3", "tmpfs")
     return not is_elsewhere or "bind" in options.get("o", "")

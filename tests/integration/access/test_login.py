@@ -41,6 +41,7 @@ async def test_only_wrong_passwords_are_throttled(port: Port, clock: SteppedCloc
     await add_alice(port)
     typed = {"name": "Alice ", "password": unicodedata.normalize("NFD", PASSWORD)}
     assert (await port.log_in(**typed))[1]["role"] == "viewer"
+    assert "login" in str(await port.root.get("/shoal/v1/audit"))
     unknown = await port.log_in(name="nobody", password=PASSWORD)
     assert unknown[0] == 401
     for _ in range(5):

@@ -71,3 +71,4 @@ def test_networks_and_volumes_of_the_host() -> None:
     assert list(privileges.of_network(NetworkSpec(driver="macvlan"))) == ["the driver macvlan"]
     assert privileges.is_host_volume("local", {"type": "nfs", "o": "rbind", "device": "/srv"})
     assert not privileges.is_host_volume("local", {"type": "nfs", "device": ":/srv"})
+    assert privileges.is_host_volume("local-persist", {"mountpoint": "/srv"})
