@@ -1,0 +1,94 @@
+"""The views of hosts, and of images, volumes, networks, secrets and configs."""
+
+from collections.abc import Iterator
+from functools import partial
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.dashboard.browser import HOSTILE, PHONE, Dashboard
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(240)]
+
+NAME = "ledger"
+
+
+@pytest.fixture(scope="module", autouse=True)
+def service(cluster: Cluster) -> Iterator[None]:
+    """A service on w1 that uses one object of each kind."""
+    cluster.docker("m1", "network", "create", "-d", "overlay", NAME)
+    for kind in ("secret", "config"):
+        cluster.docker("m1", kind, "create", NAME, "-", stdin="a")
+    uses = [f"--{kind}={NAME}" for kind in ("name", "network", "secret", "config")]
+    uses += [f"--mount=src={NAME},dst=/data", "--constraint=node.hostname==w1"]
+    cluster.docker("m1", "service", "create", "-d", "--no-resolve-image", *uses, "demo/sleep:1")
+    cluster.await_running("m1", NAME, 1)
+    yield
+    for kind in ("service", "secret", "config", "network", "volume"):
+        remove = partial(cluster.run, "w1" if kind == "volume" else "m1", kind, "rm", NAME)
+        eventually(remove, lambda done: done.returncode == 0)
+
+
+def test_a_host_shows_what_depends_on_it_and_is_drained(
+    cluster: Cluster, dashboard: Dashboard
+) -> None:
+    dashboard.go("/hosts")
+    dashboard.press("Add a host")
+    token = cluster.docker("m1", "swarm", "join-token", "-q", "worker")
+    expect(dashboard.dialog).to_contain_text(f"{token} {cluster.hosts['m1']['address']}:2377")
+    dashboard.go("/hosts/w1/what-if")
+    loss = dashboard.main.get_by_role("region", name="If this host dies")
+    expect(loss.get_by_role("group", name=NAME)).to_contain_text("1 task could not move")
+    dashboard.press("Drain")
+    expect(dashboard.dialog.get_by_role("group", name=NAME)).to_contain_text("down")
+    try:
+        dashboard.submit()
+        cluster.await_running("m1", NAME, 0)
+        dashboard.press("Activate")
+        cluster.await_running("m1", NAME, 1)
+    finally:
+        cluster.docker("m1", "node", "update", "--availability=active", "w1")
+
+
+def test_a_hosts_labels_are_changed_and_stay_text(
+    cluster: Cluster, dashboard: Dashboard
+) -> None:
+    dashboard.page.set_viewport_size(PHONE)
+    dashboard.go("/hosts/w1")
+    dashboard.press("Change")
+    labels = dashboard.dialog.get_by_role("textbox")
+    labels.fill(f"{labels.input_value()}\nnote = {HOSTILE}\n")
+    dashboard.submit()
+    expect(dashboard.main).to_contain_text(f"note={HOSTILE}")
+    assert not dashboard.overflows()
+    cluster.docker("m1", "node", "update", "--label-rm=note", "w1")
+
+
+def test_each_kind_names_its_users_and_removes_what_has_none(
+    cluster: Cluster, dashboard: Dashboard
+) -> None:
+    for kind in ("volume", "network"):
+        cluster.docker("w1", kind, "create", "disused")
+    container = cluster.docker("w1", "create", "busybox", "true")
+    cluster.docker("w1", "commit", container, "disused:1")
+    cluster.docker("w1", "tag", "disused:1", "disused:2")
+    cluster.docker("w1", "rm", container)
+    for kind in ("image", "volume", "network", "secret", "config"):
+        dashboard.go(f"/{kind}s?q={NAME}")
+        table = dashboard.main.get_by_role("table", name=f"{kind}s")
+        expect(table.locator(f"[title*={NAME}]").first).to_be_visible()
+        expect(table.get_by_role("button", name="Remove")).to_have_count(0)
+        dashboard.go(f"/{kind}s?q=disused")
+        if of_cluster := kind in ("secret", "config"):
+            dashboard.press("Create")
+            dashboard.dialog.get_by_label("Name").fill("disused")
+            dashboard.dialog.get_by_label("Content").fill(f"é{HOSTILE}")
+            dashboard.submit()
+        if kind == "config":
+            table.get_by_role("link", name="disused").click()
+            expect(dashboard.dialog).to_contain_text(f"é{HOSTILE}")
+            dashboard.press("Close")
+        dashboard.row("disused").get_by_role("button", name="Remove").click()
+        dashboard.submit()
+        assert "disused" not in cluster.docker("m1" if of_cluster else "w1", kind, "ls")

@@ -1,0 +1,68 @@
+"""A sandbox on a file system of its own, which tests can fill."""
+
+import os
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from typing_extensions import override
+
+from tests.e2e.cluster import Cluster, eventually
+
+
+class SmallDisk(Cluster):
+    """A cluster on a file system of 400 MB."""
+
+    def __init__(self, mount: Path) -> None:
+        super().__init__(f"f{os.getpid() % 100000}")
+        self._mount = mount
+        self._filler = mount / "filler"
+
+    @override
+    def sandbox(self, *words: str, seconds: float = 120) -> str:
+        return super().sandbox(*words, "--dir", str(self._mount), seconds=seconds)
+
+    def fill(self) -> None:
+        """Leave no byte free."""
+        with self._filler.open("ab", buffering=0) as file:
+            for size in (1 << 20, 1 << 12):
+                try:
+                    while file.write(b"0" * size) == size:
+                        pass
+                except OSError:
+                    continue
+
+    def leave_free(self, size: int) -> None:
+        with self._filler.open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(self._mount).free - size)
+
+    def make_room(self) -> None:
+        self._filler.unlink()
+
+    def state(self, container: str) -> str:
+        return self.docker("m1", "inspect", "-f", "{{json .State.Status}} {{.State.ExitCode}}",
+                           container)  # fmt: skip
+
+    def restart_agent(self) -> None:
+        before = self.pids("m1")["agent"]
+        self.sandbox("kill", "m1", "agent")
+        eventually(lambda: self.pids("m1")["agent"], lambda pid: pid not in (None, before))
+        eventually(lambda: self.call("m1", "/info") is not None, bool)
+
+
+@contextmanager
+def small_disk(workers: int) -> Iterator[SmallDisk]:
+    """Run one manager and some workers, with the image `busybox`."""
+    with tempfile.TemporaryDirectory(prefix="disk") as place:
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=400m", "none", place], check=True)
+        hosts = SmallDisk(Path(place))
+        try:
+            hosts.up(1, workers)
+            hosts.load("busybox-latest")
+            yield hosts
+        finally:
+            hosts.sandbox("down")
+            subprocess.run(["umount", place], check=True)

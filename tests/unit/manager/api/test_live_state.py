@@ -1,0 +1,115 @@
+"""The stream behind the dashboard, and the forecasts for a host."""
+
+import asyncio
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from aiohttp import ClientResponse
+
+from manager.api.live.host_forecast import drain_forecast, loss_forecast
+from manager.store.tables import Tables
+from shoal.model.objects import ManagerInfo, Node
+from shoal.model.spec.service import Global, ServiceMode, UpdateConfig
+from shoal.model.spec.task import Placement
+from tests.builders import Ids, at, make_node, make_service, make_spec, make_task, tables
+from tests.unit.manager.api.control_loop import control_loop
+from tests.unit.manager.api.manager_api import manager_api
+from tests.unit.manager.editing.test_edits import WEB, create
+
+STATE = "http://docker/shoal/v1/state"
+
+
+class Page:
+    """Applies the lines of the stream, as the dashboard does."""
+
+    def __init__(self, response: ClientResponse) -> None:
+        self._response = response
+        self.rows: dict[str, Any] = {}
+        self.last: dict[str, Any] = {}
+
+    async def until(self, holds: Callable[["Page"], object]) -> None:
+        while not holds(self):
+            line = await self._response.content.readline()
+            assert b"hush" not in line
+            change = json.loads(line)
+            self.last |= change
+            for kind in ("Services", "Tasks"):
+                self.rows |= {row["ID"]: row for row in change.get(kind, ())}
+            for identity in change.get("Removed", ()):
+                del self.rows[identity]
+
+
+def computations() -> list[asyncio.Task[Any]]:
+    return [task for task in asyncio.all_tasks() if task.get_name() == "quorum and hosts"]
+
+
+async def test_pages_share_one_computation_which_ends_with_the_last(tmp_path: Path) -> None:
+    container = {"Image": "app", "Env": ["A=hush"], "Args": ["hush"], "Labels": {"a": "hush"}}
+    async with manager_api(tmp_path) as (manager, client), control_loop(manager):
+        await create(client, TaskTemplate={"ContainerSpec": container})
+        async with client.session.get(STATE) as first, client.session.get(STATE) as second:
+            for page in (Page(first), Page(second)):
+                await page.until(lambda page: len(page.rows) == 2)
+            assert len(computations()) == 1
+            first.close()
+            await client.ask("POST", f"{WEB}/restart")
+            await page.until(lambda page: page.last["Services"][0]["Rollout"])
+            rollout = page.last["Services"][0]["Rollout"]
+            assert (rollout["State"], rollout["New"], rollout["Starting"]) == ("updating", 0, 1)
+            assert rollout["Deadline"] > rollout["StartedAt"]
+            await client.ask("DELETE", "/services/web")
+            await page.until(lambda page: not page.rows)
+            running = computations()
+        await asyncio.wait(running)
+        assert not computations()
+
+
+async def test_without_a_quorum_a_page_gets_the_last_known_state(tmp_path: Path) -> None:
+    async with manager_api(tmp_path, timeout=0.05) as (manager, client):
+        await manager.create(make_service())
+        manager.etcd.lose_quorum()
+        async with client.session.get(STATE) as response:
+            page = Page(response)
+            await page.until(lambda page: page.last)
+    assert not page.last["Cluster"]["Quorum"]
+    assert page.last["Cluster"]["KnownAt"]
+    assert page.last["Problems"][0]["Kind"] == "quorum-lost"
+    assert page.rows["s1"]["Name"] == "web"
+
+
+def cluster(node: Node, other: Node) -> Tables:
+    specs = (
+        make_spec(name="bound", placement=Placement(constraints=("node.id==n1",))),
+        make_spec(name="everywhere", mode=ServiceMode(global_=Global())),
+        make_spec(name="plain"),
+        make_spec(name="smooth", update=UpdateConfig(order="start-first")),
+    )
+    services = [make_service(spec.name, spec) for spec in specs]
+    tasks = [make_task(f"{s.id}1", s, slot=0 if s.spec.mode.global_ else 1) for s in services]
+    return tables(
+        node, other, *services, *tasks, make_task("t2", services[1], slot=0, node="n2")
+    )
+
+
+def test_a_forecast_says_what_moves_and_what_breaks() -> None:
+    node, other = make_node(), make_node("n2", manager=ManagerInfo())
+    view, moved = cluster(node, other), {other.hostname: 1}
+    for forecast, has_gap in ((drain_forecast, False), (loss_forecast, True)):
+        found = forecast(view, node, at(100), Ids()).services
+        assert {one.name: (one.moves, one.unplaced, one.left, one.gap) for one in found} == {
+            "bound": ({}, 1, 0, True),
+            "everywhere": ({}, 0, 1, False),
+            "plain": (moved, 0, 1, True),
+            "smooth": (moved, 0, 1, has_gap),
+        }
+        assert "constraint node.id==n1" in found[0].reason
+    assert view.node(node.id) == node
+
+
+def test_nothing_moves_if_the_quorum_dies_with_the_host() -> None:
+    node = make_node(manager=ManagerInfo())
+    forecast = loss_forecast(cluster(node, make_node("n2")), node, at(100), Ids())
+    assert forecast.loses_quorum
+    assert [one.name for one in forecast.services if one.left] == ["everywhere"]
