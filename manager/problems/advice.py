@@ -1,5 +1,6 @@
 """Chooses the one or two actions that help against the cause of a service's trouble."""
 
+import re
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from shlex import quote
@@ -22,6 +23,9 @@ from shoal.model.states import NodeState, UpdateState
 
 ADD_HOST = Action(
     label="Add a host", command="docker swarm join-token worker", link="/hosts?add=1"
+)
+_VOLUME_WAIT = re.compile(
+    r"waits for volume ([\w.-]+)(.*): (docker service update [\w .,='!-]*)"
 )
 _RECENT_SECONDS = 3600
 _MIB, _CENTI_CPU = 1 << 20, 10**7
@@ -74,6 +78,7 @@ def _against(
             yield ADD_HOST
         case ProblemKind.NO_HOST:
             yield from _activations(view, service, task)
+            yield from _volume_ways(task.status.err if task else "")
             yield make.edit("Edit the placement", "--constraint-rm CONSTRAINT")
         case ProblemKind.ROLLOUT_STUCK | ProblemKind.BELOW_REPLICAS:
             is_paused = update_state(service) in PAUSED
@@ -142,6 +147,20 @@ def _activations(view: View, service: Service, task: Task | None) -> Iterator[Ac
                 request=Request(path=path, body={"Availability": "active"}),
             )
             return
+
+
+def _volume_ways(error: str) -> Iterator[Action]:
+    """These are commands only: they decide what happens to data."""
+    if found := _VOLUME_WAIT.fullmatch(error):
+        volume, why, abandon = found.groups()
+        if "removed" in why or "node is down" in why:
+            restore = f"shoal volume restore {volume} FILE --node HOST"
+            yield Action(label="Restore the volume from a backup", command=restore)
+        else:
+            yield Action(
+                label="Move the volume", command=f"shoal volume move {volume} --to HOST"
+            )
+        yield Action(label="Run elsewhere, without its data", command=abandon)
 
 
 def _fewer_replicas(standing: Standing, make: ServiceActions) -> Iterator[Action]:

@@ -13,7 +13,7 @@ from shoal.model.problems import Problem
 
 STATE_PATH = "/shoal/v1/state"
 KEEP_ALIVE_SECONDS = 5.0
-"""A line comes at least this often, if need be an empty object."""
+"""A line comes about this often at least, if need be an empty object."""
 
 
 class ClusterRow(FullJSON, frozen=True, kw_only=True):

@@ -85,8 +85,8 @@ class Problem(FullJSON, frozen=True, kw_only=True):
     """One cause, and all that follows from it.
 
     Attributes:
-        id: stays while the trouble lasts, even if its kind becomes clearer, and is the same on
-            all managers: `service/web`, `host/<node id>`, `disk/<node id>`, `quorum`, `store`.
+        id: stays while the trouble lasts, also between restarts, and is the same on all
+            managers: `service/web`, `image/app:2`, `host/<node id>`, `quorum`.
         title: what is affected, and how.
         reason: why, in sentences.
         services: names of the services that suffer from it.

@@ -52,7 +52,8 @@ def loss_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> Ho
 
 def _loss_notices(view: View, node: Node) -> Iterator[str]:
     if node.manager is not None:
-        yield f"It is a manager. {quorum_of(view, {node.id}).sentence}."
+        quorum = quorum_of(view, {node.id})
+        yield f"{quorum.sentence}." if quorum.managers > 1 else "It is the only manager."
     if any(ingress_ports(service.endpoint.ports) for service in view.services()):
         yield f"Published ports no longer answer at {node.addr}."
 

@@ -69,7 +69,7 @@ async def test_pages_share_one_computation_which_ends_with_the_last(tmp_path: Pa
 async def test_without_a_quorum_a_page_gets_the_last_known_state(tmp_path: Path) -> None:
     async with manager_api(tmp_path, timeout=0.05) as (manager, client):
         await manager.create(make_service())
-        manager.etcd.lose_quorum()
+        manager.etcd.quorum = False
         async with client.session.get(STATE) as response:
             page = Page(response)
             await page.until(lambda page: page.last)

@@ -110,6 +110,13 @@ def test_a_service_that_waits_for_a_drained_host_gets_it_activated() -> None:
     assert problem.actions[0].label == f"Activate {node.hostname}"
 
 
+def test_a_task_whose_volume_is_gone_gets_both_ways_out() -> None:
+    abandon = "docker service update --label-add shoal.volumes.abandon=w1 web"
+    error = f"waits for volume data on w1 (node was removed); to run elsewhere: {abandon}"
+    commands = [one.command for one in problems(WEB, waiting(WEB, error))[0].actions]
+    assert commands == ["shoal volume restore data FILE --node HOST", abandon]
+
+
 def test_a_full_disk_is_one_problem_with_its_tasks_and_its_store() -> None:
     usages = {"n1": HostUsage(disk_bytes=1 << 30, is_disk_full=True)}
     stores = {"n1": StoreUsage(quota=100, file=95, data=95)}
@@ -152,6 +159,8 @@ def test_certificates_and_backups_come_after_what_is_broken() -> None:
     )
     certificates = [own, replace(own, name="b"), replace(own, name="renewed", message="")]
     backup = LastBackup(id=LastBackup.id_for("manual"), root_ca="an earlier one")
-    found = problems(make_cluster(), backup, WEB, crashed(1), certificates=certificates)
+    found = problems(
+        make_cluster(id="cluster"), backup, WEB, crashed(1), certificates=certificates
+    )
     assert [one.id for one in found] == ["service/web", "certificate/a", "backup"]
     assert found[1].title.startswith("The certificate for a and b ends on")

@@ -31,7 +31,12 @@ function fullness(
     cell: (node) => {
       const [used, total] = amounts(node);
       return total ? (
-        <Meter label={unit(total)} value={used} max={total} />
+        <Meter
+          label={title}
+          value={used}
+          max={total}
+          text={`${Math.round((100 * used) / total)} % of ${unit(total)}`}
+        />
       ) : (
         <span class="muted">unknown</span>
       );
