@@ -32,7 +32,7 @@ _USERS_MAPS = (
 """In these an empty value means something."""
 
 
-class _Dumper(yaml.SafeDumper):
+class _Dumper(yaml.SafeDumper):  # type: ignore[misc]  # PyYAML has no types
     """Indents lists, and writes texts so that Compose reads them back unchanged."""
 
     @override
@@ -62,9 +62,10 @@ def compose_text(specs: Iterable[ServiceSpec]) -> str:
     for spec in sorted(specs, key=lambda spec: spec.name):
         sections["services"][short_name(spec)] = _given(_Service(spec, sections).elements())
     document = _escaped({key: section for key, section in sections.items() if section})
-    return yaml.dump(
+    text: str = yaml.dump(
         document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30
     )
+    return text
 
 
 def _given(elements: Mapping[str, Any]) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from msgspec.structs import astuple, replace
 from shoal.model.container import Mount
 from shoal.model.spec.task import ConfigReference, NetworkAttachmentConfig, SecretReference
 
-_NAMED_BY = {
+_NAMED_BY: Mapping[type, tuple[str, ...]] = {
     Mount: ("type", "target"),
     NetworkAttachmentConfig: ("target",),
     SecretReference: ("secret_name", "file"),
