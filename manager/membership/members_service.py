@@ -6,7 +6,9 @@ written here, in the same call that makes it a voter. `Remove` is for managers t
 themselves; demotions are carried out by `manager.membership.demotion`.
 """
 
+from collections.abc import Iterable
 from typing import Any
+from urllib.parse import urlsplit
 
 import msgspec
 import structlog
@@ -14,7 +16,7 @@ from typing_extensions import override
 
 from manager.membership.etcd_member import EtcdMembership
 from manager.store.commit import Commit
-from manager.store.kv import KV
+from manager.store.kv import KV, Member
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from proto import members_pb2, members_pb2_grpc
@@ -39,6 +41,17 @@ ACCESS: Access = {
 ATTEMPTS = 5
 
 _log = structlog.get_logger(__name__)
+
+
+def is_abandoned(member: Member, nodes: Iterable[Node]) -> bool:
+    """Whether a learner's node was demoted while it joined. It has no name before its start."""
+    addresses = {urlsplit(url).hostname for url in member.peer_urls}
+    roles = {
+        node.spec.role
+        for node in nodes
+        if (node.id == member.name if member.name else node.addr in addresses)
+    }
+    return member.is_learner and roles == {NodeRole.WORKER.value}
 
 
 class ManagerList:
@@ -149,6 +162,9 @@ class MembersService(members_pb2_grpc.MembersServicer):
         node = await self._caller(context)
         if refusal := await self._refusal(request):
             raise Unavailable(refusal, retry_after=5.0)  # another manager's etcd may be older
+        for member in await self._kv.member_list():  # etcd has room for one learner
+            if is_abandoned(member, self._memory.nodes()):
+                await self._membership.remove(member.id, self._manager_list.reachable())
         learner = await self._membership.add_learner(node, request.peer_url)
         return members_pb2.AdmitResponse(
             member=learner.member,

@@ -1,43 +1,47 @@
-"""A change of role that ends late does not undo what a user has asked for meanwhile."""
-
-import random
+"""A change of role that is under way gives way to what a user has asked for meanwhile."""
 
 import pytest
 
-from manager.membership.etcd_member import EtcdMembership
-from manager.membership.members_service import ManagerList
+from manager.membership.etcd_member import EtcdMembership, peer_url
+from manager.membership.members_service import ManagerList, is_abandoned
 from manager.store.commit import Commit
-from manager.store.feed import Feed
-from manager.store.memory import Memory
+from manager.store.kv import Member
 from manager.store.read_barrier import ReadBarrier
-from manager.store.simulated import SimulatedEtcd
-from shoal.common.background_loops import stoppable_group
-from shoal.common.random_values import SeededIds
-from shoal.model.changes import Create, Group
 from shoal.model.objects import ManagerInfo
 from shoal.model.states import NodeRole
 from tests.builders import make_node
 from tests.simulation.virtual_time import VirtualClock
+from tests.unit.manager.store.simulated_store import ManagerStore, simulated_store
+
+pytestmark = pytest.mark.looptime
 
 INFO = ManagerInfo(addr="10.0.0.2:2377", join_addr="10.0.0.2:2378", member="2")
 
 
-@pytest.mark.looptime
+def manager_list(store: ManagerStore) -> ManagerList:
+    kv, memory, clock = store.kv, store.memory, VirtualClock()
+    commit, barrier = Commit(kv, memory, store.ids), ReadBarrier(kv, memory.wait_for)
+    return ManagerList(EtcdMembership(kv, clock), memory, commit, barrier, clock)
+
+
 @pytest.mark.parametrize(
     ("wanted", "entry"), [(NodeRole.MANAGER, INFO), (NodeRole.WORKER, None)]
 )
 async def test_the_wanted_role_stays(wanted: NodeRole, entry: ManagerInfo | None) -> None:
-    kv, memory, clock = SimulatedEtcd(random.Random(1)).client(), Memory(), VirtualClock()
-    feed, commit = Feed(kv, memory, random.Random(2)), Commit(kv, memory, SeededIds(3))
-    barrier = ReadBarrier(kv, memory.wait_for)
-    managers = ManagerList(EtcdMembership(kv, clock), memory, commit, barrier, clock)
     node = make_node("changing", role=wanted, manager=entry)
-    async with stoppable_group() as group:
-        group.start(feed.run(), name="feed")
-        await feed.ready()
-        await commit.commit([Group((Create(node),), "a user has changed the role back")])
+    async with simulated_store() as store:
+        await store.create(node)
+        managers = manager_list(store)
         await (managers.remove(node.id) if entry else managers.add(node.id, INFO))
-        group.stop()
-    [changed] = memory.nodes()
+        [changed] = store.memory.nodes()
     assert changed.manager != entry
     assert changed.spec.role == wanted.value
+
+
+@pytest.mark.parametrize("started", [True, False])
+@pytest.mark.parametrize("wanted", NodeRole)
+def test_the_learner_of_a_demoted_node_is_abandoned(wanted: NodeRole, started: bool) -> None:
+    node = make_node(role=wanted)
+    url = peer_url("192.0.2.1" if started else node.addr, 2384)
+    learner = Member(2, node.id if started else "", (url,), (), is_learner=True)
+    assert is_abandoned(learner, [node]) == (wanted is NodeRole.WORKER)
