@@ -44,8 +44,10 @@ class Trial:
             self._hosts.record(fault=None)
             mended = time.monotonic()
             time.sleep(1)  # a manager that has just come back must not answer with old state
-        self._await_convergence(mended)
-        say(f"  converged after {time.monotonic() - mended:.0f} s")
+        self._await_convergence()
+        took = time.monotonic() - mended
+        say(f"  converged after {took:.0f} s")
+        assert took <= CONVERGENCE_SECONDS, f"it took more than {CONVERGENCE_SECONDS} s"
         _expect_none(
             checks.needless_restarts(now, before, checks.unchanging_processes(now.hosts))
         )
@@ -78,12 +80,11 @@ class Trial:
         for client in clients:
             client.result()
 
-    def _await_convergence(self, since: float | None = None) -> None:
-        spent = 0 if since is None else round(time.monotonic() - since)
+    def _await_convergence(self) -> None:
         eventually(
             lambda: next(checks.differences_from_specs(self._hosts), ""),
             lambda difference: not difference,
-            CONVERGENCE_SECONDS - spent,
+            CONVERGENCE_SECONDS,
             pause=0.5,
         )
 
