@@ -92,6 +92,7 @@ class ControlLoop:
         self._ids = ids
         self._dirty: tuple[dict[str, None], ...] = tuple({} for _ in self._table)
         self._timers = Timers()
+        self._last_time = clock.now()
         self._woken = asyncio.Event()
         self._passes_without_write = 0
         self._failing_keys = FailingKeys()
@@ -99,8 +100,8 @@ class ControlLoop:
     async def run(self) -> None:
         stop_listening = self._memory.listen(self._on_events)
         try:
+            self._mark_all_dirty()
             for position, row in enumerate(self._table):
-                self._dirty[position].update(dict.fromkeys(row.all_keys(self._memory)))
                 for key in row.error_field.keys_with_error(self._memory):
                     self._failing_keys.add_earlier(position, key)
             self._woken.set()
@@ -111,6 +112,10 @@ class ControlLoop:
                 self._statistics.add_pass(self._clock.monotonic() - started)
         finally:
             stop_listening()
+
+    def _mark_all_dirty(self) -> None:
+        for dirty, row in zip(self._dirty, self._table, strict=True):
+            dirty.update(dict.fromkeys(row.all_keys(self._memory)))
 
     def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:
@@ -141,6 +146,9 @@ class ControlLoop:
         """Wait until a key is dirty or the earliest `wake_at` is reached."""
         while True:
             now = self._clock.now()
+            if now < self._last_time:  # the clock was set back, so every timer is too late
+                self._mark_all_dirty()
+            self._last_time = now
             self._mark_dirty(self._timers.take_due(now))
             if any(self._dirty):
                 return

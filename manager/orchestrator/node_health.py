@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 
 import msgspec
 
+from manager.orchestrator.clock_skew import is_in_future
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import DEFAULT_HEARTBEAT, heartbeat_interval
@@ -84,8 +85,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         )
     if node.state in (NodeState.UNKNOWN, NodeState.DOWN):
         return NOTHING
-    if node.lost_since is None:
-        decision = _becomes(node, now, lost_since=now)
+    if node.lost_since is None or is_in_future(last_heard(node), now):
+        decision = _becomes(node, now, lost_since=now, answered_at=None)
         return msgspec.structs.replace(decision, wake_at=_due(view, now, now))
     due = _due(view, node.lost_since, last_heard(node))
     if now < due:

@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 
 import msgspec
 
+from manager.orchestrator.clock_skew import is_in_future
 from manager.orchestrator.new_tasks import TaskMaker, final_desired_state
 from manager.orchestrator.slots import (
     SlotKey,
@@ -73,7 +74,13 @@ def _is_in_restart_delay(task: Task, now: datetime) -> bool:
     Otherwise a task that fails already while it is prepared would be tried again without delay.
     """
     held = task.desired_state is TaskState.READY and task.ended
-    return held and task.start_after is not None and task.start_after > now
+    return held and _end_of_delay(task, now) > now
+
+
+def _end_of_delay(task: Task, now: datetime) -> datetime:
+    if task.start_after is None or is_in_future(task.created_at, now):
+        return now
+    return task.start_after
 
 
 def _must_leave_node(view: View, task: Task) -> bool:
@@ -217,7 +224,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 def _earliest_start(view: View, task: Task, now: datetime) -> datetime:
     """Return the earliest time at which a held task may start, as far as is known now."""
-    earliest = task.start_after if task.start_after is not None else now
+    earliest = _end_of_delay(task, now)
     before = view.task(task.replaces) if task.replaces is not None else None
     if before is None or not stopping(before) or unreachable(view, before):
         return earliest

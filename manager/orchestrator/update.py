@@ -16,6 +16,7 @@ from datetime import datetime, timedelta
 
 import msgspec
 
+from manager.orchestrator.clock_skew import is_in_future
 from manager.orchestrator.global_mode import accepts_new_tasks, constraints_of
 from manager.orchestrator.new_tasks import TaskMaker
 from manager.orchestrator.slots import (
@@ -251,7 +252,7 @@ class _Step:
         """Return the slots to watch further, and all tasks that failed so far."""
         failed = dict.fromkeys(self._progress.failed)
         kept: list[UpdatedSlot] = []
-        for slot in self._progress.slots:
+        for slot in map(self._by_own_clock, self._progress.slots):
             task = self._make.view.task(slot.task)
             settled, failure = slot.settled_at, False
             if task is not None:
@@ -263,6 +264,12 @@ class _Step:
             elif settled is None or settled + self._watch_duration() > self._now:
                 kept.append(msgspec.structs.replace(slot, settled_at=settled))
         return tuple(kept), tuple(failed)
+
+    def _by_own_clock(self, slot: UpdatedSlot) -> UpdatedSlot:
+        if not is_in_future(slot.settled_at or slot.begun_at, self._now):
+            return slot
+        settled = None if slot.settled_at is None else self._now
+        return msgspec.structs.replace(slot, begun_at=self._now, settled_at=settled)
 
     def _watch_moved_task(self, task: Task | None) -> Sequence[UpdatedSlot]:
         """Watch the replacement of a task that was moved to another node before it ran."""

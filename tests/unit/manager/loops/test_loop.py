@@ -113,6 +113,24 @@ async def test_a_write_that_is_late_doubles_nothing() -> None:
             assert sorted(task.slot for task in tasks) == [1, 2, 3]
 
 
+async def test_a_clock_that_is_set_back_does_not_delay_a_wake(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    seen: list[datetime] = []
+
+    def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+        seen.append(now)
+        return Decision(wake_at=now + timedelta(seconds=30))
+
+    async with simulated_store() as made:
+        await made.create(make_node("n1"))
+        async with leading(made, one_row(decide)):
+            await asyncio.sleep(10)
+            monkeypatch.setattr(LoopClock, "now", lambda _: START - timedelta(days=1))
+            await asyncio.sleep(30)
+        assert len(seen) == 2
+
+
 async def test_a_wake_is_kept_until_its_time() -> None:
     seen: list[float] = []
 
