@@ -100,8 +100,8 @@ class LogArchive:
         )
 
     def _counts(self) -> Counter[str]:
-        """Return the number of logs by service; the first call reads the directory."""
-        if self._logs_of is None:
+        """Return the number of logs by service; count them at first, and once erased."""
+        if self._logs_of is None or not self.directory.exists():
             counts, self.size = Counter[str](), 0
             for log in archived_logs(self.directory):
                 counts[log.service] += 1

@@ -13,9 +13,10 @@ from pathlib import Path
 
 from agent.logs.archive_layout import ArchivedLog, archived_logs
 from agent.logs.files import LOG, OpenLog
-from agent.logs.lines import LogLine
+from agent.logs.lines import LineAssembler, LogLine
+from agent.logs.query import find_record
 from agent.logs.search.messages import ContainerLog, SearchRequest
-from agent.logs.search.task_log import Tail, blocks, unfinished_lines
+from agent.logs.search.task_log import Tail, begun_lines, blocks, time_before
 from shoal.model.log_search import MAX_LIMIT, MAX_PAGE_CHARACTERS, LogEntry, LogPage, PageWriter
 
 _FOLLOWED_BLOCKS = 64  # of one log in one round
@@ -34,7 +35,7 @@ class HostLogs:
         self._archive = Path(request.archive)
         self._select = select
         self._tails: dict[str, Tail] = {}
-        self._read_until: dict[str, int] = {}
+        self._read_until: dict[str, str] = {}  # the time of the last line of ended containers
 
     def pages(self, seconds: float) -> Iterator[LogPage]:
         """Yield the pages of what was written so far; each ends early after `seconds`."""
@@ -55,7 +56,10 @@ class HostLogs:
         """Note for `new_pages` that a container has started or ended."""
         task = container.task
         if task not in self._tails and (log := self._open(container)) is not None:
-            self._tails[task] = Tail(log, min(self._read_until.get(task, 0), log.end))
+            # By time, because rotations change the offsets of a log that is opened again.
+            reached = self._read_until.get(task, "")
+            offset = find_record(log, log.end, lambda at: at > reached)
+            self._tails[task] = Tail(log, offset, LineAssembler())
         if task in self._tails:
             self._tails[task].ended = not container.running
 
@@ -79,7 +83,7 @@ class HostLogs:
         for _ in range(_FOLLOWED_BLOCKS):
             lines = tail.read()
             if lines is None and tail.ended:
-                self._read_until[task] = tail.offset
+                self._read_until[task] = time_before(tail.log, tail.offset)
                 return entries + self._select(task, self._tails.pop(task).close())
             entries += self._select(task, lines or ())
             if lines is None or len(entries) >= MAX_LIMIT:
@@ -101,11 +105,12 @@ class HostLogs:
         log, task = self._open(container), container.task
         if log is None:
             return
-        size = self._read_until[task] = log.end
+        size = log.end
         if container.running and self._search.follow:
-            self._tails[task] = Tail(log, size)
+            self._tails[task] = Tail(log, size, begun_lines(log, size))
             yield from self._steps(task, blocks(log, size, self._search))
         else:
+            self._read_until[task] = time_before(log, size)
             yield from self._whole_log_steps(task, log, size)
 
     def _archived_steps(self, archived: ArchivedLog) -> Iterator[_Step]:
@@ -114,13 +119,13 @@ class HostLogs:
             return
         yield first if search.after else last, None
         if (log := _open(archived.path(self._archive))) is not None:
-            self._read_until[archived.task] = log.end
             yield from self._whole_log_steps(archived.task, log, log.end)
 
     def _whole_log_steps(self, task: str, log: OpenLog, size: int) -> Iterator[_Step]:
         with closing(log):
             lines = self._steps(task, blocks(log, size, self._search))
-            unfinished = [self._steps(task, [[line]]) for line in unfinished_lines(log, size)]
+            begun = begun_lines(log, size).unfinished_lines
+            unfinished = [self._steps(task, [[line]]) for line in begun]
             in_order = (lines, *unfinished)  # which decides among lines of the same time
             yield from self._merged(*(in_order if self._search.after else in_order[::-1]))
 

@@ -3,11 +3,10 @@
 from collections.abc import Iterator
 
 from agent.logs.files import OpenLog
-from agent.logs.lines import STDERR, STDOUT, LineAssembler, LogLine
+from agent.logs.lines import RECORD, STDERR, STDOUT, LineAssembler, LogLine, utc
 from agent.logs.query import assembler_at, find_record, next_record
 from shoal.model.log_search import LogSearch
 
-_STREAMS = (STDOUT, STDERR)
 # Small at first, because a page needs only a few lines of each of many logs.
 _FIRST_BLOCK, _MAX_BLOCK = 16 << 10, 512 << 10
 _FOLLOWED_BLOCK = 64 << 10
@@ -20,7 +19,7 @@ def blocks(log: OpenLog, size: int, search: LogSearch) -> Iterator[list[LogLine]
     length = _FIRST_BLOCK
     if search.after:
         start = find_record(log, end, lambda time: time > search.after)
-        assembler = assembler_at(log, start, _STREAMS)
+        assembler = begun_lines(log, start)
         while start < end:
             yield _read(log, assembler, start, min(start + length, end))
             start, length = start + length, min(2 * length, _MAX_BLOCK)
@@ -29,13 +28,20 @@ def blocks(log: OpenLog, size: int, search: LogSearch) -> Iterator[list[LogLine]
         start, back = end, length
         while start >= end:  # a power cut may have left a stretch without records
             start, back = next_record(log, end - back, end)[0] if end > back else 0, 2 * back
-        yield _read(log, assembler_at(log, start, _STREAMS), start, end)[::-1]
+        yield _read(log, begun_lines(log, start), start, end)[::-1]
         end, length = start, min(2 * length, _MAX_BLOCK)
 
 
-def unfinished_lines(log: OpenLog, size: int) -> list[LogLine]:
-    """Return the lines that have no line break within the first `size` bytes."""
-    return assembler_at(log, size, _STREAMS).unfinished_lines
+def begun_lines(log: OpenLog, offset: int) -> LineAssembler:
+    """Return an assembler with the lines that have no line break before an offset."""
+    return assembler_at(log, offset, (STDOUT, STDERR))
+
+
+def time_before(log: OpenLog, offset: int) -> str:
+    """Return the time of the last record before an offset; "" if there is none."""
+    start = max(offset - _FIRST_BLOCK, log.file_start(offset - 1))
+    times = RECORD.findall(b"\n" + log.read(start, offset - start))
+    return utc(times[-1]) if times else ""
 
 
 def _read(log: OpenLog, assembler: LineAssembler, start: int, end: int) -> list[LogLine]:
@@ -49,15 +55,15 @@ def _read(log: OpenLog, assembler: LineAssembler, start: int, end: int) -> list[
 class Tail:
     """A follower's position in the log of a container, which may have `ended` meanwhile."""
 
-    def __init__(self, log: OpenLog, offset: int) -> None:
+    def __init__(self, log: OpenLog, offset: int, begun: LineAssembler) -> None:
         self.log = log
         self.offset = offset
         self.ended = False
-        self._assembler = assembler_at(log, offset, _STREAMS)
+        self._assembler = begun
 
     def read(self) -> list[LogLine] | None:
         """Return the lines that the next block completes; None if nothing more was written."""
-        self.log.close_before(self.offset)
+        self.log.close_before(self.offset - 1)  # the last record stays, for `time_before`
         data = self.log.read(self.offset, _FOLLOWED_BLOCK)
         self.offset += len(data)
         return self._assembler.feed(data) if data else None
@@ -73,7 +79,7 @@ class Tail:
         if lag <= MAX_LAG_BYTES:
             return 0
         self.offset += lag
-        self._assembler = assembler_at(self.log, self.offset, _STREAMS)
+        self._assembler = begun_lines(self.log, self.offset)
         return lag
 
     def close(self) -> list[LogLine]:

@@ -1,0 +1,34 @@
+"""Logs and charts say which hosts are missing, and refuse what they cannot answer."""
+
+from pathlib import Path
+
+import pytest
+
+from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.server import EngineServer
+from tests.unit.manager.api.manager_api import WORKER, manager_api
+
+
+@pytest.mark.parametrize("route", ["logs", "charts"])
+async def test_missing_hosts_are_named(tmp_path: Path, route: str) -> None:
+    async with manager_api(tmp_path) as (manager, client), EngineServer(Router()) as old_agent:
+        manager.agents.sockets[WORKER] = tmp_path / "w1"
+        await old_agent.serve_unix(tmp_path / "w1")
+        m1, _, w1 = sorted((await client.get(f"/shoal/v1/{route}"))["Warnings"])
+    assert "of m1 are missing" in m1
+    assert w1.endswith("of w1 are missing: it runs an earlier version of Shoal")
+
+
+async def test_wrong_queries_are_refused_with_the_reason(tmp_path: Path) -> None:
+    refusals = {
+        "logs?level=loud": "is none of trace,",
+        "logs?limit=0": "from 1 to 2000",
+        "logs?before=soon": "RFC 3339",
+        "logs?follow=1&after=1h": "leave out after",
+        "logs?search=" + "a" * 1001: "at most 1000",
+        "logs?app=nosuch": "has no services",
+        "charts?minutes=1441": "from 1 to 1440",
+    }
+    async with manager_api(tmp_path) as (_, client):
+        for query, reason in refusals.items():
+            assert reason in (await client.ask("GET", f"/shoal/v1/{query}"))[1]["message"]
