@@ -6,6 +6,7 @@ import ssl
 from manager.api.backend import AgentConnection
 from manager.store.memory import Memory
 from shoal.common.identity import CurrentIdentity
+from shoal.common.keep_alive import enable_keep_alive
 from shoal.common.tls import client_context
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.ids import NodeID
@@ -39,6 +40,9 @@ async def connect_to_agent(
             reader, writer = await asyncio.open_connection(
                 *address, ssl=context, server_hostname=node
             )
+        # Whoever follows a quiet log must learn that its host has lost power.
+        if not writer.is_closing() and (connection := writer.get_extra_info("socket")):
+            enable_keep_alive(connection)
     except (OSError, TimeoutError) as error:
         raise Unavailable(f"the agent of node {name} does not answer: {error}") from error
     return AgentConnection(reader, writer)

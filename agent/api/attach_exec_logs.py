@@ -206,13 +206,16 @@ class StreamHandlers:
             attachment = await self._engine.execs.start(one, request.console_size)
             await attachment.detach()
             return call.empty(200)
+        # For the dashboard: each closed tab would otherwise leave a shell behind.
+        hangs_up = call.flag("hangup")
         options = AttachOptions(
             terminal=request.tty,
             raw=request.tty,
             stdin=one.requested.attach_stdin,
             stdout=one.requested.attach_stdout,
             stderr=one.requested.attach_stderr,
-            detach_keys=parse_detach_keys(one.requested.detach_keys),
+            detach_keys=b"" if hangs_up else parse_detach_keys(one.requested.detach_keys),
+            ends_with_input=hangs_up,
         )
         connection = call.hijack(terminal=request.tty)
         try:
@@ -222,7 +225,8 @@ class StreamHandlers:
             message = sentence if options.raw else frames.frame(frames.STDOUT, sentence)
             await connection.write(message)
             return connection.close()
-        await copy_streams(connection, attachment, options)
+        if not await copy_streams(connection, attachment, options) and hangs_up:
+            self._engine.execs.hang_up(one)
         try:
             async with asyncio.timeout(_EXIT_SECONDS):
                 await self._engine.execs.wait(one)  # the client asks for the code next

@@ -73,9 +73,12 @@ class ReadOnlyApi:
         """Forward the client's request; it is cancelled if the client disconnects."""
         check_allowed(call)
         url = URL(f"http://docker{call.request.rel_url.raw_path_qs}", encoded=True)
+        accept = {"Accept": call.request.headers.get("Accept", "*/*")}
         try:
             answer = await connect_with_retries(
-                lambda: self._client.request(call.request.method, url, allow_redirects=False)
+                lambda: self._client.request(
+                    call.request.method, url, headers=accept, allow_redirects=False
+                )
             )
         except (aiohttp.ClientError, Unavailable) as error:
             raise Unavailable(

@@ -34,6 +34,7 @@ class AttachOptions(msgspec.Struct, frozen=True, kw_only=True):
         raw: send output without frames that name the stream: there is only one, or the client
             does not want them.
         detach_keys: the bytes that detach the client from a terminal.
+        ends_with_input: a client whose input ends has left, and waits for no more output.
     """
 
     terminal: bool
@@ -42,6 +43,7 @@ class AttachOptions(msgspec.Struct, frozen=True, kw_only=True):
     stdout: bool = True
     stderr: bool = True
     detach_keys: bytes = b""
+    ends_with_input: bool = False
 
 
 def terminal_size(call: Call) -> tuple[int, int]:
@@ -87,6 +89,8 @@ async def copy_streams(client: Client, attachment: Attachment, options: AttachOp
             if options.stdin:
                 feeding = group.create_task(_input(client, attachment, options, output))
                 output.add_done_callback(lambda _: feeding.cancel())
+                if options.ends_with_input:
+                    feeding.add_done_callback(lambda _: output.cancel())
         return not output.cancelled() and output.result()
     finally:
         await attachment.detach()

@@ -6,6 +6,8 @@ restores it. The client's connection ends with the agent, the process does not.
 
 import asyncio
 import contextlib
+import os
+import signal
 from pathlib import Path
 
 import msgspec
@@ -233,6 +235,12 @@ class Execs(TaskOwner):
         if instance.exit_code is None:
             raise Internal(f"exec {instance.id} was never started")
         return instance.exit_code
+
+    def hang_up(self, instance: Exec) -> None:
+        """Tell the process that its terminal is gone."""
+        if instance.exit_code is None and instance.pid > 0:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(instance.pid, signal.SIGHUP)
 
     async def resize(self, instance: Exec, height: int, width: int) -> None:
         """Change the size of the exec's terminal.

@@ -140,7 +140,8 @@ class Cluster:
         label = f"label=com.docker.swarm.service.name={service}"
         ids = self.docker(host, "ps", "-q", "--no-trunc", "--filter", label).split()
         form = "{{.Id}} {{.State.Pid}} {{.State.StartedAt}}"
-        rows = self.docker(host, "inspect", "--format", form, *ids) if ids else ""
+        # One that has just been removed fails the command, which still prints the others.
+        rows = self.run(host, "inspect", "--format", form, *ids).stdout.strip() if ids else ""
         return {row.split(" ", 1)[0]: row.split(" ", 1)[1] for row in rows.splitlines()}
 
     def containers_of(self, service: str, hosts: Iterable[str] = ()) -> dict[str, str]:

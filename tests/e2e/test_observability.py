@@ -1,4 +1,4 @@
-"""Logs, charts and metrics of two hosts that have a `metrics_address`, and a real Prometheus."""
+"""Logs, charts and metrics of two hosts with a `metrics_address`, and a real Prometheus."""
 
 import json
 import os

@@ -6,7 +6,7 @@ import msgspec
 
 from shoal.model.log_search import LogSearch
 
-STEP_SECONDS = 3
+STEP_SECONDS = 2
 """The processor time for one block of a log, which takes milliseconds with sane patterns."""
 TOO_SLOW_STATUS = -signal.SIGPROF
 BAD_PATTERN_STATUS = 3

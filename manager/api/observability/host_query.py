@@ -11,7 +11,6 @@ import msgspec
 from manager.api.agent_http import read_response_body, read_response_head, request_head
 from manager.api.backend import Backend
 from shoal.common.engine_http.error_responses import error_from_status
-from shoal.common.keep_alive import enable_keep_alive
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.states import NodeState
@@ -48,7 +47,6 @@ class HostQuery:
         await self._wait_for_turn()
         connection = await self._backend.agents.connect(node)
         try:
-            enable_keep_alive(connection.writer.get_extra_info("socket"))
             target = f"{self._path}?{urlencode({'query': msgspec.json.encode(query)})}"
             connection.writer.write(request_head("GET", target, {"Connection": "close"}))
             async with asyncio.timeout(ANSWER_SECONDS):

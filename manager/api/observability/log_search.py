@@ -28,6 +28,7 @@ from shoal.model.log_search import (
     LEVELS,
     MAX_LIMIT,
     MAX_PATTERN_LENGTH,
+    LogEntry,
     LogPage,
     LogSearch,
     merge_pages,
@@ -103,7 +104,10 @@ class _ClusterSearch:
         self._search = search
         self._node = node
         self._started_at = format_nanoseconds(to_nanoseconds(backend.clock.now()))
-        self._pages = asyncio.Queue[LogPage](1)
+        self._lines = asyncio.Queue[tuple[LogEntry, ...]](1)
+        self._reached: dict[NodeID, str] = {}  # the time up to which each host has answered
+        self._broken: dict[NodeID, str] = {}
+        self._skipped: tuple[str, ...] = ()
         self._first_page = LogPage()
         self._awaited = {each.id for each in nodes_to_ask(self._memory, node)}
         self._all_answered = asyncio.Event()
@@ -111,7 +115,7 @@ class _ClusterSearch:
     async def serve(self, call: Call) -> web.StreamResponse:
         async with asyncio.TaskGroup() as group:
             for node in nodes_to_ask(self._memory, self._node):
-                group.create_task(self._read(node, ""), name="log search")
+                group.create_task(self._read(node), name="log search")
             if self._search.follow:
                 group.create_task(
                     self._add_new_hosts(group, set(self._awaited)), name="new hosts"
@@ -121,7 +125,8 @@ class _ClusterSearch:
             stream = await call.stream(CONTENT_TYPE)
             await stream.json(self._first_page)
             while self._search.follow:
-                await stream.json(await self._pages.get())
+                lines = await self._lines.get()
+                await stream.json(LogPage(lines=lines, warnings=self._warnings()))
         return stream.response
 
     async def _add_new_hosts(self, group: asyncio.TaskGroup, known: set[NodeID]) -> None:
@@ -131,41 +136,58 @@ class _ClusterSearch:
                 for node in nodes_to_ask(self._memory, self._node):
                     if node.id not in known and node.is_connected:
                         known.add(node.id)
-                        group.create_task(self._read(node, self._started_at), name="log search")
+                        group.create_task(self._read(node), name="log search")
                 await changed.wait()
 
-    async def _read(self, node: Node, reached: str) -> None:
-        """Read one host. A follower goes on after the time `reached` whenever that breaks."""
-        has_warned = False
+    async def _read(self, node: Node) -> None:
+        """Read one host; for a follower, again whenever that breaks."""
         while True:
-            search = msgspec.structs.replace(self._search, after=reached or self._search.after)
             failure = ClusterError("its answer broke off")
             try:
-                async with aclosing(self._hosts.answers(node.id, search, LogPage)) as pages:
-                    async for page in pages:
-                        await self._add(node, page)
-                        if not search.follow:
-                            return
-                        has_warned = False
-                        reached = max(reached, page.lines[-1].time if page.lines else "")
+                await self._read_once(node.id)
             except ClusterError as error:
                 failure = error
-            is_refused = isinstance(failure, InvalidArgument)
-            if is_refused and node.id in self._awaited:
+            is_first, is_refused = (
+                node.id in self._awaited,
+                isinstance(failure, InvalidArgument),
+            )
+            reason = f"of {node.hostname or node.id} are missing: {failure}"
+            if is_first and is_refused:
                 raise failure
-            if is_refused or not has_warned:
-                warning = f"The lines of {node.hostname or node.id} are missing: {failure}"
-                await self._add(node, LogPage(warnings=(warning,)))
-            if is_refused or not search.follow or self._memory.node(node.id) is None:
+            if is_first:
+                self._add_first(node.id, LogPage(warnings=(f"Lines {reason}",)))
+            if not self._search.follow or self._memory.node(node.id) is None:
                 return
-            has_warned, reached = True, reached or self._started_at
+            if node.id not in self._broken or is_refused:
+                self._broken[node.id] = "" if is_first else f"New lines {reason}"
+                await self._lines.put(())
+            if is_refused:
+                return
             await asyncio.sleep(_RETRY_SECONDS)
 
-    async def _add(self, node: Node, page: LogPage) -> None:
-        if node.id in self._awaited:
-            self._first_page = merge_pages(self._search, self._first_page, page)
-            self._awaited.remove(node.id)
-            if not self._awaited:
-                self._all_answered.set()
-        elif page.lines or page.warnings:
-            await self._pages.put(msgspec.structs.replace(page, next=""))
+    async def _read_once(self, node: NodeID) -> None:
+        search, reached = self._search, self._reached
+        if node not in self._awaited:
+            search = msgspec.structs.replace(
+                search, after=reached.get(node) or self._started_at
+            )
+        async with aclosing(self._hosts.answers(node, search, LogPage)) as pages:
+            async for page in pages:
+                last = page.lines[-1].time if page.lines else ""
+                reached[node] = max(reached.get(node, ""), last, page.next)
+                if node in self._awaited:
+                    self._add_first(node, page)
+                    continue
+                self._skipped = page.warnings or self._skipped
+                if self._broken.pop(node, "") or page.lines or page.warnings:
+                    await self._lines.put(page.lines)
+
+    def _add_first(self, node: NodeID, page: LogPage) -> None:
+        self._first_page = merge_pages(self._search, self._first_page, page)
+        self._awaited.remove(node)
+        if not self._awaited:
+            self._all_answered.set()
+
+    def _warnings(self) -> tuple[str, ...]:
+        """Return what a follower lacks now; a host that is back has sent what it had missed."""
+        return *self._first_page.warnings, *filter(None, self._broken.values()), *self._skipped

@@ -8,6 +8,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.units import parse_duration
 
 _UNIX_SECONDS = re.compile(r"(-?)(\d{1,11})(?:\.(\d{1,9})\d*)?")
+_BELOW_MICROSECONDS = re.compile(r"\.[0-9]{6}([0-9]{1,3})")
 
 
 def to_nanoseconds(at: datetime) -> int:
@@ -55,7 +56,8 @@ def _nanoseconds(text: str, now: datetime) -> int | None:
         return to_nanoseconds(now) - parse_duration(text)
     with contextlib.suppress(ValueError):
         at = datetime.fromisoformat(text)
-        return to_nanoseconds(at if at.tzinfo is not None else at.replace(tzinfo=UTC))
+        rest = int(found[1].ljust(3, "0")) if (found := _BELOW_MICROSECONDS.search(text)) else 0
+        return to_nanoseconds(at if at.tzinfo is not None else at.replace(tzinfo=UTC)) + rest
     return None
 
 

@@ -5,6 +5,7 @@ import type { LogEntry } from "@/api/wire/log_search";
 import { link } from "@/router";
 import { Empty } from "@/ui";
 import type { Direction, LogWindow } from "./logWindow";
+import { useTopOffset } from "./useTopOffset";
 
 const TONES: Record<string, string> = { info: "busy", warn: "warn", error: "bad", fatal: "bad" };
 const NEAR_END_PIXELS = 30;
@@ -21,16 +22,20 @@ interface Props {
   log: LogWindow;
   at: string;
   empty: string;
-  onJump: (time: string) => void;
+  /** The text of the line to mark, among those of the time `at`. */
+  clicked: string;
+  onJump: (line: LogEntry) => void;
 }
 
-export function LogLines({ log, at, empty, onJump }: Props) {
+export function LogLines({ log, at, clicked, empty, onJump }: Props) {
   const { lines, busy, error, live } = log.value;
   const box = useRef<HTMLDivElement>(null);
+  useTopOffset(box);
   // Browsers do not keep the reader's place at the very top, where earlier lines come in.
   const anchor = useRef<{ row: HTMLElement; top: number } | undefined>(undefined);
   const marked = at
-    ? (lines.find(({ Time }) => Time === at) ?? lines.find(({ Time }) => Date.parse(Time) >= Date.parse(at)))
+    ? (lines.find(({ Time, Text }) => Time === at && Text === clicked) ??
+      lines.find(({ Time }) => Time >= at))
     : undefined;
   useLayoutEffect(() => {
     const list = box.current!;
@@ -95,7 +100,7 @@ class Line extends Component<LineProps> {
         class={`log-line mono ${TONES[line.Level] ?? "plain"} ${line.Stream}`}
         aria-current={marked || undefined}
       >
-        <button title="Show all lines around this one" onClick={() => onJump(line.Time)}>
+        <button title="Show all lines around this one" onClick={() => onJump(line)}>
           <time dateTime={line.Time}>{clock.format(new Date(line.Time)).replace(",", "")}</time>
         </button>
         <a

@@ -1,12 +1,13 @@
 // The logs of many tasks in one stream. The search, the level and the time are part of the link.
 import { useEffect, useMemo, useState } from "preact/hooks";
+import type { LogEntry } from "@/api/wire/log_search";
 import { useKey } from "@/keys";
 import { useQuery } from "@/router";
 import { useStore } from "@/store";
 import { Field, FormDialog, Notice, Search } from "@/ui";
 import { download } from "./download";
 import { LogLines } from "./LogLines";
-import { LogWindow } from "./logWindow";
+import { lineTime, LogWindow } from "./logWindow";
 import { Choice, type Option, queryOf, type Scope, ScopeChoice, useScope } from "./scope";
 import "./logs.css";
 
@@ -22,7 +23,9 @@ export default function Logs(page: Scope) {
   const [search, setSearch] = useQuery("q");
   const [level, setLevel] = useQuery("level");
   const [matchCase, setMatchCase] = useQuery("case");
-  const [at, setAt] = useQuery("at");
+  const [time, setAt] = useQuery("at");
+  const at = Number.isNaN(Date.parse(time)) ? "" : lineTime(time);
+  const [clicked, setClicked] = useState("");
   const [asking, setAsking] = useState(false);
   const log = useLog(
     queryOf({ ...useScope(page), search, level, ignorecase: !matchCase }),
@@ -31,10 +34,11 @@ export default function Logs(page: Scope) {
   );
   const { lines, live, warnings, error } = useStore(log);
   const switchLive = () => (at ? setAt("") : live ? log.pause() : void log.follow());
-  const showAround = (time: string) => {
+  const showAround = ({ Time, Text }: LogEntry) => {
     setSearch("");
     setLevel("");
-    setAt(time);
+    setAt(Time);
+    setClicked(Text);
   };
   const save = () =>
     download(
@@ -75,6 +79,7 @@ export default function Logs(page: Scope) {
         key={log}
         log={log}
         at={at}
+        clicked={clicked}
         onJump={showAround}
         empty={search || level ? "No line matches." : "Nothing was logged yet."}
       />
@@ -86,8 +91,7 @@ export default function Logs(page: Scope) {
 function useLog(query: string, at: string, delay: number): LogWindow {
   const log = useMemo(() => new LogWindow(`/shoal/v1/logs?${query}`), [query, at]);
   useEffect(() => {
-    const time = Date.parse(at);
-    const timer = setTimeout(() => (Number.isNaN(time) ? log.follow() : log.jump(time)), delay);
+    const timer = setTimeout(() => (at ? log.jump(at) : log.follow()), delay);
     return () => {
       clearTimeout(timer);
       log.pause();

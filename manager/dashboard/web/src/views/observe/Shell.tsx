@@ -7,6 +7,7 @@ import { get, path, post } from "@/api/client";
 import { openStream } from "@/api/socket";
 import { messageOf } from "@/format";
 import { Notice } from "@/ui";
+import { useTopOffset } from "./useTopOffset";
 import "./shell.css";
 
 const BEST_SHELL = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"];
@@ -19,6 +20,7 @@ interface Wanted {
 
 export default function Shell({ container }: { container: string }) {
   const box = useRef<HTMLDivElement>(null);
+  useTopOffset(box);
   const button = useRef<HTMLButtonElement>(null);
   const [wanted, setWanted] = useState<Wanted>({ command: "", user: "" });
   const [end, setEnd] = useState("");
@@ -105,7 +107,7 @@ async function execute(
     AttachStderr: true,
   });
   signal.throwIfAborted();
-  const start = { method: "POST", path: path`/exec/${Id}/start`, body: tty(), upgrade: true };
+  const start = { method: "POST", path: path`/exec/${Id}/start?hangup=1`, body: tty(), upgrade: true };
   const stream = openStream(start, (bytes) => terminal.write(bytes), signal);
   terminal.onData((text) => {
     const bytes = new TextEncoder().encode(text);

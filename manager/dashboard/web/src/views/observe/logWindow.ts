@@ -19,8 +19,15 @@ export interface LogState {
 }
 
 const MOST_LINES = 2000;
-const MOST_WARNINGS = 5;
 const RETRY_MS = 2000;
+
+/** A time as lines have it, moved by some nanoseconds. */
+export function lineTime(time: string, moved = 0): string {
+  const nanos = Number((/\.\d{3}(\d{1,6})/.exec(time)?.[1] ?? "").padEnd(6, "0")) + moved;
+  const carried = Math.floor(nanos / 1e6);
+  const rest = `${nanos - carried * 1e6}`.padStart(6, "0");
+  return new Date(Date.parse(time) + carried).toISOString().replace("Z", `${rest}Z`);
+}
 
 export class LogWindow extends Store<LogState> {
   /** Whether the user looks at the newest lines, so that the oldest may go. */
@@ -59,12 +66,11 @@ export class LogWindow extends Store<LogState> {
     this.change({ live: false, busy: false, after: after || (lines.at(-1)?.Time ?? "") });
   }
 
-  /** Shows the lines around a time in milliseconds. */
-  async jump(time: number): Promise<void> {
+  /** Shows the lines around a time, which may have nanoseconds. */
+  async jump(time: string): Promise<void> {
     const signal = this.restart();
     this.atEnd = false;
-    const after = new Date(time - 1).toISOString().replace("Z", "999999Z");
-    this.change({ before: new Date(time).toISOString(), after });
+    this.change({ before: lineTime(time), after: lineTime(time, -1) });
     await this.extend("after");
     if (!signal.aborted && !this.value.error) await this.extend("before");
   }
@@ -102,13 +108,14 @@ export class LogWindow extends Store<LogState> {
   }
 
   private addLive(page: LogPage): void {
+    this.change({ warnings: page.Warnings });
     if (!this.atEnd && this.value.lines.length + page.Lines.length > MOST_LINES) this.pause();
     else this.add(page, "after");
   }
 
   /** Adds lines at one end, and drops the surplus at the other, never among lines of one time. */
   private add(page: LogPage, direction: Direction): void {
-    const warnings = [...new Set([...this.value.warnings, ...page.Warnings])].slice(-MOST_WARNINGS);
+    const warnings = [...new Set([...this.value.warnings, ...page.Warnings])];
     const lines = [...this.value.lines, ...page.Lines].sort(
       (a, b) => +(a.Time > b.Time) - +(a.Time < b.Time),
     );

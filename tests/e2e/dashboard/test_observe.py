@@ -1,0 +1,107 @@
+"""Logs, charts, and the stats, shell and files of a task on another host."""
+
+import re
+from collections.abc import Iterator
+from functools import partial
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.dashboard.browser import HOSTILE, PHONE, Dashboard
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+
+NAME = "observed"
+SCRIPT = r"""
+mkdir /data; echo "$0" > '/data/<b>ä #?.txt'; touch "$(printf '/data/bad\377')"
+ln -s /data /link
+echo "$0"; echo '{"level":"ERROR","msg":"no database"}'
+for n in $(seq 300); do printf 'line %-150s\n' $n; done
+exec sleep 9999
+"""
+
+
+@pytest.fixture(scope="module")
+def task(cluster: Cluster) -> Iterator[str]:
+    """The id of a service's only task, on w1."""
+    cluster.docker(
+        *("m1", "service", "create", "-d", "--no-resolve-image", "--name", NAME, "--init"),
+        *("--constraint=node.hostname==w1", "busybox", "sh", "-c", SCRIPT, HOSTILE),
+    )
+    try:
+        cluster.await_running("m1", NAME, 1)
+        logs = partial(cluster.docker, "m1", "service", "logs", NAME, check=False)
+        eventually(logs, lambda text: "line 300" in text)
+        yield cluster.docker("m1", "service", "ps", "-q", "--no-trunc", NAME).split()[0]
+    finally:
+        cluster.docker("m1", "service", "rm", NAME)
+        eventually(partial(cluster.containers_on, "w1", NAME), lambda left: not left)
+
+
+def test_logs_are_followed_searched_and_read_at_a_time(
+    cluster: Cluster, task: str, dashboard: Dashboard
+) -> None:
+    page, lines = dashboard.page, dashboard.page.locator(".log-text")
+    dashboard.go(f"/tasks/{task}/logs")
+    expect(lines.last).to_have_text("line 300")
+    cluster.docker(
+        "w1", "exec", container_of(cluster, "w1", NAME), "sh", "-c", "echo new >/proc/1/fd/1"
+    )
+    expect(lines.last).to_have_text("new")
+    expect(lines.last).to_be_in_viewport()
+    dashboard.press("Earlier lines")
+    expect(lines).to_have_count(303)
+    expect(lines.first).to_have_text(HOSTILE)
+    page.keyboard.press("/")
+    page.keyboard.type("LINE (7|250")
+    expect(dashboard.main).to_contain_text("this is no regular expression")
+    page.keyboard.type(r")\b")
+    expect(lines).to_have_text(["line 7", "line 250"])
+    page.locator(".log-line time").last.click()
+    expect(lines.filter(has_text="line 251")).to_have_count(1)
+    expect(page.locator("[aria-current] > .log-text")).to_have_text("line 250")
+    expect(page.locator(".log-line[aria-current]")).to_be_in_viewport()
+    page.keyboard.press("@")
+    dashboard.dialog.locator("input").fill("2020-01-01T00:00")
+    dashboard.submit()
+    expect(page.locator("[aria-current] > .log-text")).to_have_text(HOSTILE)
+    dashboard.press("Later lines")
+    expect(lines).to_have_count(303)
+    page.get_by_label("Level").select_option("error")
+    expect(lines).to_have_text([re.compile("no database")])
+    page.set_viewport_size(PHONE)
+    assert not dashboard.overflows()
+
+
+def test_charts_stats_shell_and_files(
+    cluster: Cluster, task: str, dashboard: Dashboard
+) -> None:
+    page = dashboard.page
+    for view, chart in (("/charts", "Restarts"), (f"/tasks/{task}/stats", "Disk")):
+        dashboard.go(view)
+        expect(page.get_by_role("img", name=chart)).to_be_visible()
+        expect(
+            page.get_by_role("img", name=re.compile("Memory: .* most [1-9]"))
+        ).to_be_visible()
+
+    dashboard.go(f"/tasks/{task}/shell")
+    expect(page.locator(".xterm-rows")).to_contain_text("#")
+    page.keyboard.type("echo is$((6*7)); exit 3\n")
+    expect(page.locator(".xterm-rows")).to_contain_text("is42")
+    expect(dashboard.main).to_contain_text("exit code 3")
+    dashboard.press("New shell")
+    expect(dashboard.main).not_to_contain_text("exit code 3")
+    expect(page.locator(".xterm-rows")).to_contain_text("#")
+
+    dashboard.go(f"/tasks/{task}/files")
+    expect(dashboard.row("link")).to_be_visible()
+    container = f"/containers/{container_of(cluster, 'w1', NAME)}/json"
+    eventually(lambda: cluster.call("w1", container)["ExecIDs"], lambda shells: not shells)
+    page.get_by_role("link", name="link", exact=True).click()
+    expect(dashboard.row("bad\ufffd")).to_be_visible()
+    page.get_by_role("link", name="<b>ä #?.txt").click()
+    expect(dashboard.main.locator("pre")).to_have_text(HOSTILE)
+    with page.expect_download() as saved:
+        dashboard.press("Download")
+    assert saved.value.path().read_text() == HOSTILE + "\n"
