@@ -19,9 +19,9 @@ from manager.compose.mounts import volume_options
 from manager.compose.networks import further_names
 from manager.compose.service import convert_service
 from manager.control.spec_defaults import canonical_service
-from manager.editing.compose_text import compose_text
 from manager.editing.merging import merged
 from shoal.model.apps import app_of, short_name
+from shoal.model.compose.compose_text import compose_text
 from shoal.model.compose.interpolation import Interpolator
 from shoal.model.compose.key_paths import KeyPath, WrongValue, convert_tree, format_path
 from shoal.model.compose.long_form import LONG_FORM, RESOURCE_KINDS

@@ -15,13 +15,13 @@ from manager.apps.forecast import service_forecast
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.service_specs import resolved, with_network_names, with_update_defaults
 from manager.control.services import ServiceUpdate, changed_service, new_service
-from manager.editing.compose_text import compose_text
 from manager.editing.edits import Edit
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.apps import short_name
 from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.compose.compose_text import compose_text
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Service

@@ -18,7 +18,6 @@ from manager.apps.target import Target
 from manager.compose.app_spec import AppService, AppSpec
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import find_service
-from manager.editing.compose_text import compose_text
 from manager.editing.edits import Edit, edited
 from manager.editing.preview import base_of, difference, named, preview
 from manager.editing.service_versions import kept_spec, spec_versions
@@ -26,6 +25,7 @@ from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
 from shoal.model.app_api import APPS_PATH, DeployRequest, RollbackRequest
 from shoal.model.apps import short_name
+from shoal.model.compose.compose_text import compose_text
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.numbers import parse_integer

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies
 
-from manager.editing.compose_text import compose_text
 from manager.editing.edits import edited
+from shoal.model.compose.compose_text import compose_text
 from tests.badinput.routes import SERVICE
 from tests.builders import make_spec
 from tests.unit.manager.api.control_loop import assigned, control_loop

@@ -10,8 +10,8 @@ from typing import Any
 import yaml
 from typing_extensions import override
 
-from manager.editing.compose_settings import container_settings, deploy_settings, own_labels
 from shoal.model.apps import app_of, short_name
+from shoal.model.compose.compose_settings import container_settings, deploy_settings, own_labels
 from shoal.model.compose.yaml_documents import is_plain_text
 from shoal.model.container import BindOptions, DriverConfig, Mount, TmpfsOptions, VolumeOptions
 from shoal.model.defaults import endpoint_of, is_host_port, protocol_of
