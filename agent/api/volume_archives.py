@@ -125,6 +125,9 @@ class VolumeArchiveHandlers:
         return VolumeUse(exists=True, has_files=has_files, labels=volume.labels, users=users)
 
     def _plain(self, name: str) -> Volume:
+        report = self._volumes.report
+        if name in {*report.local, *report.other} - {one.name for one in self._volumes}:
+            raise FailedPrecondition(f"volume {name} belongs to a plugin: back up its storage")
         volume = self._volumes.get(name)
         if volume.options:
             raise FailedPrecondition(
