@@ -24,6 +24,7 @@ _NAMED = {
     "POST /commit": ("container", "commit"),
     "POST /build": ("image", "build"),
     "POST /grpc": ("build", "connect"),
+    "POST /shoal/v1/restore": ("backup", "restore"),
     "POST /auth": ("registry", "login"),
 }
 _PARTS_OF_OTHER_ACTIONS = frozenset(
@@ -84,6 +85,8 @@ def name_and_detail(call: Call) -> tuple[str, str]:
         fields = _PublicFields()
     names = [value for key, value in call.parts.items() if key != "rest"]
     names += [", ".join(call.texts(key)) for key in _NAME_PARAMETERS]
+    if call.path.startswith("/plugins/"):  # a build's `remote` may have a password in it
+        names.append(call.text("remote"))
     names += [fields.name, fields.server_address.rpartition("@")[2]]
     return next(filter(None, names), ""), ", ".join(_details(call, fields))
 

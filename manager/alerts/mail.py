@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import os
+import ssl
 from datetime import datetime
 from email.message import EmailMessage
 from email.utils import make_msgid
@@ -40,11 +42,25 @@ async def send_mail(spec: ChannelSpec, message: Message, now: datetime) -> None:
         with contextlib.suppress(aiosmtplib.SMTPException):  # the server has taken the mail
             await client.quit()
     except (aiosmtplib.SMTPException, OSError) as error:
-        raise Unavailable(printable(f"mail server {url.host}: {error}")) from error
+        raise Unavailable(
+            printable(f"mail server {url.host}:{client.port}: {_reason(error)}")
+        ) from error
     finally:
         client.close()
     if refused:
         raise PartlyDelivered(f"mail server {url.host} refuses {', '.join(refused)}")
+
+
+def _reason(error: Exception) -> str:
+    if isinstance(error, aiosmtplib.SMTPResponseException):
+        return f"it answers {error.code} {error.message}"
+    match error.__cause__ or error:
+        case ssl.SSLCertVerificationError(verify_message=reason):
+            return f"its certificate is not trusted ({reason}): see --ca and --no-tls"
+        case ConnectionError(errno=int(number)):
+            return os.strerror(number).lower()
+        case _:
+            return str(error)
 
 
 def _mail(spec: ChannelSpec, message: Message, now: datetime) -> EmailMessage:

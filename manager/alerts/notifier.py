@@ -61,6 +61,9 @@ class Notifier:
             await self._tell_alone((ProblemKind.QUORUM_LOST,))
             return
         await self._tell_alone(_KEEP_FROM_LEADING if self._memory.leader is None else ())
+        over = [one for one in self._leaderless.alerts.values() if one.resolved_at]
+        unstored = [one for one in over if self._memory.find(one.id) is None]
+        await self._write(self._unfenced, records.saving(self._memory, unstored))
         await self._retire(self._leaderless, self._unfenced)
         if self._memory.leader == self._operations.me:
             await self._lead()
@@ -79,9 +82,11 @@ class Notifier:
     async def _lead(self) -> None:
         epoch, ids = self._memory.epoch, self._operations.ids
         if self._term is None or self._term[0] != epoch:
+            stored = self._memory.all_keyed(Alert)
+            inherited = (one for one in stored if one.kind != ProblemKind.QUORUM_LOST)
             self._term = (
                 epoch,
-                Tracker(self._memory.all_keyed(Alert), lambda _: ids.new()[:_NAME_LENGTH]),
+                Tracker(inherited, lambda _: ids.new()[:_NAME_LENGTH]),
                 Commit(self._store, self._memory, ids, (LEADER_KEY, epoch)),
             )
         _, tracker, commit = self._term

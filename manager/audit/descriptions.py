@@ -1,7 +1,7 @@
 """Says what a group of changes does, for the audit log. Pure.
 
 Changed fields are named without their values. The exceptions are listed here, and none of them
-can be secret: images, numbers of replicas, roles and availability.
+can be secret: images, numbers of replicas, roles, availability and the end of a silence.
 """
 
 from collections.abc import Iterator
@@ -9,6 +9,8 @@ from typing import NamedTuple
 
 from manager.store.keys import TABLES
 from manager.store.tables import Tables
+from shoal.model.access.records import EndedSession, User
+from shoal.model.alerts import AlertSilence
 from shoal.model.apps import AppVersion, VersionState
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group, Update
@@ -30,7 +32,7 @@ from shoal.model.spec_differences import differing_fields
 from shoal.model.states import UpdateState
 from shoal.model.volume_transfer import VolumeHold
 
-_BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec"})
+_BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec", "stamp"})
 _DEPLOY_ENDS = {VersionState.DEPLOYED: "finish", VersionState.FAILED: "fail"}
 
 
@@ -56,6 +58,9 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 if not isinstance(change, Update):  # renewals would flood the log
                     action = "hold" if isinstance(change, Create) else "release"
                     yield Description("volume", action, ", ".join(after.volumes), group.reason)
+            case EndedSession():
+                if isinstance(change, Create):
+                    yield Description("user", "logout", "")
             case AppVersion():
                 yield from _of_app(change, after)
             case _:
@@ -107,12 +112,16 @@ def _differences(before: StoredObject, after: StoredObject) -> str:
     old, new = _public_values(before), _public_values(after)
     words = {k: f"{k} {old[k]} -> {v}" for k, v in new.items() if old.get(k, v) != v}
     words["sealed"] = "credentials"
-    return ", ".join(words.get(field, field) for field in fields)
+    return ", ".join(words.get(field, field.removeprefix("sealed ")) for field in fields)
 
 
 def _public_values(stored: StoredObject) -> dict[str, str]:
     if isinstance(stored, Node):
         return {"role": stored.spec.role, "availability": stored.spec.availability}
+    if isinstance(stored, User):
+        return {"role": stored.role}
+    if isinstance(stored, AlertSilence):
+        return {"until": f"{stored.until:%Y-%m-%dT%H:%M:%SZ}"}
     values = {}
     if isinstance(stored, Service):
         if (container := stored.spec.task_template.container_spec) is not None:

@@ -101,6 +101,8 @@ async def test_a_refusal_is_told_without_the_address(status: int) -> None:
 async def test_a_closed_port_is_named() -> None:
     with pytest.raises(Unavailable, match=r"connection refused$"):
         await send("webhook", f"http://127.0.0.1:{free_port()}/t0ken")
+    with pytest.raises(Unavailable, match=r"connection refused$"):
+        await send("mail", f"smtp://127.0.0.1:{free_port()}", to=("a@b.test",))
 
 
 class Mailbox:

@@ -168,6 +168,8 @@ async def test_a_broken_channel_is_shown_and_tried_again_alone() -> None:
 async def test_without_a_quorum_each_manager_says_so_and_the_heartbeat_stops() -> None:
     async with alerting() as lab:
         await lab.add("heartbeat")
+        await lab.add("ntfy")
+        lab.broken = {"ntfy"}
         await lab.sent_during(100)
         lab.manager.etcd.quorum = False
         sent = await lab.sent_during(200, problem("quorum", "quorum-lost"), HOST)

@@ -1,5 +1,6 @@
 import { useEffect } from "preact/hooks";
 import { path, post, remove } from "@/api/client";
+import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
 import type { AlertStatus, AlertsStatus, SilenceStatus } from "@/api/wire/alert_api";
 import { link, useQuery } from "@/router";
@@ -7,12 +8,13 @@ import { ActionButton, Ago, Badge, Card, Facts, Field, Loaded, Notice, Page, Tab
 import { Channels } from "./Channels";
 
 const SILENCES = "/shoal/v1/alerts/silences";
-const REFRESH_MS = 5000; // longer than an answer takes without a quorum
+const REFRESH_MS = 5000;
 const DURATIONS = { "1h": "1 hour", "8h": "8 hours", "1d": "1 day", "7d": "1 week" };
 
 export default function Alerts() {
   const status = useGet<AlertsStatus>("/shoal/v1/alerts");
   const [linked] = useQuery("id");
+  const { cluster } = useLive();
   const { reload } = status;
   useEffect(() => {
     const timer = setInterval(() => document.hidden || reload(), REFRESH_MS);
@@ -34,7 +36,7 @@ export default function Alerts() {
                 Nobody is told when something breaks, until an admin adds a channel.
               </Notice>
             ) : (
-              data.Current &&
+              cluster?.Quorum &&
               resolved.length === alerts.length && <Notice tone="good">No alert fires.</Notice>
             )}
             {shown.map((alert) => (
@@ -68,9 +70,15 @@ function AlertCard({ alert, reload }: { alert: AlertStatus; reload: () => void }
         />
         <div class="row">
           {fires && <SilenceButton label="Silence" match={alert.ID} reload={reload} />}
-          {!alert.ResolvedAt && <a href={link()}>What helps</a>}
+          {!alert.ResolvedAt && (
+            <a class="button" href={link()}>
+              What helps
+            </a>
+          )}
           {alert.Services.slice(0, 3).map((name) => (
-            <a href={link("services", name, "logs")}>Logs of {name}</a>
+            <a class="button" href={link("services", name, "logs")}>
+              Logs of {name}
+            </a>
           ))}
         </div>
       </div>

@@ -8,6 +8,8 @@ const ACTIONS: Record<string, [words: string, tone?: Tone]> = {
   update: ["changed", "busy"],
   replace: ["replaced", "busy"],
   deploy: ["began a deploy", "busy"],
+  login: ["logged in"],
+  logout: ["logged out"],
   remove: ["removed"],
   start: ["started"],
   stop: ["stopped"],
@@ -44,7 +46,11 @@ const KINDS: Record<string, [noun: string, icon: IconName]> = {
   user: ["User", "user"],
 };
 
-export function EntryRow({ entry }: { entry: Entry }) {
+const clock = ({ Time }: Entry) => new Date(Time).toLocaleTimeString("en-GB");
+
+/** `earlier` are entries like it that get no row of their own. */
+export function EntryRow({ entry, earlier }: { entry: Entry; earlier: Entry[] }) {
+  const first = earlier.at(-1);
   const { Kind, Action, Name = "", Detail, Host, Error: failure } = entry;
   const [words, tone = "plain"] = failure
     ? [`${Action} failed: ${failure}`, "bad"]
@@ -55,13 +61,14 @@ export function EntryRow({ entry }: { entry: Entry }) {
   return (
     <li class={tone}>
       <time class="muted" dateTime={entry.Time}>
-        {new Date(entry.Time).toLocaleTimeString("en-GB")}
+        {clock(entry)}
       </time>
       <Icon name={icon} />
       <div>
         <p class="what">
           {noun} {address ? <a href={address}>{name}</a> : <b>{name}</b>} {words}
           {Host && Kind !== "node" && ` on ${Host}`}
+          {first && `, and ${earlier.length} more since ${clock(first)}`}
         </p>
         {Detail && <p class="muted">{Detail.replaceAll(" -> ", " → ")}</p>}
       </div>

@@ -19,7 +19,7 @@ const MOST = 10_000;
 
 /** What happened, by day and the newest first. */
 export default function Timeline({ service, app, kinds = "", search = "", log = "timeline" }: TimelineProps) {
-  const [limit, setLimit] = useState(100);
+  const [limit, setLimit] = useState(300);
   const owner = service ?? app;
   const found = useEntries(
     path`/shoal/v1/${log}?kind=${kinds}&search=${owner ?? search}`,
@@ -39,8 +39,8 @@ export default function Timeline({ service, app, kinds = "", search = "", log = 
           {byDay(Entries.filter(belongs)).map(([day, entries]) => (
             <Card key={day} title={day}>
               <ol class="timeline">
-                {entries.map((entry) => (
-                  <EntryRow key={keyOf(entry)} entry={entry} />
+                {folded(entries).map(({ entry, earlier }) => (
+                  <EntryRow key={keyOf(entry)} entry={entry} earlier={earlier} />
                 ))}
               </ol>
             </Card>
@@ -54,6 +54,21 @@ export default function Timeline({ service, app, kinds = "", search = "", log = 
       )}
     </Loaded>
   );
+}
+
+/** Makes one row of a service's like deaths between two other events, or a crash loop would hide those. */
+function folded(entries: Entry[]): { entry: Entry; earlier: Entry[] }[] {
+  const rows: { entry: Entry; earlier: Entry[] }[] = [];
+  const deaths = new Map<string, Entry[]>();
+  for (const entry of entries) {
+    const likeness = `${entry.Kind} ${entry.Name?.split(".")[0]} ${entry.Detail}`;
+    if (entry.Kind !== "task") deaths.clear();
+    const earlier = deaths.get(likeness) ?? [];
+    if (deaths.has(likeness)) earlier.push(entry);
+    else rows.push({ entry, earlier });
+    deaths.set(likeness, earlier);
+  }
+  return rows;
 }
 
 const DAY = new Intl.DateTimeFormat("en-GB", { dateStyle: "full" });

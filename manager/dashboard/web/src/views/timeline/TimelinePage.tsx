@@ -9,7 +9,7 @@ const KINDS: Record<string, string> = { deploys: "app,service,rollout", deaths: 
 export default function TimelinePage({ parts: [tab = ""] }: ViewProps) {
   const [search] = useQuery("q");
   return (
-    <Page title="Time line" actions={<Search label="Search names and people" />}>
+    <Page title="Time line" actions={<Search label="Search entries" />}>
       <Tabs
         base={link("timeline")}
         tabs={may("admin") ? { ...TABS, audit: "Audit log" } : TABS}
