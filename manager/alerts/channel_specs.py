@@ -43,6 +43,8 @@ def checked(spec: ChannelSpec) -> ChannelSpec:
         user=spec.user or url.user or "",
         secret=spec.secret or url.password or "",
     )
+    if not spec.user:  # spaces may belong to a password, but not to a token
+        spec = replace(spec, secret=spec.secret.strip())
     _check_credentials(spec)
     if kind == ChannelKind.MAIL:
         return _checked_mail(spec, url)

@@ -20,6 +20,8 @@ def alerts_status(view: View, now: datetime) -> AlertsStatus:
     alerts = sorted(
         view.all_keyed(Alert), key=lambda one: (not one.resolved_at, one.created_at)
     )
+    if not view.all_keyed(AlertChannel):  # nobody would resolve what the last round has stored
+        alerts = [one for one in alerts if one.resolved_at]
     return AlertsStatus(
         alerts=tuple(_alert_status(view, one, now) for one in reversed(alerts)),
         channels=tuple(

@@ -61,7 +61,7 @@ async def send(kind: str, url: str, **more: Any) -> None:
 
 async def test_a_webhook_gets_fields_and_a_text_that_calls_nobody() -> None:
     with http_receiver() as server:
-        await send("webhook", f"{server.url}/hook?sig=a%2Fb%3D", secret="t0ken")
+        await send("webhook", f"{server.url}/hook?sig=a%2Fb%3D", secret="t0ken ")
     (request,), (alert,) = server.requests, server.alerts("service/web")
     assert request.path == "/hook?sig=a%2Fb%3D"
     assert request.headers["Authorization"] == "Bearer t0ken"
