@@ -91,7 +91,7 @@ function options(
     stroke: () => getComputedStyle(box).color,
     grid: { stroke: () => getComputedStyle(box).borderTopColor, width: 1 },
     ticks: { show: false },
-    font: "11px system-ui, sans-serif",
+    font: `11px ${getComputedStyle(document.body).fontFamily}`,
   };
   const series = lines.map((_, index): uPlot.Series => ({
     stroke: () => colour(index),

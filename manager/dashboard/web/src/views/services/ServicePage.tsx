@@ -1,7 +1,6 @@
 import { useMemo } from "preact/hooks";
 import { path, post, remove } from "@/api/client";
 import { useLive } from "@/api/live";
-import { may } from "@/api/session";
 import type { ServiceRow } from "@/api/wire/live_state";
 import { imageName, plural } from "@/format";
 import { link, navigate } from "@/router";
@@ -9,7 +8,7 @@ import { ActionButton, Ago, Card, Facts, Field, Notice, Page, Tabs } from "@/ui"
 import { ProblemList } from "@/views/overview/ProblemList";
 import { SpecEditor } from "@/views/spec/SpecEditor";
 import { ServiceVersions } from "@/views/spec/Versions";
-import { Charts, Logs } from "./embedded";
+import { Charts, Logs, tabsAfter, Timeline } from "./embedded";
 import { Rollout } from "./Rollout";
 import { Addresses } from "./ServiceTable";
 import { ServiceState } from "./states";
@@ -31,13 +30,7 @@ export function ServicePage({ name, tab }: { name: string; tab: string }) {
     );
   if (service.App) parents.push([service.App, link("stacks", service.App)]);
   const home = link("services", name);
-  const tabs = {
-    "": "Tasks",
-    logs: "Logs",
-    charts: "Charts",
-    ...(may("deployer") && { spec: "Spec" }),
-    versions: "Versions",
-  };
+
   return (
     <Page
       title={service.Name}
@@ -45,7 +38,7 @@ export function ServicePage({ name, tab }: { name: string; tab: string }) {
       status={<ServiceState service={service} />}
       actions={<Actions service={service} />}
     >
-      <Tabs base={home} tabs={tabs} current={tab} />
+      <Tabs base={home} tabs={tabsAfter("Tasks")} current={tab} />
 
       {tab === "" && <Standing service={service} />}
       {tab === "logs" && <Logs service={service.Name} />}
@@ -53,6 +46,7 @@ export function ServicePage({ name, tab }: { name: string; tab: string }) {
       {tab === "spec" && (
         <SpecEditor route={path`/shoal/v1/services/${service.ID}`} revision={service.Version} home={home} />
       )}
+      {tab === "timeline" && <Timeline service={service.Name} />}
       {tab === "versions" && <ServiceVersions service={service} />}
     </Page>
   );

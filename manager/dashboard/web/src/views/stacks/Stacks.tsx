@@ -2,13 +2,12 @@
 import { useMemo } from "preact/hooks";
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
-import { may } from "@/api/session";
 import type { ServiceRow } from "@/api/wire/live_state";
 import { sum } from "@/format";
 import { link, type ViewProps } from "@/router";
 import { Ago, type Column, Empty, Page, Search, Table, Tabs, useSearch } from "@/ui";
 import { ProblemList } from "@/views/overview/ProblemList";
-import { Charts, Logs } from "@/views/services/embedded";
+import { Charts, Logs, tabsAfter, Timeline } from "@/views/services/embedded";
 import { isRollingOut, Rollout } from "@/views/services/Rollout";
 import { Addresses, ServiceTable } from "@/views/services/ServiceTable";
 import { ServiceState, worstFirst } from "@/views/services/states";
@@ -109,21 +108,16 @@ function StackPage({ tab, ...stack }: Stack & { tab: string }) {
     );
   const home = link("stacks", name);
   const revision = sum(services, ({ Version }) => Version);
-  const tabs = {
-    "": "Services",
-    logs: "Logs",
-    charts: "Charts",
-    ...(may("deployer") && { spec: "Spec" }),
-    versions: "Versions",
-  };
+
   return (
     <Page title={name} parents={parents} status={<StackState {...stack} />}>
-      <Tabs base={home} tabs={tabs} current={tab} />
+      <Tabs base={home} tabs={tabsAfter("Services")} current={tab} />
 
       {tab === "" && <Standing {...stack} />}
       {tab === "logs" && <Logs app={name} />}
       {tab === "charts" && <Charts app={name} />}
       {tab === "spec" && <SpecEditor route={path`/shoal/v1/apps/${name}`} revision={revision} home={home} />}
+      {tab === "timeline" && <Timeline app={name} />}
       {tab === "versions" && <StackVersions stack={name} revision={revision} />}
     </Page>
   );
