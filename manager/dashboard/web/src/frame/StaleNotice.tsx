@@ -8,7 +8,7 @@ const clockTime = (time: string | number) => new Date(time).toLocaleString();
 /** Says on every view that what it shows may be out of date, and why. */
 export function StaleNotice() {
   const { cluster, broken, nodes } = useLive();
-  useStore(place);
+  useStore(place); // the links follow the view
   if (broken) {
     const others = nodes.filter((node) => node.Role === "manager" && node.ID !== cluster?.Manager);
     return (
@@ -36,8 +36,10 @@ export function StaleNotice() {
   );
 }
 
-const DASHBOARD_PORT = 2385;
-
-function addressOn(host: string): string {
-  return `https://${host.includes(":") ? `[${host}]` : host}:${DASHBOARD_PORT}/${location.hash}`;
+/** This view on another manager. The port of a tunnel says nothing of the managers' port. */
+function addressOn(host: string): string | undefined {
+  if (["localhost", "127.0.0.1"].includes(location.hostname)) return undefined;
+  const address = new URL(location.href);
+  address.hostname = host.includes(":") ? `[${host}]` : host;
+  return address.href;
 }

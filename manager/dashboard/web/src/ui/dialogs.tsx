@@ -30,12 +30,12 @@ export function Dialog({ title, wide, onClose, children }: DialogProps) {
       aria-label={title}
       onCancel={(event) => event.target === ref.current && onClose()}
     >
-      <header>
+      <div class="row spread">
         <h2>{title}</h2>
         <button class="quiet" type="button" aria-label="Close" onClick={onClose}>
           <Icon name="close" />
         </button>
-      </header>
+      </div>
       {children}
     </dialog>
   );

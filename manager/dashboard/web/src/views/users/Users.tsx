@@ -34,7 +34,7 @@ export default function Users() {
         <Loaded from={access}>
           {({ users, oidc }) => (
             <>
-              <Card title="Who may in">
+              <Card title="Accounts">
                 <Table
                   label="Users"
                   rows={users}
