@@ -35,7 +35,7 @@ def test_a_crash_is_explained_and_its_remedy_ends_it(
     flags = ("--constraint", "node.hostname==m1", "--rollback-monitor", "1ms")
     workloads.create("crashing", *flags, script=script)
     cluster.await_running("m1", "crashing", 1)
-    workloads.update("crashing", "--env-add", "BAD=db:5432")
+    workloads.update("crashing", "--env-add", "BAD=db:5432", "--update-monitor", "1h")
 
     problem = dashboard.page.get_by_role("article", name="crashing")
     expect(problem.get_by_label("Last log lines")).to_contain_text("no database at db:5432")
@@ -109,7 +109,7 @@ def test_pages_outlast_the_leader_and_the_quorum(
     leader = cluster.leader("m1")
     survivor, third = (manager for manager in MANAGERS if manager != leader)
     at_leader, page = (open_dashboard(one_time_address(cluster, m)) for m in (leader, survivor))
-    at_leader.expect_errors("WebSocket connection")
+    at_leader.expect_errors("WebSocket connection|net::ERR_")
     at_leader.await_state()
     page.await_state()
 

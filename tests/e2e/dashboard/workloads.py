@@ -8,14 +8,14 @@ NOWHERE = ("--constraint", "node.hostname==nowhere")
 class Workloads:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._names: list[str] = []
+        self._ids: list[str] = []
 
     def create(self, name: str, *flags: str, script: str = "") -> None:
         """Create a service that sleeps, or runs a shell script."""
-        self._names.append(name)
         program = ("busybox:latest", "sh", "-c", script) if script else ("demo/sleep:1",)
         create = ("service", "create", "-d", "--no-resolve-image", "--init", "--name", name)
-        self._cluster.docker("m1", *create, "--update-monitor", "1ms", *flags, *program)
+        words = (*create, "--update-monitor", "1ms", *flags, *program)
+        self._ids.append(self._cluster.docker("m1", *words))
 
     def update(self, name: str, *flags: str) -> None:
         self._cluster.docker(
@@ -27,16 +27,21 @@ class Workloads:
         return self._cluster.docker("m1", "service", "inspect", "-f", form, name).strip("[]")
 
     def remove_all(self) -> None:
-        for name in self._names:
-            self._remove(name)
+        for service in self._ids:
+            self._remove(service)
 
-    def _remove(self, name: str) -> None:
+    def _remove(self, service: str) -> None:
         eventually(
-            lambda: self._cluster.run("m1", "service", "rm", name),
+            lambda: self._cluster.run("m1", "service", "rm", service),
             lambda done: done.returncode == 0 or "not found" in done.stderr,
         )
-        label = f"label=com.docker.swarm.service.name={name}"
-        self.await_no_containers(label)
+        eventually(
+            lambda: self._cluster.call("m1", "/tasks"),
+            lambda tasks: (
+                tasks is not None and all(t.get("ServiceID") != service for t in tasks)
+            ),
+        )
+        self.await_no_containers(f"label=com.docker.swarm.service.id={service}")
 
     def await_no_containers(self, selector: str) -> None:
         cluster = self._cluster
