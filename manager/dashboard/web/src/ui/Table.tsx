@@ -26,6 +26,7 @@ interface TableProps<T> {
 const MOST_DRAWN_WHOLE = 150;
 const ROW_PIXELS = 42; // as in table.css
 const SPARE_ROWS = 12;
+const STEP_ROWS = 6; // most frames of a scroll then draw nothing
 
 export function Table<T>({ label, rows, columns, rowKey, empty }: TableProps<T>) {
   const [order, setOrder] = useState({ title: "", sign: 1 });
@@ -96,7 +97,8 @@ function useVisibleRows(long: boolean, count: number) {
   useLayoutEffect(() => {
     if (!long) return;
     const measure = () => {
-      setAbove(Math.floor(-(body.current?.getBoundingClientRect().top ?? 0) / ROW_PIXELS));
+      const rows = -(body.current?.getBoundingClientRect().top ?? 0) / ROW_PIXELS;
+      setAbove(Math.round(rows / STEP_ROWS) * STEP_ROWS);
       setFitting(Math.ceil(innerHeight / ROW_PIXELS));
     };
     const abort = new AbortController();
