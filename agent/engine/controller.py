@@ -13,7 +13,6 @@ from agent.engine import connection_draining, lifecycle_hooks
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.from_task import attachments_of, container_of
-from agent.engine.lifecycle import ENDED_BY_SHUTDOWN
 from agent.engine.records import MountPoint
 from agent.engine.trusted_images import check_images
 from agent.images.image import Image, Progress
@@ -32,6 +31,7 @@ from shoal.model.errors import (
 from shoal.model.ids import TaskID
 from shoal.model.registry_auth import RegistryAuth, decode_auth
 from shoal.model.run_options import PUBLISH
+from shoal.model.states import ENDED_BY_SHUTDOWN, EXIT_CODE_LOST
 
 
 class ImagePuller(Protocol):
@@ -274,6 +274,8 @@ class EngineController:
             reason = f"task: non-zero exit ({state.exit_code})"
             if state.oom_killed:
                 reason += ": out of memory"
+            elif state.error == EXIT_CODE_LOST:
+                reason += f": {state.error}"
             raise RuntimeFailure(reason, exit_code=state.exit_code)
 
     async def _ensure_image(self, name: str) -> None:

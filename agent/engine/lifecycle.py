@@ -24,11 +24,11 @@ from shoal.common.background import TaskOwner
 from shoal.common.clock import Clock
 from shoal.model import signals
 from shoal.model.errors import ClusterError, Conflict, NotFound, ResourceExhausted, Unavailable
+from shoal.model.states import ENDED_BY_SHUTDOWN, EXIT_CODE_LOST
 
 log = structlog.get_logger(__name__)
 
 DEFAULT_GRACE_PERIOD = 10
-ENDED_BY_SHUTDOWN = "ended when its host was shut down"
 _KILL_SECONDS = 20.0
 _ALREADY_ENDED = (Conflict, NotFound)
 """Errors of the runtime when a container has ended by itself, or is being cleaned up."""
@@ -263,7 +263,7 @@ class Lifecycle(TaskOwner):
             restarts=record.restart_count,
             stopped_by_hand=record.stopped_by_hand,
         )
-        error = "the exit code was lost" if ended.lost else ""
+        error = EXIT_CODE_LOST if ended.lost else ""
         await self._starter.clean_up(container)
         container.health = ended_health(container.health)
         container.backoff = (

@@ -6,7 +6,7 @@ from collections.abc import Container, Iterable, Sequence
 from manager.problems import cluster, hosts
 from manager.problems.advice import would_take
 from manager.problems.facts import Facts
-from manager.problems.quorum import is_lost
+from manager.problems.quorum import is_lost, quorum_of
 from manager.problems.services import Trouble, service_problem, trouble_of_service
 from manager.problems.standing import Standing
 from manager.view import View
@@ -34,10 +34,11 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         host = _host_to_blame(trouble, lost, filling)
         (by_host[host] if host else by_id[trouble.problem_id]).append(trouble)
     full = {node.id for node, usage in filling.values() if usage.is_disk_full}
+    quorum = quorum_of(view, () if facts.quorum else facts.silent)
     problems = [
         *cluster.quorum_problems(view, facts),
         *(
-            hosts.lost_host(view, node, by_host[node.id])
+            hosts.lost_host(quorum, node, by_host[node.id])
             for node in lost
             if facts.quorum or node.manager is None or by_host[node.id]
         ),

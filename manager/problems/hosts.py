@@ -6,7 +6,7 @@ from shlex import quote
 from manager.ingress.proxy_service import proxy_service
 from manager.orchestrator.slots import name_of
 from manager.problems.advice import other_port
-from manager.problems.quorum import is_lost, quorum_of
+from manager.problems.quorum import Quorum, is_lost
 from manager.problems.services import Trouble, worst
 from manager.problems.wording import listed, sentences, size
 from manager.view import View
@@ -30,9 +30,9 @@ def bring_back(node: Node) -> Action:
     return Action(label=f"Switch {name_of(node)} on, or restart Shoal there", command=command)
 
 
-def lost_host(view: View, node: Node, troubles: Sequence[Trouble]) -> Problem:
+def lost_host(quorum: Quorum, node: Node, troubles: Sequence[Trouble]) -> Problem:
     """Return the problem of a lost host, which has caused these troubles."""
-    name, quorum = name_of(node), quorum_of(view)
+    name = name_of(node)
     risk = quorum.sentence if node.manager is not None else ""
     state, cause = (
         "is down",

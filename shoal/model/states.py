@@ -33,6 +33,10 @@ class TaskState(IntEnum):
 
 FIRST_TERMINAL_STATE = TaskState.COMPLETE
 
+# How the error of a container or task ends if its program is not to blame.
+ENDED_BY_SHUTDOWN = "ended when its host was shut down"
+EXIT_CODE_LOST = "the exit code was lost"
+
 
 def is_terminal(state: TaskState) -> bool:
     """Whether the task has ended and will not run again."""

@@ -14,7 +14,13 @@ from shoal.model.ingress.certificates import CertificateState, CertificateStatus
 from shoal.model.objects import ManagerInfo, Node, StoredObject, Task, UpdateStatus
 from shoal.model.problems import Problem
 from shoal.model.spec.task import Placement, ReferenceFile, SecretReference
-from shoal.model.states import NodeState, TaskState, UpdateState
+from shoal.model.states import (
+    ENDED_BY_SHUTDOWN,
+    EXIT_CODE_LOST,
+    NodeState,
+    TaskState,
+    UpdateState,
+)
 from shoal.model.store_usage import StoreUsage
 from tests.builders import (
     at,
@@ -65,6 +71,12 @@ def test_one_crash_is_over_when_the_next_task_runs() -> None:
     assert problems(WEB, crashed(1))[0].kind == "task-failed"
     assert not problems(WEB, crashed(1), make_task(created=2))
     assert not problems(WEB, crashed(-DAY), crashed(1), make_task(created=2))
+
+
+def test_tasks_that_ended_with_their_hosts_have_not_crashed() -> None:
+    power_cut = crashed(1, err=f"task: non-zero exit (255): {EXIT_CODE_LOST}")
+    reboot = crashed(7, err=f"task: {ENDED_BY_SHUTDOWN}")
+    assert not problems(WEB, power_cut, reboot, make_task(created=7))
 
 
 def test_a_crash_loop_stays_the_same_problem_until_a_task_lasts() -> None:
