@@ -53,6 +53,7 @@ from agent.network import default_bridge
 from agent.network.dns.container_dns import ContainerDns
 from agent.network.dns.service_discovery import DnsServiceDiscovery, OptionalDescriptorKeeper
 from agent.network.host_network import HostNetwork
+from agent.plugins.settings import PluginSettings
 from agent.runtime.oci import cgroups
 from agent.runtime.oci.capabilities import from_mask
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
@@ -165,6 +166,7 @@ async def _serve(
     _connect(engine, membership, discovery, endpoints)
     images.other_hosts.find_cluster = lambda: _cluster_images(membership)
     await membership.restore()
+    await engine.managed_plugins.open(_plugin_settings(config, settings), images, stack)
     await engine.adopt()
     await dns.close_unclaimed()
     await images.delete_hidden()
@@ -260,6 +262,18 @@ async def _stop_containers(engine: Engine, membership: "asyncio.Task[None]") -> 
     membership.cancel()
     await asyncio.wait([membership], timeout=_END_SECONDS / 2)
     await engine.stop_for_shutdown(int(STOP_CONTAINERS_SECONDS))
+    if (plugins := engine.managed_plugins.loaded) is not None:
+        await plugins.stop_for_shutdown()
+
+
+def _plugin_settings(config: AgentConfig, engine: EngineSettings) -> PluginSettings:
+    return PluginSettings(
+        state=config.state / "plugins",
+        run=config.run / "managed-plugins",
+        cgroup_parent=config.cgroup_parent,
+        cgroup_v2=engine.host_features.cgroup_v2,
+        capabilities=engine.host_features.capabilities,
+    )
 
 
 def _image_settings(host: HostConfig) -> ImageSettings:

@@ -6,7 +6,6 @@ and the API, from several threads at once; blocking.
 """
 
 import contextlib
-import os
 import re
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -72,10 +71,20 @@ class Volumes:
         self._claims: dict[str, set[str]] = {}
         remove_tree_if_possible(directory / _STAGING)
         self._volumes = {volume.name: volume for volume in _load(directory)}
-        self.report = _report(self._volumes.values())
+        self._others: Sequence[tuple[Volume, bool]] = ()
+        self.report = _report(self._volumes.values(), self._others)
 
     def __iter__(self) -> Iterator[Volume]:
         return iter(sorted(self._volumes.values(), key=lambda volume: volume.name))
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._volumes
+
+    def report_also(self, others: Sequence[tuple[Volume, bool]]) -> None:
+        """Report the volumes of plugins too, each with whether only this host has its data."""
+        with self._lock:
+            self._others = others
+            self.report = _report(self._volumes.values(), self._others)
 
     def get(self, name: str) -> Volume:
         """Return a volume by name.
@@ -110,7 +119,7 @@ class Volumes:
             if name not in self._volumes:
                 check_volume(name, driver, options or {})
                 self._volumes[name] = self._make(name, labels, options or {})
-                self.report = _report(self._volumes.values())
+                self.report = _report(self._volumes.values(), self._others)
             if claimed_by:
                 self._claims.setdefault(claimed_by, set()).add(name)
             return self._volumes[name]
@@ -170,14 +179,14 @@ class Volumes:
             Conflict: a container uses it.
         """
         volume = self.get(name)
-        self._check_unused(name, users_of)
+        self.check_unused(name, users_of)
         self.unmount(volume)
         directory = self._directory / name
         with self._lock:
-            self._check_unused(name, users_of)
+            self.check_unused(name, users_of)
             if self._volumes.pop(name, None) is None:
                 raise NotFound(f"get {name}: no such volume")
-            self.report = _report(self._volumes.values())
+            self.report = _report(self._volumes.values(), self._others)
             (directory / _RECORD).unlink(missing_ok=True)
             with contextlib.suppress(OSError):  # it is gone, or something is mounted there
                 directory = directory.rename(self._directory / f"{_REMOVED}{new_hex_id()}")
@@ -185,27 +194,23 @@ class Volumes:
         for removed in (directory, *self._directory.glob(f"{_REMOVED}*")):
             remove_tree_if_possible(removed)
 
-    def _check_unused(self, name: str, users_of: UsersOf) -> None:
+    def check_unused(self, name: str, users_of: UsersOf) -> None:
+        """Refuse to remove a volume of any driver that a container uses or claims."""
         claims = list(self._claims.items())
         users = [*users_of(name), *(container for container, names in claims if name in names)]
         if users:
             raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]")
 
 
-def _report(volumes: Iterable[Volume]) -> VolumeReport:
-    named = [each for each in volumes if not each.anonymous]
-    newest = sorted(named, key=lambda each: (each.created_at, each.name))[-MAX_REPORTED:]
-    is_local = {each.name: is_on_local_disk("local", each.options) for each in newest}
+def _report(local: Iterable[Volume], others: Iterable[tuple[Volume, bool]]) -> VolumeReport:
+    own = ((each, is_on_local_disk("local", each.options)) for each in local)
+    named = [pair for pair in (*own, *others) if not pair[0].anonymous]
+    newest = sorted(named, key=lambda pair: (pair[0].created_at, pair[0].name))[-MAX_REPORTED:]
+    is_local = {volume.name: is_here for volume, is_here in newest}
     return VolumeReport(
         local=tuple(name for name, local in is_local.items() if local),
         other=tuple(name for name, local in is_local.items() if not local),
     )
-
-
-def is_empty(directory: Path) -> bool:
-    """Whether a volume's directory is empty, and may be filled with the image's files."""
-    with os.scandir(directory) as entries:
-        return next(entries, None) is None
 
 
 def check_volume(name: str, driver: str, options: Mapping[str, str]) -> None:

@@ -55,6 +55,7 @@ from manager.membership.own_certificates import OwnCertificates
 from manager.membership.port_probe import is_host_up, is_listening
 from manager.membership.restart_grace import RestartGrace
 from manager.membership.secret_files import ManagerFiles
+from manager.plugins.distribution import PluginDistribution
 from manager.store.commit import Commit
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer
@@ -196,6 +197,7 @@ class ActiveManager:
                 "manager addresses": ManagerAddresses(self.memory, self._agents).run,
                 "image copies": ImageCopies(self.memory, self._image_hosts, self._agents).run,
                 "exposed ports": ExposedPortsFinder(self.memory, self._agents).run,
+                "plugins": PluginDistribution(self.memory, self._agents, self.sealer).run,
                 "restart grace": RestartGrace(self.memory, self._clock, self._answers).run,
                 "CA rotation": RootRotation(
                     self.memory, self.sealer, self._clock, random_bytes

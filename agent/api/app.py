@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from agent.api import cluster, not_implemented, usage
+from agent.api import cluster, not_implemented, plugins, usage
 from agent.api.archive import ArchiveHandlers
 from agent.api.attach_exec_logs import StreamHandlers
 from agent.api.build import BuildHandlers
@@ -59,6 +59,7 @@ def build(
     EventHandlers(engine.events, gateway, clock).add_routes(router)
     StreamHandlers(engine, clock).add_routes(router)
     not_implemented.add_routes(router)
+    plugins.add_routes(router, engine.managed_plugins)
     ArchiveHandlers(engine).add_routes(router)
     ContainerHandlers(engine, images.trust).add_routes(router)
     ImageHandlers(images, engine, clock).add_routes(router)

@@ -1,5 +1,6 @@
 """Sends the progress of a long operation as a stream of JSON objects."""
 
+from collections.abc import Mapping
 from typing import Any
 
 from agent.images.image import Progress
@@ -12,7 +13,8 @@ class ProgressStream:
     As under Docker, an error before that becomes an ordinary error response.
     """
 
-    def __init__(self, call: Call) -> None:
+    def __init__(self, call: Call, headers: Mapping[str, str] | None = None) -> None:
+        self._headers = headers
         self._call = call
         self._pending: list[Progress] = []
         self.stream: Stream | None = None
@@ -25,7 +27,7 @@ class ProgressStream:
     async def start_stream(self) -> Stream:
         """Start the stream if needed, send all pending steps, and return it."""
         if self.stream is None:
-            self.stream = await self._call.stream("application/json")
+            self.stream = await self._call.stream("application/json", self._headers)
         pending, self._pending = self._pending, []
         for step in pending:
             await self.stream.json(progress_of(step))

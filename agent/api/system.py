@@ -20,6 +20,8 @@ from agent.engine.container_inspect import format_time
 from agent.engine.engine import Engine
 from agent.images.registry.endpoints import LOOPBACK, RegistrySettings
 from agent.images.store import ImageStore
+from agent.plugins.kinds import LOG_DRIVER, VOLUME_DRIVER
+from agent.plugins.registry import PluginRegistry
 from agent.runtime.oci import cdi
 from shoal import __version__
 from shoal.common.clock import Clock
@@ -129,6 +131,8 @@ class SystemHandlers:
     async def info(self, call: Call) -> web.StreamResponse:
         cluster = await self._cluster.info()
         disk_warning = full_disk_warning(self._host.root)
+        problems = self._engine.plugins.problems.items()
+        plugin_warnings = [f"WARNING: plugin {name}: {text}" for name, text in problems]
         states = [container.state.status for container in self._engine.registry]
         memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
         filesystem = _DOCKER_FILESYSTEM_NAMES.get(self._host.filesystem, self._host.filesystem)
@@ -154,8 +158,10 @@ class SystemHandlers:
             "CgroupVersion": "2" if self._host.cgroup_v2 else "1",
             "OomKillDisable": not self._host.cgroup_v2,
             "InitBinary": Path(self._host.init).name,
+            "Plugins": _plugins(self._engine.plugins.registry),
             "Swarm": cluster.swarm,
-            "Warnings": [*filter(None, [disk_warning]), *cluster.warnings] or None,
+            "Warnings": [*filter(None, [disk_warning]), *cluster.warnings, *plugin_warnings]
+            or None,
             "NGoroutines": len(asyncio.all_tasks()),
             "NFd": len(os.listdir("/proc/self/fd")),
             "HttpProxy": mask_credentials(proxy_variable("http_proxy", os.environ)),
@@ -228,6 +234,15 @@ class SystemHandlers:
         ]
 
 
+def _plugins(registry: PluginRegistry) -> dict[str, Any]:
+    return {
+        "Volume": ["local", *registry.names(VOLUME_DRIVER)],
+        "Network": ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
+        "Authorization": None,
+        "Log": [*DRIVERS, *registry.names(LOG_DRIVER)],
+    }
+
+
 def _fields_for_version(
     version: Version, commits: Mapping[str, str], registries: Mapping[str, Any]
 ) -> dict[str, Any]:
@@ -285,12 +300,6 @@ _DOCKER_FILESYSTEM_NAMES = {
 
 _CONSTANT_FIELDS: dict[str, Any] = {
     "Driver": "overlay2",
-    "Plugins": {
-        "Volume": ["local"],
-        "Network": ["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
-        "Authorization": None,
-        "Log": list(DRIVERS),
-    },
     "MemoryLimit": True,
     "SwapLimit": True,
     "CpuCfsPeriod": True,

@@ -1,4 +1,4 @@
-"""Handles `/volumes`: the local volumes of this host."""
+"""Handles `/volumes`: the volumes of this host and of its plugins."""
 
 import asyncio
 import contextlib
@@ -15,6 +15,7 @@ from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.shared_filters import PruneFilters
 from shoal.model.container import EngineJSON
 from shoal.model.errors import Conflict, NotFound, Unimplemented
+from shoal.model.plugins import short_name
 
 
 class VolumeCreate(EngineJSON, frozen=True, kw_only=True):
@@ -45,20 +46,25 @@ class VolumeHandlers:
     async def list_all(self, call: Call) -> web.StreamResponse:
         filters = call.filters({"dangling", "driver", "label", "name"})
         dangling, users = filters.boolean("dangling"), self._engine.volume_users()
+        of_plugins, warnings = await self._engine.plugins.volumes.list_all()
         matching = [
-            volume.to_wire()
-            for volume in self._volumes
+            shown
+            for volume, shown in (*((v, v.to_wire()) for v in self._volumes), *of_plugins)
             if filters.pattern("name", volume.name)
-            and filters.exact("driver", "local")
+            and filters.exact("driver", str(shown["Driver"]), short_name(str(shown["Driver"])))
             and filters.labels(volume.labels)
             and dangling in (None, not users[volume.name])
         ]
-        return call.json({"Volumes": matching, "Warnings": None})
+        return call.json({"Volumes": matching, "Warnings": warnings or None})
 
     async def create(self, call: Call) -> web.StreamResponse:
         request = await call.body(VolumeCreate)
         if request.cluster_volume_spec is not None:
             raise Unimplemented("cluster volumes (CSI) are not supported")
+        plugins, options = self._engine.plugins.volumes, request.driver_opts
+        if made := await plugins.ensure(request.name, request.driver, request.labels, options):
+            self._engine.events.publish("volume", "create", made.name, {"driver": made.driver})
+            return call.json(await plugins.inspect(made), 201)
         volume = await asyncio.to_thread(
             self._volumes.ensure,
             request.name,
@@ -70,10 +76,16 @@ class VolumeHandlers:
         return call.json(volume.to_wire(), 201)
 
     async def inspect(self, call: Call) -> web.StreamResponse:
+        if volume := await self._engine.plugins.volumes.find(call.parts["name"]):
+            return call.json(await self._engine.plugins.volumes.inspect(volume))
         return call.json(self._volumes.get(call.parts["name"]).to_wire())
 
     async def remove(self, call: Call) -> web.StreamResponse:
-        name = call.parts["name"]
+        name, plugins = call.parts["name"], self._engine.plugins.volumes
+        if volume := await plugins.find(name):
+            await plugins.remove(volume, self._engine.users_of, force=call.flag("force"))
+            self._engine.events.publish("volume", "destroy", name, {"driver": volume.driver})
+            return call.empty()
         try:
             self._volumes.get(name)
         except NotFound:

@@ -96,7 +96,7 @@ class ClusterAgentFactory:
             worker,
             connect_to_manager,
             managers,
-            NodeDescriber(host, self._network, current).report,
+            NodeDescriber(host, self._network, current, self._engine.plugins).report,
             self.rng,
             on_assignments,
         )
@@ -104,4 +104,5 @@ class ClusterAgentFactory:
         agent.volumes = lambda: self._engine.volumes.report
         agent.routes = lambda: self._network.routes
         self._network.report_changed = agent.description_changed
+        self._engine.plugins.changed = agent.description_changed
         return agent

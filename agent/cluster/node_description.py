@@ -8,6 +8,7 @@ import os
 import platform
 from typing import Protocol
 
+from agent.plugins.host import HostPlugins
 from shoal.common.config import HostConfig, label_map
 from shoal.common.engine_http import versions
 from shoal.common.identity import CurrentIdentity
@@ -50,8 +51,13 @@ class NodeDescriber:
     """Describes this host and the state of its network."""
 
     def __init__(
-        self, config: HostConfig, network: NetworkState, current: CurrentIdentity
+        self,
+        config: HostConfig,
+        network: NetworkState,
+        current: CurrentIdentity,
+        plugins: HostPlugins,
     ) -> None:
+        self._plugins = plugins
         self._config = config
         self._network = network
         self._current = current
@@ -73,7 +79,7 @@ class NodeDescriber:
                 engine=EngineDescription(
                     engine_version=versions.ENGINE,
                     labels={**label_map(self._config.labels), CAPABLE_LABEL: "true"},
-                    plugins=_PLUGINS,
+                    plugins=(*_PLUGINS, *self._plugins.entries()),
                 ),
             ),
             addr=self._config.address,

@@ -5,27 +5,26 @@ This reads the host and the image, so that the conversion to the OCI configurati
 """
 
 import asyncio
-import os
 import platform
 import posixpath
-import subprocess
 from collections.abc import Iterator, Mapping, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from agent import volume_content
 from agent.engine import hosts_and_resolv_conf, shared_namespaces
 from agent.engine.container import Container
 from agent.engine.interfaces import Images
 from agent.engine.limits import Machine
 from agent.engine.log_settings import is_kept
 from agent.engine.mounts import propagation, requests
-from agent.engine.mounts.images_and_subpaths import PreparedMounts
+from agent.engine.mounts.plugin_volumes import PluginVolumeMounts
 from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.networks.links import Links
-from agent.engine.records import MountPoint, Record
+from agent.engine.records import Record
 from agent.engine.shared_namespaces import SharedNamespaces
 from agent.network.desired_state import Endpoint
 from agent.runtime.oci import cdi, resources, rootfs
@@ -36,10 +35,10 @@ from agent.runtime.oci.request import ContainerRequest, ResolvedDevice, Resolved
 from agent.runtime.oci.seccomp import compile_profile, default_profile, parse_profile
 from agent.runtime.oci.security import security
 from agent.runtime.runtime import Bundle
-from agent.volumes import is_empty
+from shoal.common.dedicated_thread import run_in_dedicated_thread
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.container import BindOptions, HostConfig
-from shoal.model.errors import Conflict, NotFound
+from shoal.model.errors import NotFound
 from shoal.model.linux import CAPABILITIES
 
 ROOT = "fs"
@@ -86,20 +85,22 @@ class BundlePreparer:
         volumes: VolumeMounts,
         shared: SharedNamespaces,
         links: Links,
-        prepared_mounts: PreparedMounts,
+        plugin_mounts: PluginVolumeMounts,
     ) -> None:
         self.volumes = volumes
         self._host_features = host_features
         self._images = images
         self._shared_namespaces = shared
         self._links = links
-        self.prepared_mounts = prepared_mounts
+        self.prepared_mounts = plugin_mounts.prepared
+        self.plugin_mounts = plugin_mounts
 
     async def mount(self, container: Container) -> None:
         """Mount the container's root, volumes and images; fill new volumes from the image."""
         layers = await self._images.layers(container.record.image_id)
         root = await asyncio.to_thread(_mount_root, container, layers)
         await self.volumes.mount(container.record)
+        await self.plugin_mounts.mount(container, root)
         images = {each.image for each in container.record.mounts if each.image}
         layers_by_image = {each: await self._images.layers(each) for each in images}
         await asyncio.to_thread(self.prepared_mounts.mount, container, layers_by_image)
@@ -111,7 +112,11 @@ class BundlePreparer:
     async def unmount(self, container: Container) -> None:
         """Unmount all that `mount` has mounted. What the container has written stays."""
         await asyncio.to_thread(_unmount, container)
-        await asyncio.to_thread(self.prepared_mounts.unmount, container)
+        if container.record.plugin_mounts:  # the last unmount of a file system may wait for it
+            await run_in_dedicated_thread(partial(self.prepared_mounts.unmount, container))
+            await self.plugin_mounts.release(container)
+        else:
+            await asyncio.to_thread(self.prepared_mounts.unmount, container)
         await self.volumes.unmount(container.record)
 
     def netns(self, record: Record, endpoint: Endpoint | None) -> str:
@@ -165,6 +170,7 @@ class BundlePreparer:
             stdin_once=record.config.stdin_once,
             log_kept=is_kept(record.host_config),
             runtime=record.host_config.runtime,
+            may_hang=bool(record.plugin_mounts),
         )
 
     def _bundle(self, container: Container, endpoint: Endpoint | None, netns: str) -> Bundle:
@@ -247,10 +253,10 @@ class BundlePreparer:
         Owner and mode are copied too.
         """
         for mount in container.record.mounts:
-            if mount.destination in container.record.populate:
-                _copy_image_content(
-                    root, mount, Path(self.prepared_mounts.source(container, mount))
-                )
+            if mount.destination in container.record.populate and not mount.is_of_plugin:
+                target = Path(self.prepared_mounts.source(container, mount))
+                marker = Path(mount.source).with_name("filling")
+                volume_content.fill(mount.name, root, mount.destination, target, marker)
 
     def _may_run_32_bit(self, record: Record, root: Path) -> bool:
         """Whether the container may run 32-bit programs, which need a larger seccomp filter."""
@@ -347,29 +353,3 @@ def _default_seccomp(granted: tuple[str, ...], *, allow_32_bit: bool) -> Mapping
     return compile_profile(
         default_profile(), granted, platform.machine(), allow_32_bit=allow_32_bit
     )
-
-
-def _copy_image_content(root: Path, mount: MountPoint, target: Path) -> None:
-    marker = Path(mount.source).with_name("filling")  # still there if the agent died meanwhile
-    if not target.is_dir() or not (marker.exists() or is_empty(target)):
-        return
-    try:
-        flags = os.O_RDONLY | os.O_DIRECTORY
-        source = rootfs.open_inside(root, mount.destination, flags)
-    except OSError:
-        return  # the image has no directory there
-    marker.touch()
-    try:
-        done = subprocess.run(
-            ["cp", "-a", f"/proc/{os.getpid()}/fd/{source}/.", f"{target}/."],
-            capture_output=True,
-            check=False,
-        )
-    finally:
-        os.close(source)
-    if done.returncode != 0:
-        raise Conflict(
-            f"volume {mount.name} could not get the image's content:"
-            f" {done.stderr.decode(errors='replace').strip()}"
-        )
-    marker.unlink()

@@ -3,7 +3,6 @@
 import platform
 import posixpath
 from collections.abc import Mapping, Sequence
-from functools import partial
 
 import msgspec
 from msgspec.structs import replace
@@ -33,9 +32,7 @@ from agent.runtime.oci.bundle import MASKED_PATHS, READONLY_PATHS, restricted_pa
 from agent.runtime.oci.security import security
 from agent.tree_removal import remove_tree_if_possible
 from shoal.common.clock import Clock
-from shoal.common.dedicated_thread import run_in_dedicated_thread
 from shoal.common.random_values import new_hex_id
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.container import (
     ContainerConfig,
     ContainerCreate,
@@ -44,7 +41,7 @@ from shoal.model.container import (
     LogConfig,
     RestartPolicy,
 )
-from shoal.model.errors import NotFound
+from shoal.model.errors import InvalidArgument, NotFound
 
 _SHM_SIZE = 64 << 20
 
@@ -145,9 +142,7 @@ class ContainerCreator:
         tmpfs: Sequence[TmpfsMount],
     ) -> tuple[tuple[MountPoint, ...], tuple[str, ...]]:
         tmpfs_destinations = {mount.destination for mount in tmpfs}
-        make = partial(self._mount_points.make, container_id, config, host, tmpfs_destinations)
-        # In a thread of its own: a directory may be on a file server that does not answer.
-        return await uninterrupted(run_in_dedicated_thread(make))
+        return await self._mount_points.make(container_id, config, host, tmpfs_destinations)
 
     def _checked_host_config(
         self, config: ContainerConfig, requested: HostConfig
@@ -157,6 +152,7 @@ class ContainerCreator:
         host, warnings = without_unsupported(self._host_config(requested), machine)
         host = shared_namespaces.with_container_ids(host, self._registry.find)
         check(config, host, machine, init=bool(self._host_features.init))
+        self._mount_points.plugins.check_log_driver(host.log_config.type)
         return host, warnings
 
     async def _resolve(
@@ -213,6 +209,8 @@ def config_of(request: ContainerCreate) -> ContainerConfig:
 
 def config_of_image(image: Image) -> ContainerConfig:
     """Return an image's defaults as a container configuration."""
+    if image.is_plugin:
+        raise InvalidArgument(f"{image.short_id} is a plugin, not an image", field="Image")
     values = {k: v for k, v in msgspec.to_builtins(image.config).items() if v is not None}
     if values.get("Healthcheck"):
         check = values["Healthcheck"].items()

@@ -2,7 +2,9 @@
 
 import asyncio
 import contextlib
+import shutil
 from collections import Counter
+from pathlib import Path
 
 from agent.engine import monitor_files
 from agent.engine.bundle_preparation import ROOT
@@ -12,6 +14,7 @@ from agent.engine.log_settings import is_readable
 from agent.engine.mounts import images_and_subpaths
 from agent.engine.registry import Registry
 from agent.logs.archive import LogArchive
+from agent.plugins.host import HostPlugins
 from agent.runtime.oci import rootfs
 from agent.tree_removal import remove_tree_if_possible
 from agent.volumes import Volumes
@@ -22,9 +25,10 @@ class ContainerRemover:
     """Deletes containers that were stopped and cleaned up."""
 
     def __init__(
-        self, registry: Registry, images: Images, volumes: Volumes, logs: LogArchive
+        self, registry: Registry, images: Images, volumes: Volumes, logs: LogArchive, plugins: HostPlugins
     ) -> None:
         self._logs = logs
+        self._plugins = plugins
         self._registry = registry
         self._images = images
         self._volumes = volumes
@@ -46,6 +50,8 @@ class ContainerRemover:
         self._registry.drop(container)
         if volumes:
             await asyncio.to_thread(self._remove_volumes, container)
+            for mount in container.record.plugin_mounts:
+                await self._plugins.mounts.remove_anonymous(mount.name, self.users_of)
 
     def users_of(self, volume: str) -> list[str]:
         """Return the ids of the containers that mount a volume."""
@@ -78,3 +84,18 @@ def _delete(container: Container) -> None:
     monitor_files.remove(container.directory)
     remove_tree_if_possible(container.directory)
     remove_tree_if_possible(container.bundle)
+
+
+def delete_leftovers(directory: Path) -> None:
+    """Delete the directory of a container that was not completely created or removed."""
+    with contextlib.suppress(OSError):
+        rootfs.unmount(directory / ROOT)
+        images_and_subpaths.unmount(directory)
+    remove_tree_if_possible(directory)
+
+
+def delete_orphan_bundles(bundles: Path, registry: Registry) -> None:
+    known = {container.bundle for container in registry}
+    rootfs.unmount_others(bundles, [each.name for each in known])
+    for bundle in set(bundles.glob("*")) - known:
+        shutil.rmtree(bundle, ignore_errors=True)

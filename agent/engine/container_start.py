@@ -12,6 +12,7 @@ import structlog
 from agent.engine.bundle_preparation import BundlePreparer
 from agent.engine.container import Container
 from agent.engine.interfaces import Networking
+from agent.engine.log_forwarding import LogForwarding
 from agent.engine.network_endpoints import NetworkEndpoints
 from agent.engine.networks import published_ports
 from agent.network.desired_state import Attachment, Endpoint
@@ -37,7 +38,9 @@ class ContainerStarter:
         networking: Networking,
         preparer: BundlePreparer,
         network_endpoints: NetworkEndpoints,
+        log_forwarding: LogForwarding,
     ) -> None:
+        self._log_forwarding = log_forwarding
         self._runtime = runtime
         self._networking = networking
         self._preparer = preparer
@@ -52,7 +55,8 @@ class ContainerStarter:
             ClusterError: it could not start. The record has the exit code and the message.
         """
         try:
-            await self._mount_and_start(container)
+            async with self._log_forwarding.starting(container):
+                await self._mount_and_start(container)
         except asyncio.CancelledError:
             # The agent is stopping: its next start finds and removes what is left.
             raise
@@ -81,6 +85,9 @@ class ContainerStarter:
 
     async def _mount_and_start(self, container: Container) -> None:
         record = container.record
+        if record.plugin_mounts:  # any step may hang, so it takes no slot
+            await self._start(container)
+            return
         if record.populate or self._preparer.volumes.needs_mounting(record):
             await self._preparer.mount(container)  # may take long, so before taking a slot
         async with self._slots:
@@ -141,6 +148,8 @@ class ContainerStarter:
         """
         bundle = self._preparer.adoption_bundle(container)
         found = await self._runtime.adopt(bundle)
+        if found is None or not found.running:
+            self._log_forwarding.send_rest(container)
         if found is None:
             # The earlier agent cleaned up and died before it could record how it ended.
             return False, self._runtime.last_exit(bundle) if container.state.running else None

@@ -6,10 +6,8 @@ containers.
 """
 
 import asyncio
-import contextlib
 import functools
 import random
-import shutil
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
@@ -24,6 +22,7 @@ from agent.engine import (
     container_inspect,
     container_list,
     container_prune,
+    container_remove,
     container_update,
     hosts_and_resolv_conf,
     monitor_files,
@@ -48,9 +47,11 @@ from agent.engine.lifecycle import Lifecycle
 from agent.engine.limits import check_limits, without_unsupported
 from agent.engine.local_networks import HostNetworks
 from agent.engine.log_forwarding import LogForwarding
+from agent.engine.managed_plugins import ManagedPluginLoader
 from agent.engine.mounts import images_and_subpaths
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
 from agent.engine.mounts.mount_points import MountPoints
+from agent.engine.mounts.plugin_volumes import PluginVolumeMounts
 from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.network_endpoints import NetworkEndpoints
 from agent.engine.networks.links import Links
@@ -64,11 +65,11 @@ from agent.images.platforms import fits, parse_platform
 from agent.logs.archive import LogArchive
 from agent.logs.reader import LogReader
 from agent.network import desired_state
+from agent.plugins.host import HostPlugins
 from agent.runtime.oci import rootfs
 from agent.runtime.runtime import Attachment, Runtime, Stats
 from agent.runtime.task_controller import RuntimeFailure
 from agent.state_files import StateFiles
-from agent.tree_removal import remove_tree_if_possible
 from agent.tree_sizes import TreeSizes
 from agent.volumes import Volumes
 from shoal.common.clock import Clock
@@ -122,6 +123,8 @@ class Engine:
         self._stack = AsyncExitStack()
         self.runtime = runtime
         self.volumes = volumes
+        state = settings.directory.parent
+        self.plugins = HostPlugins(state, settings.bundles.parent, volumes, files, clock)
         self.sizes = TreeSizes()
         self.events = EventBus(clock)
         self.registry = Registry(random.Random())  # noqa: S311 - names, not secrets
@@ -136,15 +139,17 @@ class Engine:
             VolumeMounts(volumes),
             SharedNamespaces(self.find),
             links,
-            PreparedMounts(settings.directory.with_name("parts")),
+            PluginVolumeMounts(self.plugins, PreparedMounts(state / "parts")),
         )
         self.restarts = RestartCounts(clock)
         self.log_archive = LogArchive(settings.directory.with_name("task-logs"), clock)
-        self._remover = ContainerRemover(self.registry, images, volumes, self.log_archive)
-        starter = ContainerStarter(runtime, networking, self._preparer, self.network_endpoints)
+        self._remover = ContainerRemover(self.registry, images, volumes, self.log_archive, self.plugins)
         self.watches = Inotify()
         self.logs = LogReader(self.watches)
-        self._log_forwarding = LogForwarding(self.logs)
+        self._log_forwarding = LogForwarding(self.logs, self.plugins)
+        starter = ContainerStarter(
+            runtime, networking, self._preparer, self.network_endpoints, self._log_forwarding
+        )
         background_tasks = BackgroundTasks(
             runtime, self._preparer, self.events, clock, self.watches, self._log_forwarding
         )
@@ -155,7 +160,7 @@ class Engine:
             self._directories,
             self.registry,
             images,
-            MountPoints(self.registry, volumes, images, settings.directory.parent),
+            MountPoints(self.registry, volumes, images, state, self.plugins),
             settings.host_features,
             self.network_endpoints,
             clock,
@@ -163,10 +168,17 @@ class Engine:
         self.container_files = ContainerFiles(self._preparer, images)
         self.execs = Execs(runtime, self._preparer, self.events)
 
+    @functools.cached_property
+    def managed_plugins(self) -> ManagedPluginLoader:
+        return ManagedPluginLoader(
+            self.plugins, self.runtime, self.logs, self.watches, self.events
+        )
+
     async def __aenter__(self) -> Self:
         await self._stack.__aenter__()
         await asyncio.to_thread(self._settings.directory.mkdir, parents=True, exist_ok=True)
         self._stack.enter_context(self.logs)
+        await self.plugins.open(self._stack)
         await self._stack.enter_async_context(self._log_forwarding)
         await self._stack.enter_async_context(self.lifecycle)
         await self._stack.enter_async_context(self.execs)
@@ -197,10 +209,12 @@ class Engine:
         for container_directory, record in found:
             if record is None or record.state.status == "removing":
                 log.warning("removing incomplete container", directory=container_directory.name)
-                await asyncio.to_thread(_delete_leftovers, container_directory)
+                await asyncio.to_thread(container_remove.delete_leftovers, container_directory)
                 continue
             self._restore(self._directories.container(record))
-        await asyncio.to_thread(self._delete_orphan_bundles)
+        await asyncio.to_thread(
+            container_remove.delete_orphan_bundles, self._settings.bundles, self.registry
+        )
         known = {container.id for container in self.registry}
         await asyncio.to_thread(self._preparer.prepared_mounts.unmount_orphans, known)
         await asyncio.to_thread(monitor_files.restore, directory, known)
@@ -221,12 +235,7 @@ class Engine:
         async with asyncio.TaskGroup() as group:
             for container in self.registry:
                 group.create_task(adopt_one(container), name=f"adopt {container.id}")
-
-    def _delete_orphan_bundles(self) -> None:
-        known = {container.bundle for container in self.registry}
-        rootfs.unmount_others(self._settings.bundles, [each.name for each in known])
-        for bundle in set(self._settings.bundles.glob("*")) - known:
-            shutil.rmtree(bundle, ignore_errors=True)
+        self.plugins.mounts.adopt(known)
 
     def _restore(self, container: Container) -> None:
         self.registry.add(container)
@@ -257,7 +266,8 @@ class Engine:
         self.lifecycle.publish(container, "create")
         record = container.record
         if not owner and any(
-            m.destination in record.populate and not m.subpath for m in record.mounts
+            m.destination in record.populate and not (m.subpath or m.is_of_plugin)
+            for m in record.mounts
         ):
             await self._fill_volumes(container)
         return container.id, warnings
@@ -485,10 +495,3 @@ class Engine:
 def _image_name(record: Record, image_id: Callable[[str], str]) -> str:
     name = record.config.image
     return name if image_id(name) == record.image_id else record.image_id
-
-
-def _delete_leftovers(directory: Path) -> None:
-    with contextlib.suppress(OSError):
-        rootfs.unmount(directory / ROOT)
-        images_and_subpaths.unmount(directory)
-    remove_tree_if_possible(directory)

@@ -1,10 +1,12 @@
-"""Send output of containers to log servers, for log drivers such as syslog and gelf."""
+"""Send output of containers to log servers (syslog, gelf and so on) and to log plugins."""
 
 import asyncio
 import random
 import socket
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from functools import cached_property
+from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
 import structlog
@@ -15,8 +17,14 @@ from agent.forwarding.connection import Connection
 from agent.forwarding.formats import ForwardingSource, format_for
 from agent.forwarding.forwarder import Forwarder
 from agent.logs.reader import LogReader
+from agent.plugins.host import HostPlugins
 from shoal.common.background import TaskOwner
 from shoal.model.log_forwarding import FORWARDING_DRIVERS
+from shoal.model.log_options import is_log_plugin
+from shoal.model.plugins import short_name
+
+if TYPE_CHECKING:
+    from agent.engine.plugin_logging import PluginLogging
 
 log = structlog.get_logger(__name__)
 
@@ -27,32 +35,67 @@ class LogForwarding(TaskOwner):
     A forwarder outlives its container until the server has received all lines.
     """
 
-    def __init__(self, logs: LogReader) -> None:
+    def __init__(self, logs: LogReader, plugins: HostPlugins) -> None:
         super().__init__()
         self._logs = logs
+        self._plugins = plugins
         self._rng = random.Random()  # noqa: S311 - delays, not secrets
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
+
+    @cached_property
+    def _plugin_logging(self) -> "PluginLogging":
+        from agent.engine.plugin_logging import PluginLogging
+
+        return PluginLogging(self._plugins.registry, self._logs)
+
+    @asynccontextmanager
+    async def starting(self, container: Container) -> AsyncIterator[None]:
+        """Open the stream to a log plugin before a start, and end it if the start fails."""
+        lock = self._locks.get(container.id)
+        try:
+            if is_log_plugin(_driver(container)) and not (lock and lock.locked()):
+                await self._plugin_logging.start(container)
+            yield
+        except Exception:
+            self.send_rest(container)
+            raise
+
+    def send_rest(self, container: Container) -> None:
+        """Give a log plugin what it lacks of a container that does not run."""
+        if is_log_plugin(_driver(container)):
+            self._start_forwarder(container).set()
 
     @contextmanager
     def forwarding(self, container: Container) -> Iterator[None]:
         """Forward the container's log while the block lasts, and after it until all is sent."""
-        if container.record.host_config.log_config.type not in FORWARDING_DRIVERS:
+        driver = _driver(container)
+        if driver not in FORWARDING_DRIVERS and not is_log_plugin(driver):
             yield
             return
-        ended = asyncio.Event()
-        lock = self._locks.setdefault(container.id, asyncio.Lock())
-        self._start_task(self._forward(container, ended, lock), f"send log {container.id}")
+        ended = self._start_forwarder(container)
+        self._plugins.logging[short_name(driver)] += 1
         try:
             yield
         finally:
+            self._plugins.logging[short_name(driver)] -= 1
             ended.set()
+
+    def _start_forwarder(self, container: Container) -> asyncio.Event:
+        """Return the event that tells the forwarder of the container's end."""
+        ended = asyncio.Event()
+        lock = self._locks.setdefault(container.id, asyncio.Lock())
+        self._start_task(self._forward(container, ended, lock), f"send log {container.id}")
+        return ended
 
     async def _forward(
         self, container: Container, ended: asyncio.Event, lock: asyncio.Lock
     ) -> None:
         try:
             async with lock:  # output of an earlier run is sent first
-                await self._forwarder(container).run(ended)
+                if is_log_plugin(_driver(container)):
+                    await self._plugin_logging.forwarder(container).run(ended)
+                else:
+                    await self._forwarder(container).run(ended)
         except Exception:
             log.exception("log forwarding failed", container=container.id)
 
@@ -76,3 +119,7 @@ class LogForwarding(TaskOwner):
             self._logs,
             self._rng,
         )
+
+
+def _driver(container: Container) -> str:
+    return container.record.host_config.log_config.type

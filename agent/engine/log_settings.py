@@ -4,7 +4,7 @@ from agent.engine.records import Record
 from agent.logs.rotation import Rotation
 from shoal.model.container import HostConfig
 from shoal.model.log_forwarding import FORWARDING_DRIVERS
-from shoal.model.log_options import LogSource
+from shoal.model.log_options import LogSource, is_log_plugin
 from shoal.model.numbers import parse_bool
 from shoal.model.units import parse_size
 
@@ -37,7 +37,7 @@ def rotation(host: HostConfig) -> Rotation | None:
     driver, because agents of earlier versions cannot read compressed ones.
     """
     driver, options = host.log_config.type, host.log_config.config
-    prefix = "cache-" if driver in FORWARDING_DRIVERS else ""
+    prefix = "cache-" if driver in FORWARDING_DRIVERS or is_log_plugin(driver) else ""
     size, files = _ROTATED_DEFAULTS if prefix or driver == "local" else _UNROTATED_DEFAULTS
     size = options.get(f"{prefix}max-size", size)
     if not size or not is_kept(host):

@@ -26,6 +26,7 @@ from shoal.model.container import (
     HostConfig,
     NetworkingConfig,
 )
+from shoal.model.plugins import is_volume_plugin
 
 Status = Literal["created", "running", "paused", "restarting", "removing", "exited", "dead"]
 
@@ -53,6 +54,11 @@ class MountPoint(EngineJSON, frozen=True, kw_only=True):
     propagation: str = field(default_factory=str)
     image: str = ""
     subpath: str = ""
+
+    @property
+    def is_of_plugin(self) -> bool:
+        """Whether it is a plugin's volume: only child processes may touch its source."""
+        return is_volume_plugin(self.driver)
 
 
 class JoinedNetwork(msgspec.Struct, frozen=True, kw_only=True):
@@ -152,6 +158,10 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     endpoint: Endpoint | None = None
     owner: str = ""
     files_of: str = ""
+
+    @property
+    def plugin_mounts(self) -> tuple[MountPoint, ...]:
+        return tuple(each for each in self.mounts if each.is_of_plugin)
 
     @property
     def joins(self) -> bool:

@@ -61,10 +61,6 @@ def _check_config(config: ContainerConfig) -> None:
         )
 
 
-def _makes_volumes(config: ContainerConfig, host: HostConfig) -> bool:
-    return bool(config.volumes) or any(not bind.startswith("/") for bind in host.binds or ())
-
-
 def _check_host_config(config: ContainerConfig, host: HostConfig) -> None:
     if "" in host.annotations:
         raise InvalidArgument(
@@ -77,11 +73,6 @@ def _check_host_config(config: ContainerConfig, host: HostConfig) -> None:
         )
     if host.auto_remove and host.restart_policy.name != "no":
         raise InvalidArgument("can't create 'AutoRemove' container with restart policy")
-    if host.volume_driver not in ("", "local") and _makes_volumes(config, host):
-        raise InvalidArgument(  # not a 404, which clients take for a missing image
-            f'plugin "{host.volume_driver}" not found: volumes are local',
-            field="HostConfig.VolumeDriver",
-        )
     if not host.cgroup_parent.isprintable():
         raise InvalidArgument(
             f"invalid cgroup parent: {host.cgroup_parent!r}", field="HostConfig.CgroupParent"

@@ -54,6 +54,46 @@ class Position(msgspec.Struct, kw_only=True):
         return is_sent
 
 
+class SavedPosition:
+    """The position in the log of the container with this directory. Close it after use.
+
+    Attributes:
+        query: reads the log from about there; `was_sent` skips the rest.
+    """
+
+    def __init__(self, directory: Path, is_removed: Callable[[], bool]) -> None:
+        self._file = directory / POSITION_FILE
+        self._is_removed = is_removed
+        self._saving: asyncio.TimerHandle | None = None
+        try:
+            self._position = msgspec.json.decode(self._file.read_bytes(), type=Position)
+        except (FileNotFoundError, msgspec.DecodeError):
+            self._position = Position()
+        before = msgspec.structs.replace(self._position)
+        self.was_sent = before.is_sent
+        self.query = LogQuery(follow=True, since=instant(before.time) if before.time else None)
+
+    def advance(self, line: LogLine) -> None:
+        self._position.advance(line)
+        if self._saving is None:
+            self._saving = asyncio.get_running_loop().call_later(SAVE_SECONDS, self._save)
+
+    def close(self) -> None:
+        if self._saving is not None:
+            self._saving.cancel()
+            self._save()
+
+    def _save(self) -> None:
+        self._saving = None
+        if self._is_removed():
+            return
+        temporary = self._file.with_suffix(".new")
+        # If the disk is full, the next agent only sends some lines twice.
+        with contextlib.suppress(OSError):
+            temporary.write_bytes(msgspec.json.encode(self._position))
+            temporary.replace(self._file)
+
+
 class Forwarder:
     """Sends the log lines of one container.
 
@@ -77,27 +117,22 @@ class Forwarder:
         self._is_removed = is_removed
         self._logs = logs
         self._rng = rng
-        self._saved_at = 0.0
 
     async def run(self, ended: asyncio.Event) -> None:
         """Send all unsent lines, and new ones until `ended` is set and the log is read."""
-        position = self._load()
-        before = msgspec.structs.replace(position)
-        since = instant(before.time) if before.time else None
-        query = LogQuery(follow=True, since=since)
+        position = SavedPosition(self._directory, self._is_removed)
         try:
-            reading = self._logs.lines(self._directory, query, ended)
+            reading = self._logs.lines(self._directory, position.query, ended)
             async with contextlib.aclosing(reading) as lines:
                 async for line in lines:
-                    if before.is_sent(line):
+                    if position.was_sent(line):
                         continue
                     if line.data != b"\n" and not await self._send_line(line):
                         return
                     position.advance(line)
-                    self._save(position)
         finally:
             self._connection.close()
-            self._save(position, force=True)
+            position.close()
 
     async def _send_line(self, line: LogLine) -> bool:
         """Retry until the line has arrived; return False if the container is removed before."""
@@ -136,22 +171,3 @@ class Forwarder:
                 await asyncio.sleep(next(delays))
             else:
                 return True
-
-    def _load(self) -> Position:
-        try:
-            return msgspec.json.decode(
-                (self._directory / POSITION_FILE).read_bytes(), type=Position
-            )
-        except (FileNotFoundError, msgspec.DecodeError):
-            return Position()
-
-    def _save(self, position: Position, *, force: bool = False) -> None:
-        now = asyncio.get_running_loop().time()
-        if self._is_removed() or not (force or now - self._saved_at >= SAVE_SECONDS):
-            return
-        self._saved_at = now
-        temporary = self._directory / f"{POSITION_FILE}.new"
-        # If the disk is full, the next agent only sends some lines twice.
-        with contextlib.suppress(OSError):
-            temporary.write_bytes(msgspec.json.encode(position))
-            temporary.replace(self._directory / POSITION_FILE)

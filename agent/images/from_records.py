@@ -32,6 +32,7 @@ def make_image(record: ImageRecord, document: ImageDocument, sizes: Sequence[int
         layer_sizes=tuple(sizes),
         history=document.history or (),
         size=sum(sizes),
+        is_plugin=document.interface is not None,
     )
 
 

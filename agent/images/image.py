@@ -61,7 +61,7 @@ class RootFS(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ImageDocument(msgspec.Struct, frozen=True, kw_only=True):
-    """The configuration blob. Its digest is the image's id."""
+    """The configuration blob. Its digest is the image's id. Only plugins have `interface`."""
 
     architecture: str = ""
     os: str = ""
@@ -73,6 +73,7 @@ class ImageDocument(msgspec.Struct, frozen=True, kw_only=True):
     config: ImageConfig | None = None
     rootfs: RootFS = RootFS()
     history: tuple[HistoryEntry, ...] | None = None
+    interface: Any = None
 
     @property
     def platform(self) -> Platform:
@@ -106,6 +107,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         parent: id of the image that it was made from, if it was made here.
         stages: ids of the images of other build stages that it was made with.
         is_cache: it was made for a build, and never had a name.
+        is_plugin: it is the content of a managed plugin.
     """
 
     id: str
@@ -130,6 +132,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     parent: str = ""
     stages: tuple[str, ...] = ()
     is_cache: bool = False
+    is_plugin: bool = False
 
     @property
     def short_id(self) -> str:

@@ -120,7 +120,7 @@ class LayerStore:
                     unpacked = await self._run_unpacker(blob, content.fileno(), target)
             if unpacked.blob != blob and not is_zstd:
                 raise InvalidArgument(f"layer {blob} is damaged: its digest is {unpacked.blob}")
-            if unpacked.diff_id != diff_id:
+            if diff_id not in (unpacked.diff_id, blob):  # Docker gives plugins the blob's
                 raise InvalidArgument(
                     f"layer {blob} has diff id {unpacked.diff_id}, "
                     f"but the image's configuration says {diff_id}"

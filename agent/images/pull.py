@@ -6,8 +6,8 @@ image does not count towards pull limits. `ImageStore.pull` adds the result to t
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
-from contextlib import asynccontextmanager, nullcontext
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
@@ -72,6 +72,16 @@ class Puller:
         self._trust = trust
         self._downloads = downloads
         self._blobs = blobs
+        self._granted_plugins: list[str] = []
+
+    @contextmanager
+    def granting(self, digest: str) -> Iterator[None]:
+        """Allow pulls of the plugin with this digest, whose privileges were granted."""
+        self._granted_plugins.append(digest)
+        try:
+            yield
+        finally:
+            self._granted_plugins.remove(digest)
 
     @asynccontextmanager
     async def open(
@@ -104,6 +114,7 @@ class Puller:
             )
             pull = Pull(reference, repository, self._downloads, self._blobs, on_progress, check)
             pull.is_made_here = peers.made_here
+            pull.accepts_plugin = reference.digest in self._granted_plugins
             try:
                 with self.under_way.pulling(reference.digest):
                     yield pull
@@ -155,6 +166,7 @@ class Pull:
         self._blobs = blobs
         self._on_progress = on_progress
         self.is_made_here = False
+        self.accepts_plugin = False
 
     async def resolve(self, wanted: Platform) -> PullTarget:
         """Find the manifest for a platform, and check that the trust policy accepts it.
@@ -164,6 +176,10 @@ class Pull:
         """
         await self._check.begin()
         target = await self._find_manifest(wanted)
+        is_plugin = target.manifest.config.media_type == documents.PLUGIN_CONFIG
+        if is_plugin and not self.accepts_plugin:
+            name = self._reference.familiar
+            raise InvalidArgument(f"{name} is a plugin: use `docker plugin install`")
         image_id = target.manifest.config.digest
         evidence = await self._check.check(image_id, tuple(target.contents))
         return msgspec.structs.replace(target, evidence=evidence)

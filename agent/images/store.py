@@ -121,9 +121,10 @@ class ImageStore:
         """Return the image with this name, id or beginning of an id. Raises `NotFound`."""
         return self._images[self._catalog.find(text)[0].id]
 
-    def list(self) -> tuple[Image, ...]:
-        """Return all images, newest first."""
+    def list(self, *, plugins: bool = False) -> tuple[Image, ...]:
+        """Return all images, or else all contents of plugins, newest first."""
         images = [self._images[record.id] for record in self._catalog.visible()]
+        images = [image for image in images if image.is_plugin == plugins]
         return tuple(sorted(images, key=lambda image: image.created or "", reverse=True))
 
     def tags(self, repository: str) -> builtins.list[Reference]:

@@ -56,6 +56,8 @@ class _Row(msgspec.Struct, frozen=True):
     step: Step
 
 
+_RETRY = "will be tried again: "
+
 _FORWARD = (
     _Row(TaskState.NEW, Step.PREPARE),
     _Row(TaskState.READY, Step.START),
@@ -132,6 +134,13 @@ def with_progress(status: TaskStatus, progress: str, now: datetime) -> TaskStatu
     return replace(status, timestamp=now, message=f"{status.state.api_name}: {progress}")
 
 
+def with_delay(status: TaskStatus, reason: str, now: datetime) -> TaskStatus:
+    """Return the status with what a task waits for; the error of an earlier try says more."""
+    if status.state >= TaskState.RUNNING or status.message.startswith(_RETRY):
+        return status
+    return replace(status, timestamp=now, err=reason)
+
+
 def finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> TaskStatus:
     """Return the status after a step."""
     effect = _EFFECTS[step]
@@ -149,7 +158,7 @@ def finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> T
 
 
 def _with_retry(status: TaskStatus, outcome: Outcome, now: datetime) -> TaskStatus:
-    message = f"will be tried again: {outcome.error}"
+    message = f"{_RETRY}{outcome.error}"
     if status.message == message or is_terminal(status.state):
         return status  # the same error again: nothing new to report
     # Set the error too, because `docker service ps` shows only that.

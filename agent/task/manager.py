@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 
 import structlog
 
+from agent.delays import reporting_delays
 from agent.runtime.task_controller import Controller, RuntimeFailure
 from agent.task import machine
 from agent.task.machine import Outcome, Step
@@ -151,10 +152,14 @@ class TaskManager:
                     machine.with_progress(self._status, progress, self._clock.now())
                 )
 
+    def _report_delay(self, reason: str) -> None:
+        self._set_status(machine.with_delay(self._status, reason, self._clock.now()))
+
     async def _run_step(self, step: Step) -> Outcome:
         error, retryable, restarted = "", False, False
         try:
-            restarted = await self._call_controller(step)
+            with reporting_delays(self._report_delay):
+                restarted = await self._call_controller(step)
         except RuntimeFailure as failure:
             error, retryable = str(failure), failure.retryable
         except ClusterError as failure:

@@ -9,6 +9,7 @@ from shoal.model.apps import short_name
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.local_volumes import local_volumes
 from shoal.model.objects import Node
+from shoal.model.plugins import VOLUME, reported
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volume_locations import NodeVolumes
 
@@ -57,5 +58,7 @@ def _hosts_without(view: View, spec: ServiceSpec, volume: str) -> list[Node]:
 
 
 def _surely_lacks(view: View, node: Node, volume: str) -> bool:
+    if reported(node, VOLUME).keys() - {"local"}:  # a plugin may have it from another host
+        return False
     known = view.keyed(NodeVolumes, node.id)
     return known is not None and "{{" not in volume and known.report.lacks(volume)

@@ -10,6 +10,7 @@ from manager.compose.document import Document, is_external, note_settings_of_ext
 from manager.compose.element import Element
 from manager.compose.secrets_and_configs import config_of_bind
 from shoal.model.container import BindOptions, DriverConfig, Mount, TmpfsOptions, VolumeOptions
+from shoal.model.plugins import is_volume_plugin
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.task import ConfigReference
 
@@ -147,10 +148,8 @@ def volume_options(document: Document, key: str) -> VolumeOptions:
         note_settings_of_external(declared, "driver", "driver_opts", "labels")
         return VolumeOptions()
     driver, options = declared["driver"], declared["driver_opts"]
-    if driver.text() not in ("", "local"):
-        driver.refuse("there are no volume plugins: use local, with NFS or CIFS in driver_opts")
     config = DriverConfig(name=driver.text(), options=options.text_map())
-    if config.options.get("device", "").startswith("."):
+    if not is_volume_plugin(config.name) and config.options.get("device", "").startswith("."):
         options["device"].refuse(
             "hosts do not have the project's folder: give an absolute path"
         )

@@ -7,6 +7,7 @@ a node is ready or down.
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 
 import msgspec
 
@@ -15,6 +16,7 @@ from manager.control.store_writer import StoreWriter
 from manager.store.memory import Memory
 from manager.view import View
 from shoal.common.clock import Clock
+from shoal.model import plugins
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.objects import Node, Task, TaskStatus
 from shoal.model.spec.node import NodeSpec
@@ -24,6 +26,7 @@ from shoal.model.validate.spec_errors import failed_precondition, out_of_sequenc
 
 _MANAGER = NodeRole.MANAGER.value
 _DEMOTION_SECONDS = 15.0
+_REPORT_SECONDS = 3.0
 
 
 class Nodes:
@@ -37,6 +40,17 @@ class Nodes:
     async def update(self, name_or_id: str, spec: NodeSpec, version: int) -> None:
         """Replace the spec: labels, availability, role."""
         check_node(spec)
+        if named := set(plugins.labelled(spec.labels)):  # the node's report may be on its way
+            await self._wait_while(
+                name_or_id,
+                lambda node: bool(
+                    named.difference(
+                        plugins.labelled(node.spec.labels),
+                        plugins.reported(node, plugins.REVISION),
+                    )
+                ),
+                _REPORT_SECONDS,
+            )
 
         def decide() -> tuple[Group, None]:
             node = find_node(self._memory, name_or_id)
@@ -46,6 +60,7 @@ class Nodes:
                 raise out_of_sequence()
             if node.spec.role == _MANAGER and spec.role != _MANAGER:
                 check_demotion(self._memory, node)
+            _check_plugin_label(node, spec)
             changed = msgspec.structs.replace(node, spec=spec, updated_at=self._clock.now())
             return Group((Update(changed),), f"node {node.hostname} updated"), None
 
@@ -70,17 +85,18 @@ class Nodes:
             return Group((*orphans, Delete(node)), f"node {node.hostname} removed"), None
 
         if force or find_node(self._memory, name_or_id).state is NodeState.DOWN:
-            await self._wait_for_demotion(name_or_id)
+            await self._wait_while(name_or_id, _is_being_demoted, _DEMOTION_SECONDS)
         await self._writer.write(decide)
 
-    async def _wait_for_demotion(self, name_or_id: str) -> None:
-        """Wait until the node is not a Raft member any more, at most 15 s."""
+    async def _wait_while(
+        self, name_or_id: str, holds: Callable[[Node], bool], seconds: float
+    ) -> None:
         with (
             self._memory.woken_by(Node) as woken,
-            contextlib.suppress(TimeoutError),  # the removal is refused then, with the reason
+            contextlib.suppress(TimeoutError),  # the request is refused then, with the reason
         ):
-            async with asyncio.timeout(_DEMOTION_SECONDS):
-                while _is_being_demoted(find_node(self._memory, name_or_id)):
+            async with asyncio.timeout(seconds):
+                while holds(find_node(self._memory, name_or_id)):
                     woken.clear()
                     await woken.wait()
 
@@ -106,6 +122,24 @@ def check_demotion(view: View, node: Node) -> None:
             "can't remove member from the raft: this would result in a loss of quorum"
             f" ({reachable} of the {len(others)} other managers are reachable)"
         )
+
+
+def _check_plugin_label(node: Node, spec: NodeSpec) -> None:
+    """Refuse to name plugins for all hosts that no admin has enabled on this manager."""
+    enabled = plugins.reported(node, plugins.REVISION)
+    for name in plugins.labelled(spec.labels):
+        if name in plugins.labelled(node.spec.labels):
+            continue
+        if spec.role != _MANAGER:
+            raise failed_precondition(
+                f"{plugins.LABEL}: {node.hostname} is a worker: install the plugin on a manager,"
+                " and give the label to that node"
+            )
+        if name not in enabled:
+            raise failed_precondition(
+                f"{plugins.LABEL}: {node.hostname} has no enabled plugin {name}: run `docker"
+                f" plugin install` there first; it has {', '.join(enabled) or 'none'}"
+            )
 
 
 def _is_being_demoted(node: Node) -> bool:

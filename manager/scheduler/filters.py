@@ -14,10 +14,12 @@ from shoal.model.constraints import Constraint, first_unmet, parse_all
 from shoal.model.defaults import host_ports, protocol_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID
+from shoal.model.log_options import is_log_plugin
 from shoal.model.objects import Node, NodeDescription
+from shoal.model.plugins import LOG, PROBLEM, VOLUME, is_volume_plugin, reported, short_name
 from shoal.model.resources import missing_resource, reservations_of
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.spec.task import Placement, Platform, Resources
+from shoal.model.spec.task import Placement, Platform, Resources, TaskSpec
 from shoal.model.states import Availability, NodeState
 
 _NO_DESCRIPTION = NodeDescription()
@@ -38,6 +40,7 @@ class Demand(msgspec.Struct, frozen=True, kw_only=True):
     platforms: tuple[Platform, ...] = ()
     host_ports: frozenset[tuple[str, int]] = frozenset()
     max_replicas: int = 0
+    plugins: tuple[str, ...] = ()
     tasks_per_node: Mapping[NodeID, int] = msgspec.field(default_factory=dict)
     invalid_placement: str = ""
 
@@ -60,10 +63,20 @@ def demand_of(spec: ServiceSpec, tasks_per_node: Mapping[NodeID, int]) -> Demand
             for port in host_ports(spec)
             if port.published_port
         ),
+        plugins=_plugins_of(spec.task_template),
         max_replicas=placement.max_replicas,
         tasks_per_node=tasks_per_node,
         invalid_placement=invalid_placement,
     )
+
+
+def _plugins_of(task: TaskSpec) -> tuple[str, ...]:
+    mounts = task.container_spec.mounts if task.container_spec is not None else ()
+    drivers = [each.volume_options.driver_config for each in mounts if each.volume_options]
+    names = [each.name for each in drivers if each and is_volume_plugin(each.name)]
+    if task.log_driver is not None and is_log_plugin(task.log_driver.name):
+        names.append(task.log_driver.name)
+    return tuple(map(short_name, names))
 
 
 Filter = Callable[[Demand, Node, Load], str | None]
@@ -131,6 +144,16 @@ def _architecture(platform: Platform) -> str:
     return _ARCHITECTURES.get(name, name)
 
 
+def plugins(demand: Demand, node: Node, load: Load) -> str | None:
+    """The node has the task's plugins. Of what kind one is, it may only learn by using it."""
+    del load
+    for name in demand.plugins:
+        if name not in reported(node, VOLUME, LOG):
+            problem = reported(node, PROBLEM).get(name)
+            return f"missing plugin {name}" + (f": {problem}" if problem else "")
+    return None
+
+
 def host_port(demand: Demand, node: Node, load: Load) -> str | None:
     """The task's host-mode ports are free on the node."""
     for port in sorted(demand.host_ports):
@@ -153,6 +176,7 @@ NODE_FILTERS: tuple[Filter, ...] = (
     resources,
     constraints,
     platform,
+    plugins,
     host_port,
     max_replicas,
 )

@@ -10,6 +10,7 @@ from manager.scheduler.filters import (
     host_port,
     max_replicas,
     platform,
+    plugins,
     ready,
     resources,
     subnet,
@@ -30,6 +31,7 @@ def relevant_filters(demand: Demand) -> tuple[Filter, ...]:
         resources: bool(wanted.nano_cpus or wanted.memory_bytes or wanted.generic_resources),
         constraints: bool(demand.constraints or demand.invalid_placement),
         platform: bool(demand.platforms),
+        plugins: bool(demand.plugins),
         host_port: bool(demand.host_ports),
         max_replicas: bool(demand.max_replicas),
     }

@@ -17,6 +17,7 @@ from manager.scheduler.filters import demand_of
 from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import refusal, relevant_filters
 from manager.scheduler.spread import label_readers
+from manager.scheduler.volume_hosts import pinned_volumes
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_rebalanced
@@ -38,6 +39,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return NOTHING
     tasks = [task for task in view.tasks_of_service(service.id) if task.wanted]
     if not tasks or any(task.moves or not _runs(task) for task in tasks):
+        return NOTHING
+    if pinned_volumes(view, tasks[0]):  # of a plugin: the spec does not show its scope
         return NOTHING
     counts: dict[NodeID, int] = {}
     for task in tasks:

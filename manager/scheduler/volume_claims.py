@@ -7,6 +7,7 @@ Tasks of global services need no claim: they have their node.
 
 from collections.abc import Iterator
 from datetime import datetime
+from functools import cache
 
 from msgspec.structs import replace
 
@@ -15,8 +16,9 @@ from shoal.model import shoal_labels
 from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
 from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.ids import IdSource, NodeID, ServiceID
-from shoal.model.local_volumes import is_named_by_node, volumes_of_task
+from shoal.model.local_volumes import IsShared, is_named_by_node, volumes_of_task
 from shoal.model.objects import Node, Service, Task
+from shoal.model.plugins import SHARED, reported, short_name
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.volume_locations import NodeVolumes, VolumeClaim, VolumeReport, claim_name
@@ -64,10 +66,13 @@ def _is_gone(view: View, claim: VolumeClaim) -> bool:
 
 
 def _claims_of_tasks(view: View, service: Service, now: datetime) -> Iterator[VolumeClaim]:
+    is_shared = shared_plugins(view)
     for task in view.tasks_of_service(service.id):
-        for volume in volumes_of_task(task, service.spec):
+        for volume in volumes_of_task(task, service.spec, is_shared):
             node = view.node(task.node_id) if task.node_id is not None else None
-            if node is not None and task.slot and has_started(task):
+            if node is None or volume in report_of(view, node.id).other:
+                continue
+            if task.slot and has_started(task):
                 yield VolumeClaim(
                     id=VolumeClaim.id_for(claim_name(service.spec.name, task.slot, volume)),
                     updated_at=now,
@@ -78,6 +83,13 @@ def _claims_of_tasks(view: View, service: Service, now: datetime) -> Iterator[Vo
                     hostname=node.hostname or node.id,
                     task_created_at=task.created_at,
                 )
+
+
+def shared_plugins(view: View) -> IsShared:
+    """Return the test for the scope `global`. Until a host knows it, a scope is `local`."""
+    return cache(
+        lambda name: any(short_name(name) in reported(n, SHARED) for n in view.nodes())
+    )
 
 
 def has_started(task: Task) -> bool:

@@ -16,6 +16,7 @@ from manager.scheduler.volume_claims import (
     is_abandoned,
     meets_constraints,
     report_of,
+    shared_plugins,
 )
 from manager.scheduler.volume_holds import why_held
 from manager.view import View
@@ -36,6 +37,7 @@ class VolumeHosts:
 
     def __init__(self, view: View) -> None:
         self._view = view
+        self._is_shared = shared_plugins(view)
         self._hostnames: dict[NodeID, str] = {}
         self._reported = defaultdict[str, set[NodeID]](set)
         self._used = defaultdict[str, defaultdict[str, set[NodeID]]](lambda: defaultdict(set))
@@ -49,7 +51,7 @@ class VolumeHosts:
             self._hostnames.setdefault(claim.node_id, claim.hostname)
             self._used[claim.volume][claim.service].add(self._host_of(claim))
         for service in view.services():
-            volumes = local_volumes(service.spec)
+            volumes = local_volumes(service.spec, self._is_shared)
             for volume in volumes:
                 self._specs[volume].append(service.spec)
             for task in view.tasks_of_service(service.id) if volumes else ():
@@ -81,7 +83,7 @@ class VolumeHosts:
                 if spec.name == task.service_spec.name:
                     continue
                 nodes = [each for each in nodes if meets_constraints(spec, each)]
-                for other in local_volumes(spec):
+                for other in local_volumes(spec, self._is_shared):
                     if hosts := self._in_use(other) or self._reported[other]:
                         nodes = [each for each in nodes if each.id in hosts]
         return nodes
@@ -158,7 +160,7 @@ class VolumeHosts:
 
 def pinned_volumes(view: View, task: Task) -> tuple[str, ...]:
     """Return the volumes that tie a task to hosts."""
-    return volumes_of_task(task, _current_spec(view, task))
+    return volumes_of_task(task, _current_spec(view, task), shared_plugins(view))
 
 
 def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:

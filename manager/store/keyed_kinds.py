@@ -12,6 +12,7 @@ from shoal.model.ingress.certificates import (
 )
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.objects import KeyedObject
+from shoal.model.plugins import ClusterPlugin
 from shoal.model.releases import ClusterFormat
 from shoal.model.volume_locations import NodeVolumes, VolumeClaim
 from shoal.model.volume_transfer import VolumeHold
@@ -37,5 +38,6 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     Certificate,  # certificate/<source>/<digest of its names>
     CertificateOrder,  # certificate-order/<host name>
     AcmeAccount,  # acme-account/<digest of the directory's URL>
+    ClusterPlugin,  # cluster-plugin/<name>
     IngressCA,  # ingress-ca/root
 )

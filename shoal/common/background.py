@@ -29,7 +29,7 @@ class TaskOwner:
             task.cancel()
         await self._group.__aexit__(kind, error, trace)
 
-    def _start_task(self, work: Coroutine[Any, Any, None], name: str) -> None:
+    def _start_task(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
         """Start a task that is cancelled when the object closes.
 
         Work that must finish first belongs directly in `_group`.
@@ -37,6 +37,7 @@ class TaskOwner:
         task = self._group.create_task(work, name=name)
         self._started.add(task)
         task.add_done_callback(self._started.discard)
+        return task
 
     async def _shielded(self, work: Coroutine[Any, Any, T], name: str) -> T:
         """Run work in the background and return its result; go on if the caller is cancelled.

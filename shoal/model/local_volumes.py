@@ -4,11 +4,13 @@ Tasks with such a volume stay on the host that has it (`manager.scheduler.volume
 update stop-first, so that two versions never use the same files at once.
 """
 
-from collections.abc import Mapping
+import re
+from collections.abc import Callable, Mapping
 
 from shoal.model import shoal_labels
 from shoal.model.container import Mount
 from shoal.model.objects import Task
+from shoal.model.plugins import is_volume_plugin
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import TaskSpec
 from shoal.model.states import UpdateOrder
@@ -20,22 +22,27 @@ _ON_SERVERS = (
     *("nfs", "nfs4", "ocfs2", "rclone", "s3fs", "smb3", "sshfs"),
 )
 _NEW_FOR_EACH_TASK = (".Task.ID", ".Task.Name")
+IsShared = Callable[[str], bool]
+"""Whether the plugin of this name has the scope `global`."""
 
 
-def local_volumes(spec: ServiceSpec) -> tuple[str, ...]:
+def local_volumes(spec: ServiceSpec, is_shared: IsShared = lambda _: True) -> tuple[str, ...]:
     """Return the names of the volumes that tie a service to hosts, with their placeholders.
 
-    There are none if the label `shoal.volumes.pin` is false.
+    There are none if the label `shoal.volumes.pin` is false. Volumes of plugins count only for
+    a caller who knows their scopes.
     """
-    return _names(spec.task_template, spec.labels)
+    return _names(spec.task_template, spec.labels, is_shared)
 
 
-def volumes_of_task(task: Task, current: ServiceSpec) -> tuple[str, ...]:
+def volumes_of_task(
+    task: Task, current: ServiceSpec, is_shared: IsShared = lambda _: True
+) -> tuple[str, ...]:
     """Return a task's local volumes; `current` is the spec of its service, whose labels count.
 
     Placeholders are replaced, except those for the node, which is yet to be chosen.
     """
-    names = _names(task.spec, current.labels)
+    names = _names(task.spec, current.labels, is_shared)
     if not names:
         return ()
     context = Context(
@@ -56,9 +63,14 @@ def is_named_by_node(volume: str) -> bool:
 
 
 def is_on_local_disk(driver: str, options: Mapping[str, str]) -> bool:
-    """Whether a volume with this driver and these options keeps data that only its host has."""
+    """Whether a volume with this driver and these options keeps data that only its host has.
+
+    It is for drivers of the scope `local`. Plugins for file servers, rclone's for example, have
+    that scope too, because each host keeps its own list of volumes: their names tell them apart.
+    """
     kind = options.get("type", "").lower().removeprefix("fuse.")
-    return driver in ("", "local") and kind not in (*_IN_MEMORY, *_ON_SERVERS)
+    words = re.split(r"[-_.]", driver.lower().rpartition("/")[2].partition(":")[0])
+    return {kind, *words}.isdisjoint((*_IN_MEMORY, *_ON_SERVERS))
 
 
 def volume_warnings(spec: ServiceSpec) -> list[str]:
@@ -78,19 +90,25 @@ def volume_warnings(spec: ServiceSpec) -> list[str]:
     ]
 
 
-def _names(template: TaskSpec, labels: Mapping[str, str]) -> tuple[str, ...]:
+def _names(
+    template: TaskSpec, labels: Mapping[str, str], is_shared: IsShared
+) -> tuple[str, ...]:
     container = template.container_spec
     if container is None or not container.mounts:
         return ()
     if not shoal_labels.is_on(labels, shoal_labels.PIN_VOLUMES, default=True):
         return ()
-    return tuple(dict.fromkeys(each.source for each in container.mounts if _is_local(each)))
+    return tuple(
+        dict.fromkeys(each.source for each in container.mounts if _is_local(each, is_shared))
+    )
 
 
-def _is_local(mount: Mount) -> bool:
+def _is_local(mount: Mount, is_shared: IsShared) -> bool:
     if mount.type != "volume" or not mount.source:
         return False
     if "{{" in mount.source and any(each in mount.source for each in _NEW_FOR_EACH_TASK):
         return False
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
+    if driver is not None and is_volume_plugin(driver.name) and is_shared(driver.name):
+        return False
     return driver is None or is_on_local_disk(driver.name, driver.options)

@@ -15,6 +15,7 @@ from shoal.model.log_forwarding import (
     options_of_driver,
 )
 from shoal.model.numbers import parse_bool, parse_integer
+from shoal.model.plugins import is_plugin_name
 from shoal.model.units import parse_size
 
 DRIVERS = ("json-file", "local", "none", *FORWARDING_DRIVERS)
@@ -70,9 +71,8 @@ def logging_fault(driver: str, options: Mapping[str, str]) -> LoggingFault | Non
         valid = ", ".join(DRIVERS)
         sentence = f"log driver {driver!r} is not supported; there are {valid}"
         return LoggingFault(option="", sentence=sentence, unsupported=True)
-    if driver and driver not in DRIVERS:
-        sentence = f"logger: no log driver named '{driver}' is registered"
-        return LoggingFault(option="", sentence=sentence)
+    if is_log_plugin(driver):
+        return _plugin_fault(driver, options)
     if driver == "none":
         return None  # nothing is written, so any option is fine
     name = driver or "json-file"
@@ -96,6 +96,21 @@ def logging_fault(driver: str, options: Mapping[str, str]) -> LoggingFault | Non
         return None
     option, wrong = fault
     return LoggingFault(option=option, sentence=_sentence(option, wrong))
+
+
+def is_log_plugin(driver: str) -> bool:
+    return bool(driver) and driver not in DRIVERS
+
+
+def _plugin_fault(driver: str, options: Mapping[str, str]) -> LoggingFault | None:
+    """Check the options that the host uses itself; the plugin judges the others."""
+    if not is_plugin_name(driver):
+        sentence = f"logger: no log driver named '{driver}' is registered"
+        return LoggingFault(option="", sentence=sentence)
+    for option in sorted(options.keys() & {*_COMMON_OPTIONS, "labels-regex", "env-regex"}):
+        if wrong := _value_fault(option, options[option]):
+            return LoggingFault(option=option, sentence=_sentence(option, wrong))
+    return None
 
 
 def _compress_fault(driver: str, options: Mapping[str, str]) -> tuple[str, str] | None:

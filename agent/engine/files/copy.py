@@ -285,9 +285,13 @@ def _mounts(container: Container, prepared_mounts: PreparedMounts) -> list[dict[
         if source.exists()
     ]
     found += [
-        {"source": source, "destination": mount.destination, "rw": mount.rw}
+        {
+            "source": prepared_mounts.source(container, mount),
+            "destination": mount.destination,
+            "rw": mount.rw,
+        }
         for mount in sorted(container.record.mounts, key=lambda each: each.destination)
-        if Path(source := prepared_mounts.source(container, mount)).exists()
+        if mount.is_of_plugin or Path(prepared_mounts.source(container, mount)).exists()
     ]
     return found
 

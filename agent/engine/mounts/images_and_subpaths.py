@@ -27,12 +27,12 @@ def images_by_owner(record: Record) -> dict[str, str]:
 class PreparedMounts:
     """The mounts of images and subpaths of all containers.
 
-    `directory` is where subpaths are mounted. It must never be deleted recursively, because
-    that would delete what is mounted in it.
+    `directory` is where subpaths and the volumes of plugins are mounted. It must never be
+    deleted recursively, because that would delete what is mounted in it.
     """
 
     def __init__(self, directory: Path) -> None:
-        self._directory = directory
+        self._directory = directory.resolve()  # as the kernel lists its mounts
 
     def mount(self, container: Container, layers: Mapping[str, Sequence[Path]]) -> None:
         """Mount a container's images and subpaths. Idempotent.
@@ -47,7 +47,7 @@ class PreparedMounts:
             root = Path(mount.source)
             if mount.image:
                 root = rootfs.mount(_overlay(container, number), layers[mount.image])
-            if mount.subpath:
+            if mount.subpath and not mount.is_of_plugin:
                 self._directory.mkdir(mode=0o700, exist_ok=True)
                 _bind(root, mount.subpath, self._subpath_target(container, number))
 
@@ -66,7 +66,7 @@ class PreparedMounts:
     def source(self, container: Container, mount: MountPoint) -> str:
         """Return the directory or file to bind into the container for this mount."""
         number = container.record.mounts.index(mount)
-        if mount.subpath:
+        if mount.subpath or mount.is_of_plugin:
             return str(self._subpath_target(container, number))
         return str(_overlay(container, number) / rootfs.MERGED) if mount.image else mount.source
 

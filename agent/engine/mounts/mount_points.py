@@ -1,10 +1,12 @@
 """Create the mount points of a new container: creates volumes and checks that sources exist.
 
-Called by `container_create` in a thread. `requests` parses and checks what a request asks for.
+Called by `container_create`. `requests` parses and checks what a request asks for.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -13,9 +15,14 @@ from agent.engine.mounts import requests
 from agent.engine.mounts.requests import RequestedMount
 from agent.engine.records import MountPoint
 from agent.engine.registry import Registry
+from agent.plugins.host import HostPlugins
 from agent.volumes import Volumes
+from shoal.common.dedicated_thread import run_in_dedicated_thread
+from shoal.common.uninterrupted import uninterrupted
 from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import InvalidArgument, NotFound
+
+T = TypeVar("T")
 
 
 class MountPoints:
@@ -25,14 +32,20 @@ class MountPoints:
     """
 
     def __init__(
-        self, registry: Registry, volumes: Volumes, images: Images, root: Path
+        self,
+        registry: Registry,
+        volumes: Volumes,
+        images: Images,
+        root: Path,
+        plugins: HostPlugins,
     ) -> None:
+        self.plugins = plugins
         self._registry = registry
         self._volumes = volumes
         self._images = images
         self._root = root
 
-    def make(
+    async def make(
         self,
         container: str,
         config: ContainerConfig,
@@ -57,12 +70,12 @@ class MountPoints:
         for requested in all_requested:
             if requested.destination in tmpfs_destinations:
                 raise InvalidArgument(f"Duplicate mount point: {requested.destination}")
-        for requested in all_requested:  # check all before any volume or directory is created
-            self._check(requested)
         anonymous: list[str] = []
         try:
+            for requested in all_requested:  # check all before anything is created
+                await _in_thread(partial(self._check, requested))
             for requested in all_requested:
-                mount = found[requested.destination] = self._create(requested, container)
+                mount = found[requested.destination] = await self._create(requested, container)
                 if requested.type == "volume" and not requested.name:
                     anonymous.append(mount.name)
                 if requested.type == "volume" and not requested.no_copy:
@@ -70,7 +83,9 @@ class MountPoints:
         except BaseException:
             self.release_claims(container)
             for name in anonymous:
-                self._volumes.remove(name)
+                if name in self._volumes:
+                    await _in_thread(partial(self._volumes.remove, name))
+                await self.plugins.mounts.remove_anonymous(name, lambda _: ())
             raise
         return tuple(found.values()), tuple(populate)
 
@@ -107,7 +122,24 @@ class MountPoints:
         path = Path(source)
         return path == self._root or path in self._root.parents or self._root in path.parents
 
-    def _create(self, requested: RequestedMount, container: str) -> MountPoint:
+    async def _create(self, requested: RequestedMount, container: str) -> MountPoint:
+        volume = None
+        if requested.type == "volume":
+            self._volumes.claim(requested.name, container)
+            try:
+                volume = await self.plugins.volumes.ensure(
+                    requested.name,
+                    requested.driver,
+                    dict(requested.labels),
+                    dict(requested.options),
+                )
+            except NotFound as error:  # of the driver; clients take a 404 for a missing image
+                raise InvalidArgument(str(error), field="HostConfig.Mounts") from error
+        if volume is None:
+            return await _in_thread(partial(self._create_on_host, requested, container))
+        return replace(requests.mount_point(requested, "", volume.name), driver=volume.driver)
+
+    def _create_on_host(self, requested: RequestedMount, container: str) -> MountPoint:
         if requested.type == "bind":
             if requested.create_source:
                 _make_source(requested)
@@ -119,16 +151,12 @@ class MountPoints:
             )
         if requested.type == "image":
             return self._image_mount(requested)
-        try:
-            volume = self._volumes.ensure(
-                requested.name,
-                driver=requested.driver,
-                labels=dict(requested.labels),
-                options=dict(requested.options),
-                claimed_by=container,
-            )
-        except NotFound as error:  # of the driver; clients take a 404 for a missing image
-            raise InvalidArgument(str(error), field="HostConfig.Mounts") from error
+        volume = self._volumes.ensure(
+            requested.name,
+            labels=dict(requested.labels),
+            options=dict(requested.options),
+            claimed_by=container,
+        )
         return requests.mount_point(requested, volume.mountpoint, volume.name)
 
     def _image_mount(self, requested: RequestedMount) -> MountPoint:
@@ -164,6 +192,11 @@ class MountPoints:
                 for mount in other.record.mounts
             ]
         return found
+
+
+async def _in_thread(work: Callable[[], T]) -> T:
+    """Use a thread of its own: a directory may be on a file server that does not answer."""
+    return await uninterrupted(run_in_dedicated_thread(work))
 
 
 def _check_source(requested: RequestedMount) -> None:

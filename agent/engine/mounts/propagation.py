@@ -23,9 +23,9 @@ def check(wanted: Iterable[MountPoint], root: Path, host_mounts: Iterable[Mount]
     """
     for mount in wanted:
         needed = _NEEDED_PROPAGATION.get(mount.propagation.removeprefix("r"))
-        source = Path(mount.source).resolve()
         if mount.type != "bind" or needed is None:
             continue
+        source = Path(mount.source).resolve()
         if source == root or root in source.parents or source in root.parents:
             continue
         host_mounts = host_mounts or mounts()

@@ -54,7 +54,10 @@ def requested_mounts(config: ContainerConfig, host: HostConfig) -> list[Requeste
     `--mount` and `-v` take precedence over the image's volumes.
     """
     found: dict[str, RequestedMount] = {}
-    requested = [_bind(text) for text in host.binds or ()]
+    requested = [
+        msgspec.structs.replace(_bind(text), driver=host.volume_driver)
+        for text in host.binds or ()
+    ]
     requested += [_mount(mount) for mount in host.mounts if mount.type != "tmpfs"]
     for each in requested:
         if each.destination in found:
@@ -63,7 +66,10 @@ def requested_mounts(config: ContainerConfig, host: HostConfig) -> list[Requeste
     for destination in config.volumes or ():
         clean = _clean_destination(destination, destination)
         found.setdefault(
-            clean, RequestedMount(type="volume", destination=clean, explicit=False)
+            clean,
+            RequestedMount(
+                type="volume", destination=clean, explicit=False, driver=host.volume_driver
+            ),
         )
     return list(found.values())
 

@@ -10,6 +10,7 @@ import asyncio
 import shutil
 import signal
 from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager
 from datetime import datetime
 from pathlib import Path
 from types import TracebackType
@@ -19,6 +20,7 @@ import msgspec
 import structlog
 from typing_extensions import override
 
+from agent.delays import mount_deadline
 from agent.runtime.oci import cgroups, conmon, execution
 from agent.runtime.oci.attach import StdioAttachment, StdioConnection
 from agent.runtime.oci.oci_program import OciProgram
@@ -78,6 +80,7 @@ class _Container:
         linux = bundle.spec.get("linux", {})
         self.id = bundle.id
         self.program = program
+        self.may_hang = bundle.may_hang
         self.directory = bundle.directory
         self.cgroup: str = linux.get("cgroupsPath", "")
         kinds = {space["type"] for space in linux.get("namespaces", ()) if "path" not in space}
@@ -259,7 +262,7 @@ class OciRuntime(TaskOwner):
         tracked = self._running(container)
         directory = tracked.directory / "exec" / spec.id
         tracked.program.check_installed(container)
-        async with self._creation_slots:
+        async with self._turn(tracked):
             await asyncio.to_thread(conmon.prepare, directory)
             process = await self._exec_process(tracked, spec.process)
             (directory / conmon.PROCESS).write_bytes(msgspec.json.encode(process))
@@ -313,7 +316,7 @@ class OciRuntime(TaskOwner):
 
     async def _create(self, bundle: Bundle, tracked: _Container) -> int:
         try:
-            async with self._creation_slots:
+            async with self._turn(tracked):
                 self._programs.remove_state(bundle.id)
                 await asyncio.to_thread(_write_bundle, bundle)
                 arguments = conmon.container_arguments(self._conmon, tracked.program, bundle)
@@ -335,6 +338,9 @@ class OciRuntime(TaskOwner):
             self._containers.pop(bundle.id, None)
             raise
         return pid
+
+    def _turn(self, tracked: _Container) -> AbstractAsyncContextManager[None]:
+        return mount_deadline() if tracked.may_hang else self._creation_slots
 
     async def _undo_create(
         self, creation: asyncio.Task[int | Exception], container: str

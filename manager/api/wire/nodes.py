@@ -5,6 +5,7 @@ from manager.control.cluster import TLSInfo
 from shoal.model.ids import NodeID
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
 from shoal.model.objects import Node
+from shoal.model.plugins import NOTE
 from shoal.model.routes import RouteConflicts
 from shoal.model.states import NodeState, Reachability
 
@@ -63,7 +64,9 @@ def _description(node: Node, tls_info: TLSInfo) -> Json:
     if labels := {k: v for k, v in described.engine.labels.items() if k != CAPABLE_LABEL}:
         engine["Labels"] = labels
     engine["Plugins"] = [
-        {"Type": kind, "Name": name} for kind, name in described.engine.plugins
+        {"Type": kind, "Name": name}
+        for kind, name in described.engine.plugins
+        if not kind.startswith(NOTE)
     ]
     resources: Json = {
         "NanoCPUs": described.resources.nano_cpus,

@@ -168,7 +168,9 @@ def check_ipam(ipam: IPAM, *, ipv6: bool, several: bool = False) -> None:
     """
     if ipam.driver not in ("", "default"):
         raise unimplemented(
-            "IPAM.Driver", f"address management by {ipam.driver!r} is not supported"
+            "IPAM.Driver",
+            f"address management by {ipam.driver!r} is not supported: Shoal assigns addresses"
+            " itself, from --subnet and --ip-range or from its default pools",
         )
     seen: list[AnyNetwork] = []
     for position, config in enumerate(ipam.config):

@@ -26,6 +26,7 @@ from shoal.model.validate.spec_errors import SWARM_WORDING, invalid, unimplement
 
 MIN_NANO_CPUS = 1_000_000
 MIN_MEMORY = 4 << 20
+_NO_PLUGINS = "plugins as services are not supported: use the node label shoal.plugins"
 _TEMPLATE = "TaskTemplate"
 _SPREAD_PREFIXES = ("node.labels.", "engine.labels.")
 
@@ -54,9 +55,9 @@ def check_task(spec: TaskSpec, service_name: str, labels: Mapping[str, str]) -> 
 
 def _check_runtime(spec: TaskSpec) -> None:
     if spec.plugin_spec is not None:
-        raise unimplemented(f"{_TEMPLATE}.PluginSpec", "plugins are not supported")
+        raise unimplemented(f"{_TEMPLATE}.PluginSpec", _NO_PLUGINS)
     if spec.runtime == "plugin":
-        raise unimplemented(f"{_TEMPLATE}.Runtime", "plugins are not supported")
+        raise unimplemented(f"{_TEMPLATE}.Runtime", _NO_PLUGINS)
     if spec.network_attachment_spec is not None:
         raise invalid(
             f"{_TEMPLATE}.NetworkAttachmentSpec",

@@ -1,0 +1,1 @@
+"""Volume and log plugins by Docker's protocol; see docs/design/plugins.md."""

@@ -1,0 +1,93 @@
+"""The plugins of this host: the entry point to this package. The engine owns it."""
+
+from collections import Counter
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+from agent.plugins.discovery import DOCKER_LOCATIONS, Location
+from agent.plugins.kinds import LOG_DRIVER, VOLUME_DRIVER
+from agent.plugins.mount_children import MountChildren
+from agent.plugins.mounts import PluginMounts
+from agent.plugins.registry import PluginRegistry
+from agent.plugins.volume_records import VolumeRecords
+from agent.plugins.volumes import PluginVolumes
+from agent.state_files import StateFiles
+from agent.volumes import Volumes
+from shoal.common.clock import Clock
+from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.log_options import DRIVERS, is_log_plugin
+from shoal.model.plugins import LOG, PROBLEM, SHARED, VOLUME, Entry, note, short_name
+
+
+class HostPlugins:
+    """Connects the parts, and says what the host has.
+
+    Attributes:
+        logging: how many running containers log to each plugin, by short name.
+        notes: about the managed plugins, for managers.
+        problems: why a managed plugin is not as it should be, by short name.
+        changed: called when `entries` has changed for a managed plugin.
+    """
+
+    def __init__(
+        self, state: Path, run: Path, local: Volumes, files: StateFiles, clock: Clock
+    ) -> None:
+        own = Location(run / "plugins", fifos=run / "logging")
+        self.registry = PluginRegistry((own, *DOCKER_LOCATIONS))
+        self.records = VolumeRecords(state / "plugin-volumes", files, local)
+        self.volumes = PluginVolumes(self.registry, self.records, local, clock)
+        self.children = MountChildren()
+        self.mounts = PluginMounts(self.volumes, self.records, self.children)
+        self.logging = Counter[str]()
+        self.notes: list[Entry] = []
+        self.problems: dict[str, str] = {}
+        self.changed: Callable[[], None] = lambda: None
+
+    async def open(self, stack: AsyncExitStack) -> None:
+        for part in (self.children, self.volumes, self.mounts):
+            await stack.enter_async_context(part)
+
+    def entries(self) -> tuple[Entry, ...]:
+        """Return the plugins for the node's description."""
+        scopes = self.volumes.scopes
+        return (
+            *((VOLUME, name) for name in self.registry.names(VOLUME_DRIVER)),
+            *((LOG, name) for name in self.registry.names(LOG_DRIVER)),
+            *(note(SHARED, name) for name in scopes if scopes[name] == "global"),
+            *(note(PROBLEM, name, text) for name, text in self.problems.items()),
+            *self.notes,
+        )
+
+    def check_log_driver(self, driver: str) -> None:
+        """Refuse a log driver that is neither built in nor a plugin of this host."""
+        try:
+            if is_log_plugin(driver) and not self.logging[short_name(driver)]:  # or it is away
+                self.registry.find(driver, LOG_DRIVER)
+        except NotFound as error:  # clients take a 404 for a missing image
+            raise InvalidArgument(
+                f"logger: no log driver named '{driver}' is registered: {error}; built in are"
+                f" {', '.join(DRIVERS)}",
+                field="HostConfig.LogConfig.Type",
+            ) from error
+
+    def set_problem(self, plugin: str, text: str) -> None:
+        """Record what is wrong with a plugin; "" if nothing is."""
+        if text:
+            self.problems[short_name(plugin)] = text
+        else:
+            self.problems.pop(short_name(plugin), None)
+        self.changed()
+
+    def users_of(self, plugin: str) -> list[str]:
+        """Name what keeps a managed plugin from being disabled."""
+        users = [f"volume {each.name}" for each in self.records if each.driver == plugin]
+        logs = self.logging[short_name(plugin)]
+        return users + ([f"the logs of running containers ({logs})"] if logs else [])
+
+    def mounted_volumes(self, plugin: str) -> list[str]:
+        return [
+            volume.name
+            for volume in self.records
+            if volume.driver == plugin and any(r.container for r in volume.references.values())
+        ]

@@ -1,0 +1,1 @@
+"""The plugins of `docker plugin`. Imported only on hosts that have or want one."""

@@ -1,0 +1,144 @@
+"""The directories of one managed plugin, and the OCI configuration that mounts them."""
+
+import os
+import socket
+from typing import Any
+
+from agent.plugins.client import Plugin
+from agent.plugins.discovery import DOCKER_FIFOS
+from agent.plugins.managed.config import PluginConfig
+from agent.plugins.managed.record import PluginRecord
+from agent.plugins.settings import PluginSettings
+from agent.runtime.oci import rootfs
+from agent.runtime.oci.bundle import oci_config
+from agent.runtime.oci.request import ContainerRequest, ResolvedMount
+from shoal.model.container import ContainerConfig, HostConfig
+from shoal.model.errors import InvalidArgument
+
+_DOCKER_PLUGINS = "/var/lib/docker/plugins"
+"""Many plugins keep their state there, because every host with Docker has it."""
+
+
+class Layout:
+    """Paths of one plugin. Each version has a writable layer of its own."""
+
+    def __init__(self, settings: PluginSettings, record: PluginRecord) -> None:
+        self._settings = settings
+        self._record = record
+        self.state = settings.state / record.id
+        self.run = settings.run / record.id
+        self.cgroup = f"{settings.cgroup_parent}/plugins/{record.id}"
+        self.overlay = self.state / f"fs-{record.content.image_id[7:19]}"
+        self.propagated = self.state / "propagated-mount"
+        self.bundle = self.run / "bundle"
+        self.fifos = self.run / "logging"
+        self.socket = self.run / "sockets" / record.config.interface.socket
+
+    def plugin(self) -> Plugin:
+        inside = self._record.config.propagated_mount
+        return Plugin(
+            name=self._record.name,
+            socket=str(self.socket),
+            fifos=self.fifos,
+            root=self.overlay / rootfs.MERGED,
+            propagated=(inside, self.propagated) if inside else None,
+            timeout=self._record.timeout,
+        )
+
+    def oci_config(self) -> dict[str, Any]:
+        """Return the configuration; as under Docker, it has no seccomp filter. Blocking."""
+        config = self._record.config
+        if not (config.entrypoint or config.args.value):
+            raise InvalidArgument("its config.json has no entrypoint")
+        paths = [each.path for each in config.linux.devices if each.path]
+        root = self.overlay / rootfs.MERGED
+        spec = oci_config(
+            ContainerRequest(
+                id=self._record.id,
+                config=ContainerConfig(
+                    entrypoint=(*config.entrypoint, *config.args.value),
+                    env=config.environment,
+                    working_dir=config.work_dir,
+                ),
+                host=_host_config(config),
+                rootfs=str(root),
+                cgroup=self.cgroup,
+                user=rootfs.resolve_user(root, "0"),
+                hostname=socket.gethostname(),
+                mounts=self._own_mounts(config),
+                devices=tuple(
+                    found for each in paths for found in rootfs.resolve_devices(each)
+                ),
+                cgroup_v2=self._settings.cgroup_v2,
+                host_capabilities=self._settings.capabilities,
+            )
+        )
+        if config.linux.allow_all_devices:
+            spec["linux"]["resources"]["devices"] = [{"allow": True, "access": "rwm"}]
+        if config.propagated_mount:
+            spec["linux"]["rootfsPropagation"] = "rshared"
+        spec["mounts"] = _merged(spec["mounts"], _requested_mounts(config))
+        return spec
+
+    def _own_mounts(self, config: PluginConfig) -> tuple[ResolvedMount, ...]:
+        found = [
+            ResolvedMount(source=str(self.socket.parent), target="/run/docker/plugins"),
+            ResolvedMount(source=str(self.fifos), target=str(DOCKER_FIFOS)),
+        ]
+        if target := config.propagated_mount:
+            found.append(
+                ResolvedMount(source=str(self.propagated), target=target, propagation="rshared")
+            )
+        files = ("/etc/hosts", "/etc/resolv.conf") if config.network.type else ()
+        present = filter(os.path.exists, files)
+        return (*found, *(ResolvedMount(source=f, target=f, read_only=True) for f in present))
+
+
+def _host_config(config: PluginConfig) -> HostConfig:
+    return HostConfig(
+        network_mode="host" if config.network.type == "host" else "none",
+        pid_mode="host" if config.pid_host else "",
+        ipc_mode="host" if config.ipc_host else "",
+        cap_add=config.linux.capabilities,
+    )
+
+
+def _requested_mounts(config: PluginConfig) -> list[dict[str, Any]]:
+    found = []
+    for mount in config.mounts:
+        if mount.source is None:
+            raise InvalidArgument(f"the source of its mount at {mount.destination} is not set")
+        is_bind = bool({"bind", "rbind"} & {mount.type, *mount.options})
+        if is_bind and not mount.source:  # how plugins declare an optional mount
+            continue
+        if mount.source.rstrip("/") == _DOCKER_PLUGINS:
+            os.makedirs(_DOCKER_PLUGINS, mode=0o700, exist_ok=True)
+        if is_bind and not (mount.source.startswith("/") and os.path.exists(mount.source)):
+            raise InvalidArgument(
+                f"it mounts {mount.source}, which this host lacks: create it, or choose another"
+                " source with `docker plugin set`"
+            )
+        lacks_flag = is_bind and not {"bind", "rbind"} & {*mount.options}
+        found.append(
+            {
+                "type": mount.type or "none",
+                "source": mount.source,
+                "destination": os.path.normpath(mount.destination),
+                "options": [*mount.options, *["rbind"] * lacks_flag],
+            }
+        )
+    return found
+
+
+def _merged(own: list[dict[str, Any]], requested: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return all mounts, outer ones first. The host's /dev or /sys brings what is below it."""
+    taken = {each["destination"] for each in requested}
+    covered = tuple(f"{each}/" for each in taken & {"/dev", "/sys"})
+    kept = [
+        m
+        for m in own
+        if not (m["destination"] in taken or m["destination"].startswith(covered))
+    ]
+    return sorted(
+        (*kept, *requested), key=lambda each: each["destination"].rstrip("/").count("/")
+    )

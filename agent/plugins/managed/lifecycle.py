@@ -1,0 +1,272 @@
+"""The managed plugins of this host: their records, and the commands that change them.
+
+A plugin exists while its `plugin.json` does. Commands for one plugin wait for each other, and
+for no other plugin. An enabled plugin is started again whenever it ends.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from typing import Any
+from weakref import WeakValueDictionary
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from agent.images.blobs import replace_synced, sync_directory
+from agent.plugins.host import HostPlugins
+from agent.plugins.kinds import VOLUME_DRIVER
+from agent.plugins.managed.config import parse_settings
+from agent.plugins.managed.contents import PluginContents
+from agent.plugins.managed.layout import Layout
+from agent.plugins.managed.process import PluginProcesses
+from agent.plugins.managed.record import Content, PluginRecord
+from agent.plugins.registry import Installed
+from shoal.common.backoff import Backoff
+from shoal.common.random_values import new_hex_id
+from shoal.model.errors import AlreadyExists, ClusterError, Conflict, InvalidArgument, NotFound
+from shoal.model.log_options import DRIVERS
+from shoal.model.plugins import COPIED, REVISION, note, short_name
+
+_log = structlog.get_logger(__name__)
+
+_RECORD = "plugin.json"
+_RESTARTS = Backoff(first=0.2, cap=30.0)
+_STABLE_SECONDS = 10.0
+_MIN_ID_LENGTH = 4
+_NAMED_USERS = 5
+StartTask = Callable[[Coroutine[Any, Any, None], str], asyncio.Task[None]]
+Publish = Callable[[str, str, str, Mapping[str, str]], None]
+"""Publishes an event: type, action, id, attributes."""
+
+
+class ManagedPlugins:
+    """All managed plugins. They go on running when the agent ends."""
+
+    def __init__(
+        self,
+        host: HostPlugins,
+        contents: PluginContents,
+        processes: PluginProcesses,
+        publish: Publish,
+        start_task: StartTask,
+    ) -> None:
+        self._start_task = start_task
+        self.host = host
+        self.contents = contents
+        self._processes = processes
+        self._settings = processes.settings
+        self._publish = publish
+        self._records: dict[str, PluginRecord] = {}
+        self._locks = WeakValueDictionary[str, asyncio.Lock]()
+        self._supervisors: dict[str, asyncio.Task[None]] = {}
+
+    def __iter__(self) -> Iterator[PluginRecord]:
+        return iter(sorted(self._records.values(), key=lambda each: each.name))
+
+    async def adopt(self) -> None:
+        """Take over the plugins of an earlier agent; those that ended start in the background."""
+        for directory in list(self._settings.state.glob("*")):
+            try:
+                if not (directory / _RECORD).exists():
+                    await self._processes.erase(directory, self._settings.run / directory.name)
+                    continue
+                content = (directory / _RECORD).read_bytes()
+                await self._adopt(msgspec.json.decode(content, type=PluginRecord))
+            except (OSError, ClusterError, msgspec.MsgspecError) as error:
+                _log.error("plugin not restored", directory=str(directory), reason=str(error))
+        self._announce()
+        await self.contents.remove_unused()
+
+    async def _adopt(self, record: PluginRecord) -> None:
+        self._records[record.id] = record
+        self._announce()
+        with suppress(NotFound):  # its start says so, and an upgrade brings the content back
+            self.contents.acquire(record)
+        is_running = await self._processes.adopt(record)
+        if record.enabled:
+            self._supervise(record, is_running=is_running)
+        else:
+            await self._processes.stop(record)
+
+    def named(self, name: str) -> PluginRecord | None:
+        return next((each for each in self if short_name(each.name) == short_name(name)), None)
+
+    def find(self, text: str) -> PluginRecord:
+        """Return the plugin with this name, id or beginning of an id."""
+        if (record := self.named(text)) is not None:
+            return record
+        found = [e for e in self if len(text) >= _MIN_ID_LENGTH and e.id.startswith(text)]
+        if len(found) > 1:
+            raise InvalidArgument(f'multiple plugins found for "{text}"')
+        if not found:
+            raise NotFound(f'plugin "{text}" not found')
+        return found[0]
+
+    def check_new(self, name: str) -> None:
+        if self.named(name) is not None:
+            raise AlreadyExists(f"plugin {name} already exists")
+        if short_name(name) in DRIVERS:
+            raise InvalidArgument(
+                f"{short_name(name)} is a built-in driver: choose another name"
+            )
+
+    def check_upgrade(self, text: str) -> None:
+        if (record := self.find(text)).enabled:
+            raise Conflict(
+                f"plugin must be disabled before upgrading: plugin {record.name} is enabled"
+            )
+
+    async def add(self, name: str, content: Content, action: str, **fields: Any) -> None:
+        """Install a plugin, disabled. `action` names the event."""
+        async with self._lock(name):
+            self.check_new(name)
+            record = PluginRecord(
+                id=new_hex_id(), name=name, content=content, revision=new_hex_id()
+            )
+            await self._save(replace(record, **fields))
+            self.contents.acquire(record)
+            self.publish(record, action)
+
+    async def upgrade(self, text: str, content: Content, **fields: Any) -> None:
+        """Replace the content. Settings and the propagated mount's files stay."""
+        async with self._locked(text) as before:
+            self.check_upgrade(before.id)
+            record = replace(before, content=content, **{"revision": new_hex_id(), **fields})
+            await self._save(record)
+            self.contents.acquire(record)
+            if content.image_id != before.content.image_id:
+                await self._processes.erase(Layout(self._settings, before).overlay)
+                await self.contents.release(before)
+            self.publish(record, "pull")
+
+    async def configure(self, text: str, words: Sequence[str]) -> None:
+        async with self._locked(text) as record:
+            if record.enabled:
+                raise Conflict("cannot set on an active plugin, disable plugin before setting")
+            settings = {**record.settings, **parse_settings(record.content.config, words)}
+            await self._save(replace(record, settings=settings, revision=new_hex_id()))
+
+    async def enable(self, text: str, timeout: int) -> None:
+        async with self._locked(text) as record:
+            if record.enabled:
+                raise Conflict(f"plugin already enabled: plugin {record.name} is enabled")
+            await self.contents.check_trust(record.content)
+            enabled = replace(record, enabled=True, timeout=timeout)
+            await self._processes.start(enabled)
+            try:
+                await self._save(enabled)
+            except OSError:
+                await self._processes.stop(enabled)
+                raise
+            self._supervise(enabled, is_running=True)
+            self.publish(record, "enable")
+
+    async def disable(self, text: str, *, force: bool) -> None:
+        async with self._locked(text) as record:
+            if not record.enabled:
+                raise Conflict(
+                    f"plugin is already disabled: plugin {record.name} found but disabled"
+                )
+            if not force:
+                self.check_unused(record)
+            await self._save(replace(record, enabled=False))
+            await self._stop(record)
+            self.publish(record, "disable")
+
+    async def remove(self, text: str, *, force: bool) -> None:
+        async with self._locked(text) as record:
+            if not force:
+                self.check_unused(record)
+                if record.enabled:
+                    raise Conflict(f"plugin {record.name} is enabled: disable it first")
+            await self._stop(record)
+            layout = Layout(self._settings, record)
+            (layout.state / _RECORD).unlink()
+            del self._records[record.id]
+            self.host.volumes.scopes.pop(record.name, None)
+            self._announce()
+            await self._processes.erase(layout.state, layout.run)
+            await self.contents.release(record)
+            self.publish(record, "remove")
+
+    async def stop_for_shutdown(self) -> None:
+        """Let all plugins write what they hold; they stay enabled for the next boot."""
+        async with asyncio.TaskGroup() as group:
+            for record in self:
+                group.create_task(self._stop(record), name=f"stop {record.name}")
+
+    def check_unused(self, record: PluginRecord) -> None:
+        if users := self.host.users_of(record.name):
+            raise Conflict(
+                f"plugin {record.name} is in use by {', '.join(users[:_NAMED_USERS])}"
+            )
+
+    def publish(self, record: PluginRecord, action: str) -> None:
+        self._publish("plugin", action, record.id, {"name": record.name})
+
+    def _lock(self, name: str) -> asyncio.Lock:
+        return self._locks.setdefault(name, asyncio.Lock())
+
+    @asynccontextmanager
+    async def _locked(self, text: str) -> AsyncIterator[PluginRecord]:
+        async with self._lock(self.find(text).name):
+            yield self.find(text)
+
+    async def _save(self, record: PluginRecord) -> None:
+        def write() -> None:
+            directory = self._settings.state / record.id
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)  # settings hold passwords
+            replace_synced(directory / _RECORD, msgspec.json.encode(record))
+            sync_directory(self._settings.state)
+
+        await asyncio.to_thread(write)
+        self._records[record.id] = record
+        self._announce()
+
+    def _announce(self) -> None:
+        self.host.registry.installed = {
+            short_name(each.name): Installed(
+                Layout(self._settings, each).plugin(), each.config.kinds, each.enabled
+            )
+            for each in self
+        }
+        self.host.notes = [
+            *(note(REVISION, each.name, each.revision) for each in self if each.enabled),
+            *(note(COPIED, each.name) for each in self if each.copied),
+        ]
+        self.host.changed()
+
+    async def _stop(self, record: PluginRecord) -> None:
+        if (supervisor := self._supervisors.pop(record.id, None)) is not None:
+            supervisor.cancel()
+            await asyncio.wait([supervisor])
+        await self._processes.stop(record)
+        self.host.set_problem(record.name, "")
+
+    def _supervise(self, record: PluginRecord, *, is_running: bool) -> None:
+        work = self._keep_running(record, is_running=is_running)
+        self._supervisors[record.id] = self._start_task(work, f"plugin {record.name}")
+
+    async def _keep_running(self, record: PluginRecord, *, is_running: bool) -> None:
+        now, delays = asyncio.get_running_loop().time, _RESTARTS.without_jitter()
+        while True:
+            began = now()
+            try:
+                if not is_running:
+                    await self._processes.start(record)
+                self.host.set_problem(record.name, "")
+                if VOLUME_DRIVER in record.config.kinds:
+                    self.host.volumes.learn_scope(record.name)
+                code = await self._processes.wait(record)
+                _log.warning("plugin ended, will restart", plugin=record.name, code=code)
+            except Exception as error:  # noqa: BLE001 - a plugin must not end the agent
+                _log.warning(
+                    "plugin failed, will restart", plugin=record.name, reason=str(error)
+                )
+                self.host.set_problem(record.name, "it does not start; the host's log says why")
+            if now() - began > _STABLE_SECONDS:
+                delays = _RESTARTS.without_jitter()
+            is_running = False
+            await asyncio.sleep(next(delays))

@@ -1,0 +1,90 @@
+"""Runs the child processes that touch plugins' mounts, each with a deadline.
+
+Not even SIGKILL ends a process whose request a FUSE server has taken and never answers. So no
+caller waits for a child's end, and no second child is sent where one is still stuck.
+"""
+
+import asyncio
+import errno
+import os
+import sys
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from agent.plugins import mount_program
+from agent.plugins.client import LONG_SECONDS, InvalidAnswer, one_line
+from agent.plugins.mount_program import Bind, DetachDead
+from shoal.common.background import TaskOwner
+from shoal.common.child_processes import child_process
+from shoal.model.errors import Unavailable
+
+_log = structlog.get_logger(__name__)
+
+_CHECK_SECONDS = 15.0
+_NOT_CONNECTED = os.strerror(errno.ENOTCONN)
+_PROGRAM = (sys.executable, "-P", "-m", mount_program.__name__)
+
+
+class MountChildren(TaskOwner):
+    """The children, as an `async with` object."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._running: dict[str, asyncio.Task[str]] = {}
+
+    async def bind(self, plugin: str, request: Bind) -> None:
+        """Raises `InvalidAnswer` if there is no usable mount, `Unavailable` if it hangs."""
+        what = f"plugin {plugin}: the mount of volume {request.volume}"
+        command = (*_PROGRAM, msgspec.json.encode(request).decode())
+        failure = await self._run(f"volume {request.volume}", command, LONG_SECONDS)
+        if failure is None:
+            raise Unavailable(f"{what} does not answer within {LONG_SECONDS:g} s")
+        if failure:
+            raise InvalidAnswer(f"{what} cannot be used: {one_line(failure)}")
+
+    async def detach_dead(self, directory: str) -> None:
+        """Remove what a killed FUSE plugin has left: it cannot mount there again otherwise."""
+        command = (*_PROGRAM, msgspec.json.encode(DetachDead(directory)).decode())
+        if (failure := await self._run(directory, command, _CHECK_SECONDS)) != "":
+            _log.warning("dead mounts not removed", at=directory, reason=failure or "it hangs")
+
+    async def is_dead(self, mountpoint: str) -> bool:
+        """Whether the server of a FUSE mount has ended; one that hangs has not."""
+        command = ("stat", "--cached=never", "--", mountpoint)
+        return _NOT_CONNECTED in (await self._run(mountpoint, command, _CHECK_SECONDS) or "")
+
+    async def _run(self, key: str, command: tuple[str, ...], seconds: float) -> str | None:
+        """Return why a command failed, "" if it did not, None if it hangs."""
+        try:
+            async with asyncio.timeout(seconds):
+                while key in self._running:
+                    await asyncio.wait([self._running[key]])
+                task = self._running[key] = self._group.create_task(_failure(command), name=key)
+                task.add_done_callback(lambda _: self._running.pop(key))
+                try:
+                    return await asyncio.shield(task)
+                finally:
+                    task.cancel()
+        except TimeoutError:
+            return None
+
+
+async def _failure(command: tuple[str, ...]) -> str:
+    nothing, packages = asyncio.subprocess.DEVNULL, str(Path(__file__).parents[2])
+    environment = {**os.environ, "LC_ALL": "C.UTF-8", "LANGUAGE": "", "PYTHONPATH": packages}
+    try:
+        async with child_process(
+            *command,
+            stdin=nothing,
+            stdout=nothing,
+            stderr=asyncio.subprocess.PIPE,
+            env=environment,
+        ) as child:
+            _, output = await child.communicate()
+    except OSError as error:
+        return str(error)
+    if not child.returncode:
+        return ""
+    return output.decode(errors="replace") or f"{command[0]} ended with {child.returncode}"

@@ -1,0 +1,90 @@
+"""The child process that touches what a plugin has mounted; started by `mount_children`.
+
+Its argument is a request as JSON. If that fails, it prints the reason and ends with 1.
+"""
+
+import errno
+import os
+import sys
+from pathlib import Path
+
+import msgspec
+
+from agent import volume_content
+from agent.plugins import mount_calls
+from agent.runtime.oci import rootfs
+from shoal.common.mountinfo import mounts
+from shoal.model.errors import ClusterError
+
+
+class Bind(msgspec.Struct, frozen=True, kw_only=True, tag=True):
+    """Bind the directory `path` in `root`, or its `subpath`, at `target` on the host.
+
+    Attributes:
+        destination: where the container has the volume.
+        fill_from: the container's root, if an empty volume gets the image's content.
+        pid: of a running container, in which this replaces a dead mount.
+    """
+
+    volume: str
+    target: str
+    destination: str
+    root: str = ""
+    path: str = ""
+    subpath: str = ""
+    fill_from: str = ""
+    read_only: bool = False
+    pid: int = 0
+
+
+class DetachDead(msgspec.Struct, frozen=True, tag=True):
+    """Unmount the FUSE mounts at and below `target` whose server has ended."""
+
+    target: str
+
+
+def _bind(request: Bind) -> None:
+    target = Path(request.target)
+    held = rootfs.open_inside(Path(request.root), request.path, os.O_PATH | os.O_DIRECTORY)
+    os.fstatvfs(held)  # never cached: a file system that hangs does so here
+    if os.path.samestat(os.fstat(held), os.stat("/")):
+        raise OSError(errno.EPERM, "it leads to the root of the host", request.path)
+    target.parent.mkdir(mode=0o700, exist_ok=True)
+    rootfs.unmount_subpath(target)
+    rootfs.bind_subpath(Path(f"/proc/self/fd/{held}"), request.subpath or ".", target)
+    mount_calls.make_private(target)
+    if request.fill_from:
+        # Without a marker: by the next try, another host may have written to the volume.
+        root = Path(request.fill_from)
+        volume_content.fill(request.volume, root, request.destination, target, None)
+    if request.pid:
+        if request.read_only:
+            mount_calls.make_read_only(target)
+        mount_calls.mount_in_container(target, request.pid, Path(request.destination))
+
+
+def _detach_dead(directory: Path) -> None:
+    for each in reversed(mounts()):
+        if each.filesystem.startswith("fuse") and each.mount_point.is_relative_to(directory):
+            try:
+                os.statvfs(each.mount_point)
+            except OSError as error:
+                if error.errno == errno.ENOTCONN:
+                    mount_calls.detach(each.mount_point)
+
+
+def _main() -> None:
+    request = msgspec.json.decode(sys.argv[1], type=Bind | DetachDead)
+    try:
+        if isinstance(request, Bind):
+            _bind(request)
+        else:
+            _detach_dead(Path(request.target))
+    except OSError as error:
+        sys.exit(": ".join(filter(None, (error.filename, error.strerror))))
+    except ClusterError as error:
+        sys.exit(str(error))
+
+
+if __name__ == "__main__":
+    _main()

@@ -1,0 +1,169 @@
+"""Has plugins mount and unmount volumes for containers.
+
+Each Mount is recorded before it is sent, and stays recorded until the plugin has answered its
+Unmount. So the plugin's counts come out right whenever it or the agent ends.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Collection, Coroutine
+from functools import partial
+from typing import Any
+
+import structlog
+from msgspec.structs import replace
+
+from agent.delays import delayed_by
+from agent.plugins.client import InvalidAnswer, Refused, Unreachable, with_retries
+from agent.plugins.mount_children import MountChildren
+from agent.plugins.mount_program import Bind
+from agent.plugins.volume_driver import VolumeDriver
+from agent.plugins.volume_records import Reference, VolumeRecords
+from agent.plugins.volumes import PluginVolumes
+from agent.volumes import UsersOf
+from shoal.common.background import TaskOwner
+from shoal.common.backoff import Backoff
+from shoal.common.random_values import new_hex_id
+from shoal.model.errors import ClusterError, FailedPrecondition
+
+_log = structlog.get_logger(__name__)
+
+_RETRIES = Backoff(first=1.0, cap=15.0)
+_CLEAN_UP_SECONDS = 10.0
+"""So long the end or removal of a container waits for plugins."""
+
+
+class PluginMounts(TaskOwner):
+    """The references of containers to volumes, as an `async with` object."""
+
+    def __init__(
+        self, volumes: PluginVolumes, records: VolumeRecords, children: MountChildren
+    ) -> None:
+        super().__init__()
+        self._volumes = volumes
+        self._records = records
+        self._children = children
+        self._retried: set[str] = set()
+        self._patience = 0.0  # the agent's start waits for no plugin
+
+    def adopt(self, containers: Collection[str]) -> None:
+        """Go on with an earlier agent's Unmounts, once its containers are taken over."""
+        self._patience = _CLEAN_UP_SECONDS
+        for volume in self._records:
+            users = {each.container for each in volume.references.values()}
+            for gone in users.difference(containers):
+                self.give_up(volume.name, gone)
+                self._start_task(self._unmount(volume.name), f"unmount {volume.name}")
+
+    async def mount(self, container: str, request: Bind) -> str:
+        """Mount a volume, bind it as requested, and return the plugin's path on the host."""
+        name = request.volume
+        if (volume := self._records.get(name)) is None:
+            raise FailedPrecondition(f"get {name}: no such volume")
+        with delayed_by(f"waits for plugin {volume.driver} to mount volume {name}"):
+            async with self._records.lock(name):
+                return await with_retries(partial(self._attempt, container, request))
+
+    async def _attempt(self, container: str, request: Bind) -> str:
+        volume = self._records[request.volume]
+        driver = await self._volumes.driver(volume.driver)
+        try:
+            return await self._mount(driver, container, request)
+        except InvalidAnswer:
+            await self._repair(driver, volume.name)  # for the next start
+            raise
+        except Refused:
+            if not await self._repair(driver, volume.name):
+                raise
+        return await self._mount(driver, container, request)
+
+    async def _repair(self, driver: VolumeDriver, name: str) -> bool:
+        """Undo what a crash of the plugin may have done. True if it had lost the volume."""
+        volume = self._records[name]
+        if volume.mountpoint.strip("/."):
+            await self._children.detach_dead(driver.plugin.host_path(volume.mountpoint))
+        if await driver.get(name) is not None:
+            return False
+        await driver.create(name, volume.options)
+        return True
+
+    async def _mount(self, driver: VolumeDriver, container: str, request: Bind) -> str:
+        references = self._records[request.volume].references.values()
+        path = next((each.path for each in references if each.container == container), "")
+        path = path or await self._add_reference(driver, request.volume, container)
+        root, inside = driver.plugin.locate(path)
+        await self._children.bind(
+            driver.plugin.name, replace(request, root=str(root), path=inside)
+        )
+        return driver.plugin.host_path(path)
+
+    async def _add_reference(self, driver: VolumeDriver, name: str, container: str) -> str:
+        await self._volumes.unmount_due(driver, name)
+        mount_id = new_hex_id()
+        self._records.set_reference(name, mount_id, Reference())
+        try:
+            path = await driver.mount(name, mount_id)
+        except (Unreachable, Refused) as error:
+            if not isinstance(error, InvalidAnswer):
+                self._records.set_reference(name, mount_id, None)
+            raise
+        self._records.set_reference(name, mount_id, Reference(container, path))
+        return path
+
+    def give_up(self, name: str, container: str) -> bool:
+        """Make the Unmount of a container's reference due; False if it has none."""
+        volume = self._records.get(name)
+        for mount_id, reference in volume.references.items() if volume else ():
+            if reference.container == container:
+                self._records.set_reference(name, mount_id, Reference(path=reference.path))
+                return True
+        return False
+
+    async def release(self, container: str, names: Collection[str]) -> None:
+        """End a container's references. A plugin that is away or slow is told later."""
+        async with asyncio.TaskGroup() as group:
+            for name in names:
+                if self.give_up(name, container):
+                    group.create_task(self._briefly(self._unmount(name)), name="release")
+                elif name not in self._retried:  # a Mount may have got no answer
+                    self._start_task(self._unmount(name), f"unmount {name}")
+
+    async def remove_anonymous(self, name: str, users_of: UsersOf) -> None:
+        """Remove a volume of a removed container, if it is anonymous and a plugin's."""
+        if (volume := self._records.get(name)) is None or not volume.anonymous:
+            return
+        try:
+            await self._briefly(self._volumes.remove(volume, users_of, force=False))
+        except ClusterError as error:
+            _log.info("anonymous volume stays", volume=name, reason=str(error))
+
+    async def _briefly(self, work: Coroutine[Any, Any, None]) -> None:
+        with contextlib.suppress(TimeoutError):  # the work goes on
+            async with asyncio.timeout(self._patience):
+                await self._shielded(work, "clean up a volume")
+
+    async def _unmount(self, name: str) -> None:
+        if (reason := await self._try_unmount(name)) and name not in self._retried:
+            _log.warning("volume not unmounted, will retry", volume=name, reason=reason)
+            self._retried.add(name)
+            self._start_task(self._retry_unmount(name), f"unmount {name}")
+
+    async def _retry_unmount(self, name: str) -> None:
+        for delay in _RETRIES.without_jitter():
+            await asyncio.sleep(delay)
+            if not await self._try_unmount(name):
+                break
+        self._retried.remove(name)
+
+    async def _try_unmount(self, name: str) -> str:
+        """Send the Unmounts that are due; return why that failed, or ""."""
+        try:
+            async with self._records.lock(name):
+                volume = self._records.get(name)
+                if volume and not all(each.container for each in volume.references.values()):
+                    await self._volumes.unmount_due(
+                        await self._volumes.driver(volume.driver), name
+                    )
+        except (ClusterError, OSError) as error:
+            return str(error)
+        return ""

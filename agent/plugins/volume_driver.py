@@ -1,0 +1,90 @@
+"""The calls of Docker's volume plugin protocol, each made once."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from agent.plugins.client import LONG_SECONDS, Answer, InvalidAnswer, Plugin, Refused, one_line
+
+_MAX_PATH_LENGTH = 4096
+
+
+class RemoteVolume(msgspec.Struct, frozen=True, rename="pascal"):
+    """A volume as its plugin describes it."""
+
+    name: str = ""
+    mountpoint: str = ""
+    created_at: str = ""
+    status: Mapping[str, Any] = {}
+
+
+class _Capabilities(msgspec.Struct, frozen=True, rename="pascal"):
+    scope: str = ""
+
+
+class _Answer(Answer, frozen=True):
+    mountpoint: str = ""
+    volume: RemoteVolume | None = None
+    volumes: tuple[RemoteVolume, ...] = ()
+    capabilities: _Capabilities = _Capabilities()
+
+
+class VolumeDriver:
+    """An activated volume plugin. Paths are as the plugin sees them."""
+
+    def __init__(self, plugin: Plugin) -> None:
+        self.plugin = plugin
+
+    async def create(self, name: str, options: Mapping[str, str]) -> None:
+        request = {"Name": name, "Opts": options}
+        await self.plugin.call("VolumeDriver.Create", request, Answer, LONG_SECONDS)
+
+    async def remove(self, name: str) -> None:
+        await self._call("Remove", Name=name)
+
+    async def mount(self, name: str, mount_id: str) -> str:
+        request = {"Name": name, "ID": mount_id}
+        answer = await self.plugin.call("VolumeDriver.Mount", request, _Answer, LONG_SECONDS)
+        path = answer.mountpoint
+        is_valid = path.startswith("/") and path.isprintable() and len(path) < _MAX_PATH_LENGTH
+        if not is_valid or not path.strip("/.") or ".." in path.split("/"):
+            raise InvalidAnswer(
+                f"plugin {self.plugin.name}: VolumeDriver.Mount: the mount point"
+                f" {one_line(path)!r} of volume {name} is no absolute path below /"
+            )
+        return path
+
+    async def unmount(self, name: str, mount_id: str) -> None:
+        await self._call("Unmount", Name=name, ID=mount_id)
+
+    async def path(self, name: str) -> str:
+        """Return where a volume is mounted; "" if the plugin does not tell."""
+        try:
+            return (await self._call("Path", Name=name)).mountpoint
+        except Refused:
+            return ""
+
+    async def get(self, name: str) -> RemoteVolume | None:
+        """Return a volume or None. The protocol has no way to tell "missing" from an error."""
+        try:
+            found = (await self._call("Get", Name=name)).volume
+        except InvalidAnswer:
+            raise
+        except Refused:
+            return None
+        return found if found is not None and found.name == name else None
+
+    async def volumes(self) -> tuple[RemoteVolume, ...]:
+        return (await self._call("List")).volumes
+
+    async def scope(self) -> str:
+        """Return `global` or `local`; plugins need not know the call."""
+        try:
+            scope = (await self._call("Capabilities")).capabilities.scope
+        except Refused:
+            return "local"
+        return "global" if scope.lower() == "global" else "local"
+
+    async def _call(self, method: str, **request: str) -> _Answer:
+        return await self.plugin.call(f"VolumeDriver.{method}", request, _Answer)

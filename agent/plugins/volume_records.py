@@ -1,0 +1,99 @@
+"""What this host knows of the plugins' volumes that it has created or used: a file each."""
+
+import asyncio
+import hashlib
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from weakref import WeakValueDictionary
+
+import msgspec
+import structlog
+
+from agent import state_files
+from agent.state_files import StateFiles
+from agent.volumes import Volume, Volumes
+from shoal.model.local_volumes import is_on_local_disk
+
+_log = structlog.get_logger(__name__)
+
+
+class Reference(msgspec.Struct, frozen=True):
+    """One call of Mount that still needs its Unmount.
+
+    Attributes:
+        container: that uses it; empty if the Unmount is due.
+        path: the plugin's answer; empty if it is not known whether the plugin counts the call.
+    """
+
+    container: str = ""
+    path: str = ""
+
+
+class PluginVolume(Volume, frozen=True, kw_only=True):
+    """A volume of a plugin. `mountpoint` is the last known one, as the plugin sees it."""
+
+    driver: str
+    scope: str
+    references: Mapping[str, Reference] = {}
+
+
+class VolumeRecords:
+    """The records. Whoever calls a plugin to change a volume holds the volume's `lock`."""
+
+    def __init__(self, directory: Path, files: StateFiles, local: Volumes) -> None:
+        self._directory = directory
+        self._files = files
+        self._local = local
+        self._locks = WeakValueDictionary[str, asyncio.Lock]()
+        self._volumes = {each.name: each for each in self._load()}
+        self._report()
+
+    def __iter__(self) -> Iterator[PluginVolume]:
+        return iter(list(self._volumes.values()))
+
+    def __getitem__(self, name: str) -> PluginVolume:
+        return self._volumes[name]
+
+    def get(self, name: str) -> PluginVolume | None:
+        return self._volumes.get(name)
+
+    def lock(self, name: str) -> asyncio.Lock:
+        return self._locks.setdefault(name, asyncio.Lock())
+
+    def add(self, volume: PluginVolume) -> None:
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)  # options hold passwords
+        content = msgspec.json.encode(volume)
+        self._files.write(self._file(volume.name), content, state_files.replace)
+        self._volumes[volume.name] = volume
+        self._report()
+
+    def remove(self, name: str) -> None:
+        self._files.remove(self._file(name))
+        self._volumes.pop(name, None)
+        self._report()
+
+    def set_reference(self, name: str, mount_id: str, reference: Reference | None) -> None:
+        """Add, replace or (None) drop a reference. This works on a full disk too."""
+        volume = self._volumes[name]
+        references = {**volume.references, mount_id: reference}
+        volume = self._volumes[name] = msgspec.structs.replace(
+            volume,
+            references={key: each for key, each in references.items() if each is not None},
+            mountpoint=(reference and reference.path) or volume.mountpoint,
+        )
+        self._files.keep(self._file(name), msgspec.json.encode(volume), state_files.replace)
+
+    def _report(self) -> None:
+        self._local.report_also(
+            [(v, v.scope == "local" and is_on_local_disk(v.driver, v.options)) for v in self]
+        )
+
+    def _file(self, name: str) -> Path:
+        return self._directory / f"{hashlib.sha256(name.encode()).hexdigest()}.json"
+
+    def _load(self) -> Iterator[PluginVolume]:
+        for file in self._directory.glob("*.json"):
+            try:
+                yield msgspec.json.decode(self._files.read(file), type=PluginVolume)
+            except (OSError, msgspec.MsgspecError) as error:
+                _log.warning("record of a volume is damaged", file=str(file), reason=str(error))

@@ -1,0 +1,278 @@
+"""Creates, finds, lists and removes the volumes of plugins.
+
+A request that names a plugin waits for it as Docker does. One that asks all plugins waits only
+briefly, and not at all for a plugin that still owes the answer to an earlier one.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from datetime import UTC
+from functools import partial
+from typing import TypeVar
+
+import structlog
+from msgspec.structs import replace
+
+from agent.delays import delayed_by
+from agent.images.image import parse_rfc3339
+from agent.plugins.client import Refused, Unanswered, with_retries
+from agent.plugins.kinds import VOLUME_DRIVER
+from agent.plugins.registry import PluginRegistry
+from agent.plugins.volume_driver import RemoteVolume, VolumeDriver
+from agent.plugins.volume_records import PluginVolume, Reference, VolumeRecords
+from agent.volumes import ANONYMOUS, UsersOf, Volumes
+from shoal.common.background import TaskOwner
+from shoal.common.clock import Clock
+from shoal.common.random_values import new_hex_id
+from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound
+from shoal.model.plugins import is_plugin_name, is_volume_plugin, short_name
+
+_log = structlog.get_logger(__name__)
+
+T = TypeVar("T")
+Json = dict[str, object]
+_SURVEY_SECONDS = 3.0
+_MAX_NAME_LENGTH = 1024
+
+
+class PluginVolumes(TaskOwner):
+    """The volumes of all plugins, as an `async with` object.
+
+    Attributes:
+        scopes: what the plugins said last, by their names.
+    """
+
+    def __init__(
+        self, registry: PluginRegistry, records: VolumeRecords, local: Volumes, clock: Clock
+    ) -> None:
+        super().__init__()
+        self._registry = registry
+        self._records = records
+        self._local = local
+        self._clock = clock
+        self._overdue: dict[str, asyncio.Event] = {}
+        self.scopes = {each.driver: each.scope for each in records}
+
+    async def driver(self, name: str) -> VolumeDriver:
+        return VolumeDriver(await self._registry.activated(name, VOLUME_DRIVER))
+
+    async def ensure(
+        self, name: str, driver: str, labels: Mapping[str, str], options: Mapping[str, str]
+    ) -> PluginVolume | None:
+        """Return a plugin's volume, created if missing; None if it is the local driver's.
+
+        Without a driver, a volume of that name counts, whichever driver has it.
+        """
+        known = self._records.get(name)
+        owner = known.driver if known else "local" if name in self._local else ""
+        if owner and driver and short_name(owner) != short_name(driver):
+            raise Conflict(
+                f"create {name}: driver '{owner}' already has volume '{name}': volume name must"
+                " be unique"
+            )
+        if name and not (owner or driver or options):
+            known = await self.find(name)
+        driver = known.driver if known else driver
+        if not is_volume_plugin(driver):
+            return None
+        if not _is_name(name or "anonymous"):
+            message = f"a volume's name has up to {_MAX_NAME_LENGTH} printable characters"
+            raise InvalidArgument(message, field="Name")
+        if not name:
+            name, labels = new_hex_id(), {**labels, ANONYMOUS: ""}
+        with delayed_by(f"waits for plugin {driver} to create volume {name}"):
+            if known is None:
+                await self._wait_for_plugin(driver)
+            async with self._records.lock(name):
+                return await with_retries(partial(self._create, name, driver, labels, options))
+
+    async def _wait_for_plugin(self, name: str) -> None:
+        async def look() -> None:
+            self._registry.find(name, VOLUME_DRIVER)
+
+        may_appear = is_plugin_name(name) and self._registry.has_directory()
+        try:
+            await (with_retries(look, NotFound) if may_appear else look())
+        except NotFound as error:
+            raise NotFound(f"error looking up volume plugin {name}: {error}") from error
+
+    async def _create(
+        self, name: str, plugin: str, labels: Mapping[str, str], options: Mapping[str, str]
+    ) -> PluginVolume:
+        if (known := self._records.get(name)) is not None:
+            return known  # if the plugin has lost it, the next mount creates it again
+        driver = await self.driver(plugin)
+        scope = await self._scope(driver)
+        if (remote := await driver.get(name)) is None:
+            try:
+                await driver.create(name, options)
+            except Refused:
+                if await driver.get(name) is None:  # or another host was faster
+                    raise
+            remote = await driver.get(name) or RemoteVolume(name)
+        volume = replace(self._volume(driver, scope, remote), labels=labels, options=options)
+        self._records.add(volume)
+        return volume
+
+    async def find(self, name: str) -> PluginVolume | None:
+        """Return the volume of that name, if a plugin has it."""
+        if name in self._local or not _is_name(name):
+            return None
+        if (known := self._records.get(name)) is not None:
+            return known
+
+        async def get(driver: VolumeDriver) -> PluginVolume | None:
+            remote = await driver.get(name)
+            return self._volume(driver, await self._scope(driver), remote) if remote else None
+
+        found, _ = await self._ask_all(get)
+        return next(filter(None, found), None)
+
+    async def inspect(self, volume: PluginVolume) -> Json:
+        """Return Docker's JSON; if the plugin cannot tell, `Status` says why."""
+
+        async def describe(driver: VolumeDriver) -> Json:
+            if (remote := await driver.get(volume.name)) is None:
+                raise Refused(f"plugin {volume.driver} does not have it; a mount creates it")
+            path = driver.plugin.host_path(remote.mountpoint or await driver.path(volume.name))
+            return _wire(volume, path) | ({"Status": remote.status} if remote.status else {})
+
+        try:
+            return await self._ask_briefly(volume.driver, describe)
+        except ClusterError as error:
+            return _wire(volume, "") | {"Status": {"Error": str(error)}}
+
+    async def list_all(self) -> tuple[list[tuple[PluginVolume, Json]], list[str]]:
+        """Return all volumes with their JSON, and a warning for each plugin that fails."""
+
+        async def volumes_of(driver: VolumeDriver) -> list[tuple[PluginVolume, Json]]:
+            scope, found = await self._scope(driver), []
+            for remote in await driver.volumes():
+                volume = self._records.get(remote.name) or self._volume(driver, scope, remote)
+                if volume.driver == driver.plugin.name and _is_name(volume.name):
+                    path = driver.plugin.host_path(remote.mountpoint)
+                    found.append((volume, _wire(volume, path)))
+                await asyncio.sleep(0)  # there may be thousands
+            return found
+
+        lists, warnings = await self._ask_all(volumes_of)
+        rows = {each.name: (each, _wire(each, "")) for each in self._records}
+        rows |= {row[0].name: row for each in lists for row in each}
+        return [row for name, row in rows.items() if name not in self._local], warnings
+
+    async def remove(self, volume: PluginVolume, users_of: UsersOf, *, force: bool) -> None:
+        """Have the plugin remove a volume. With `force` this host forgets it in any case."""
+
+        async def attempt() -> None:
+            driver = await self.driver(volume.driver)
+            await self.unmount_due(driver, volume.name)
+            try:
+                await driver.remove(volume.name)
+            except Refused:
+                if any(each.name == volume.name for each in await driver.volumes()):
+                    raise
+
+        self._local.check_unused(volume.name, users_of)
+        async with self._records.lock(volume.name):
+            self._local.check_unused(volume.name, users_of)
+            try:
+                await (attempt() if force else with_retries(attempt))
+            except ClusterError:
+                if not force:
+                    raise
+            self._records.remove(volume.name)
+
+    async def unmount_due(self, driver: VolumeDriver, name: str) -> None:
+        """Call Unmount for the references that no container uses. The caller has the lock."""
+        volume = self._records.get(name)
+        references = volume.references if volume is not None else {}
+        is_used = any(each.container for each in references.values())
+        for mount_id, reference in references.items():
+            # Many plugins only count: an Unmount too many would take the volume from its users.
+            if reference.container or (is_used and not reference.path):
+                continue
+            try:
+                await driver.unmount(name, mount_id)
+            except Refused as error:
+                _log.warning("plugin refuses to unmount", volume=name, reason=str(error))
+            except Unanswered:
+                self._records.set_reference(name, mount_id, Reference())
+                raise
+            self._records.set_reference(name, mount_id, None)
+
+    def learn_scope(self, plugin: str) -> None:
+        """Ask a plugin for its scope in the background, before a task is placed by it."""
+
+        async def ask() -> None:
+            try:
+                await self._scope(await self.driver(plugin))
+            except ClusterError as error:
+                _log.info("plugin does not tell its scope", plugin=plugin, reason=str(error))
+
+        self._start_task(ask(), f"scope of {plugin}")
+
+    async def _scope(self, driver: VolumeDriver) -> str:
+        scope = self.scopes[driver.plugin.name] = await driver.scope()
+        return scope
+
+    def _volume(self, driver: VolumeDriver, scope: str, remote: RemoteVolume) -> PluginVolume:
+        created = parse_rfc3339(remote.created_at)
+        is_known = created is not None and 1970 <= created.year < 9999
+        return PluginVolume(
+            name=remote.name,
+            driver=driver.plugin.name,
+            scope=scope,
+            mountpoint=remote.mountpoint,
+            created_at=created.astimezone(UTC) if created and is_known else self._clock.now(),
+        )
+
+    async def _ask_all(
+        self, question: Callable[[VolumeDriver], Awaitable[T]]
+    ) -> tuple[list[T], list[str]]:
+        """Return the plugins' answers in the order of their names, and the failures."""
+        answers, failures = dict[str, T](), list[str]()
+
+        async def ask(plugin: str) -> None:
+            try:
+                answers[plugin] = await self._ask_briefly(plugin, question)
+            except ClusterError as error:
+                if plugin in self._registry.names(VOLUME_DRIVER):  # it may be of another kind
+                    failures.append(str(error))
+
+        async with asyncio.TaskGroup() as group:
+            for plugin in self._registry.names(VOLUME_DRIVER):
+                group.create_task(ask(plugin), name=f"ask {plugin}")
+        return [answers[each] for each in sorted(answers)], sorted(failures)
+
+    async def _ask_briefly(
+        self, plugin: str, question: Callable[[VolumeDriver], Awaitable[T]]
+    ) -> T:
+        late = Unanswered(f"plugin {plugin} does not answer within {_SURVEY_SECONDS:g} s")
+        if plugin in self._overdue and not self._overdue[plugin].is_set():
+            raise late
+        ended = asyncio.Event()
+
+        async def ask() -> T:
+            try:
+                return await question(await self.driver(plugin))
+            finally:
+                ended.set()
+
+        try:
+            async with asyncio.timeout(_SURVEY_SECONDS):
+                return await self._shielded(ask(), f"ask {plugin}")
+        except TimeoutError as error:
+            self._overdue[plugin] = ended
+            raise late from error
+
+
+def _is_name(text: str) -> bool:
+    return 0 < len(text) <= _MAX_NAME_LENGTH and text.isprintable()
+
+
+def _wire(volume: PluginVolume, path: str) -> Json:
+    return volume.to_wire() | {
+        "Driver": volume.driver,
+        "Scope": volume.scope,
+        "Mountpoint": path,
+    }

@@ -1,0 +1,1 @@
+"""Has every host run the plugins that the label `shoal.plugins` names."""

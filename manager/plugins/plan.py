@@ -1,0 +1,76 @@
+"""Which plugins the cluster has, and what each host lacks or has too many. Pure."""
+
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from manager.view import View
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.plugins import COPIED, REVISION, ClusterPlugin, labelled, reported
+from shoal.model.states import NodeRole, NodeState
+
+
+class Order(Struct, frozen=True):
+    """A host is to run a revision of a plugin; without one, to remove its copy."""
+
+    node: NodeID
+    plugin: str
+    revision: str = ""
+
+
+def stored(view: View) -> dict[str, ClusterPlugin]:
+    return {each.name: each for each in view.all_keyed(ClusterPlugin)}
+
+
+def sources(view: View) -> dict[str, Node]:
+    """Return the manager whose plugin counts, for each that a label names.
+
+    Never a worker: one that was taken over could run its program on all hosts.
+    """
+    found, known = dict[str, Node](), stored(view)
+    for node in sorted(view.nodes(), key=lambda each: each.id):
+        for name in labelled(node.spec.labels) if node.spec.role == NodeRole.MANAGER else ():
+            if name not in found or (name in known and known[name].source == node.id):
+                found[name] = node
+    return found
+
+
+def changed_at_source(view: View) -> dict[str, NodeID]:
+    """Return the plugins that are enabled at their source, and not stored as they are there."""
+    known = {name: (each.source, each.revision) for name, each in stored(view).items()}
+    return {
+        name: node.id
+        for name, node in sources(view).items()
+        if node.state is NodeState.READY
+        and (revision := reported(node, REVISION).get(name))
+        and known.get(name) != (node.id, revision)
+    }
+
+
+def withdrawn(view: View) -> list[ClusterPlugin]:
+    """Return the plugins whose label was removed. The loss of a manager withdraws none."""
+    named = sources(view)
+    return [
+        each
+        for name, each in stored(view).items()
+        if name not in named
+        and (node := view.node(each.source)) is not None
+        and name not in labelled(node.spec.labels)
+    ]
+
+
+def orders(view: View) -> Iterator[Order]:
+    """Yield what the hosts that are up have to do."""
+    known, named = stored(view), sources(view)
+    for node in view.nodes():
+        if node.state is not NodeState.READY:
+            continue
+        running = reported(node, REVISION)
+        for name, plugin in known.items():
+            is_source = name in named and named[name].id == node.id
+            if not is_source and running.get(name) != plugin.revision:
+                yield Order(node.id, name, plugin.revision)
+        for name in reported(node, COPIED):
+            if name not in known and name not in named:
+                yield Order(node.id, name)

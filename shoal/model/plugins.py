@@ -1,0 +1,96 @@
+"""What managers and agents tell each other about plugins. Pure.
+
+A node's description lists its plugins as (type, name), as in Swarm. Entries whose type begins
+with `shoal.` are notes for managers: every version stores them, and the API leaves them out.
+"""
+
+import re
+from collections.abc import Mapping
+
+from msgspec import Struct
+
+from shoal.model.ids import NodeID
+from shoal.model.objects import KeyedObject, Node
+
+LABEL = "shoal.plugins"
+"""Of a manager's node: which of its plugins every host gets."""
+COPIES_PATH = "/shoal/plugins/copies"
+
+VOLUME, LOG = "Volume", "Log"
+NOTE = "shoal."
+SHARED = "shoal.shared"
+"""The plugin's volumes have the scope `global`."""
+REVISION = "shoal.revision"
+"""Of an enabled managed plugin; it changes with the digest and the settings."""
+COPIED = "shoal.copied"
+"""The host has the plugin only because of the label."""
+PROBLEM = "shoal.problem"
+"""Why the host could not install, change or start the plugin."""
+
+Entry = tuple[str, str]
+_NAME = re.compile(r"[A-Za-z0-9_\[][A-Za-z0-9_.:/@+\[\]-]{0,399}")
+
+
+class Privilege(Struct, frozen=True, rename="pascal"):
+    """Something of the host that a plugin asks for."""
+
+    name: str = ""
+    description: str = ""
+    value: tuple[str, ...] = ()
+
+
+class PluginCopy(Struct, frozen=True, kw_only=True):
+    """All that a host needs to run a plugin as another one does.
+
+    Attributes:
+        reference: where it came from; with `digest` it names the content.
+        privileges: what was granted to that digest.
+        settings: those of `docker plugin set`, by name. They may be passwords.
+    """
+
+    name: str
+    reference: str
+    digest: str
+    revision: str
+    privileges: tuple[Privilege, ...] = ()
+    settings: Mapping[str, str] = {}
+    timeout: int = 0
+
+
+class ClusterPlugin(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """A plugin that every host gets; `sealed` is its encrypted `PluginCopy`."""
+
+    table = "cluster-plugin"
+    name: str
+    source: NodeID
+    revision: str
+    sealed: bytes
+
+
+def is_plugin_name(text: str) -> bool:
+    return _NAME.fullmatch(text) is not None
+
+
+def is_volume_plugin(driver: str) -> bool:
+    return driver not in ("", "local")
+
+
+def short_name(name: str) -> str:
+    """Return the spelling by which names of plugins are compared."""
+    return name.removeprefix("docker.io/").removeprefix("library/").removesuffix(":latest")
+
+
+def labelled(labels: Mapping[str, str]) -> list[str]:
+    """Return the plugins that a node's label names."""
+    return [short_name(each) for each in labels.get(LABEL, "").replace(",", " ").split()]
+
+
+def note(kind: str, plugin: str, text: str = "") -> Entry:
+    return kind, f"{plugin} {text}".rstrip()
+
+
+def reported(node: Node, *kinds: str) -> dict[str, str]:
+    """Return a node's entries of these types: the plugin's short name, and a note's text."""
+    entries = node.description.engine.plugins if node.description is not None else ()
+    found = (text.partition(" ") for kind, text in entries if kind in kinds)
+    return {short_name(name): text for name, _, text in found}
