@@ -163,8 +163,7 @@ async def _serve(
     membership = HostCluster(config.host, supervisor, nodes.make, clock, nodes.rng)
     membership.routes = lambda: network.routes
     endpoints = HostNetworkEndpoints(membership, network.wait_for_network)
-    _connect(engine, membership, discovery, endpoints)
-    images.other_hosts.find_cluster = lambda: _cluster_images(membership)
+    _connect(engine, images, membership, discovery, endpoints)
     await membership.restore()
     await engine.managed_plugins.open(_plugin_settings(config, settings), images, stack)
     await engine.adopt()
@@ -215,11 +214,13 @@ async def _api_server(
 
 def _connect(
     engine: Engine,
+    images: ImageStore,
     membership: HostCluster,
     dns: DnsServiceDiscovery,
     endpoints: HostNetworkEndpoints,
 ) -> None:
-    """Give the engine what it needs of DNS and the cluster, which is created after it."""
+    """Give engine and images what they need of DNS and the cluster, which come after them."""
+    images.other_hosts.find_cluster = lambda: _cluster_images(membership)
     engine.network_endpoints.dns, engine.network_endpoints.cluster = dns, endpoints
     engine.networks.in_cluster = lambda: membership.identity is not None
     engine.networks.assignments = membership.last_assignments
@@ -268,7 +269,7 @@ async def _stop_containers(engine: Engine, membership: "asyncio.Task[None]") -> 
 
 def _plugin_settings(config: AgentConfig, engine: EngineSettings) -> PluginSettings:
     return PluginSettings(
-        state=config.state / "plugins",
+        state=config.state.resolve() / "plugins",
         run=config.run / "managed-plugins",
         cgroup_parent=config.cgroup_parent,
         cgroup_v2=engine.host_features.cgroup_v2,

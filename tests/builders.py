@@ -296,3 +296,10 @@ def deleted(decision: Decision) -> list[str]:
         for change in group.changes
         if isinstance(change, Delete)
     ]
+
+
+def with_plugins(node: Node, *entries: tuple[str, str]) -> Node:
+    assert node.description is not None
+    engine = msgspec.structs.replace(node.description.engine, plugins=entries)
+    description = msgspec.structs.replace(node.description, engine=engine)
+    return msgspec.structs.replace(node, description=description)

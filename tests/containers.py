@@ -6,6 +6,11 @@ from typing import Any
 
 from agent.engine.container import Container
 from agent.engine.records import Record, State, Status
+from agent.plugins.discovery import Location
+from agent.plugins.host import HostPlugins
+from agent.state_files import StateFiles
+from agent.volumes import Volumes
+from shoal.common.clock import SystemClock
 from shoal.model.container import ContainerConfig, HostConfig
 
 CREATED_AT = datetime(2026, 1, 1, tzinfo=UTC)
@@ -32,3 +37,13 @@ def make_container(directory: Path, record: Record | None = None) -> Container:
     state.mkdir(parents=True, exist_ok=True)
     bundle.mkdir(parents=True, exist_ok=True)
     return Container(record, state, bundle)
+
+
+def make_plugins(directory: Path) -> HostPlugins:
+    """The plugins of a host, which finds only those in `directory/plugins`."""
+    volumes, files = (
+        Volumes(directory / "volumes", SystemClock()),
+        StateFiles(directory / "new"),
+    )
+    locations = [Location(directory / "plugins", fifos=directory / "logging")]
+    return HostPlugins(directory, locations, volumes, files, SystemClock())

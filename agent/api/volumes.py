@@ -46,7 +46,9 @@ class VolumeHandlers:
     async def list_all(self, call: Call) -> web.StreamResponse:
         filters = call.filters({"dangling", "driver", "label", "name"})
         dangling, users = filters.boolean("dangling"), self._engine.volume_users()
-        of_plugins, warnings = await self._engine.plugins.volumes.list_all()
+        of_plugins, warnings = await self._engine.plugins.volumes.list_all(
+            self._engine.users_of
+        )
         matching = [
             shown
             for volume, shown in (*((v, v.to_wire()) for v in self._volumes), *of_plugins)

@@ -25,7 +25,12 @@ class ContainerRemover:
     """Deletes containers that were stopped and cleaned up."""
 
     def __init__(
-        self, registry: Registry, images: Images, volumes: Volumes, logs: LogArchive, plugins: HostPlugins
+        self,
+        registry: Registry,
+        images: Images,
+        volumes: Volumes,
+        logs: LogArchive,
+        plugins: HostPlugins,
     ) -> None:
         self._logs = logs
         self._plugins = plugins

@@ -65,9 +65,10 @@ from agent.images.platforms import fits, parse_platform
 from agent.logs.archive import LogArchive
 from agent.logs.reader import LogReader
 from agent.network import desired_state
+from agent.plugins.discovery import locations_of
 from agent.plugins.host import HostPlugins
 from agent.runtime.oci import rootfs
-from agent.runtime.runtime import Attachment, Runtime, Stats
+from agent.runtime.runtime import Attachment, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from agent.state_files import StateFiles
 from agent.tree_sizes import TreeSizes
@@ -82,7 +83,6 @@ from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound
 log = structlog.get_logger(__name__)
 
 _ADOPTED_AT_ONCE = 8
-_STATS_SECONDS = 1.0
 
 
 class EngineSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -123,8 +123,8 @@ class Engine:
         self._stack = AsyncExitStack()
         self.runtime = runtime
         self.volumes = volumes
-        state = settings.directory.parent
-        self.plugins = HostPlugins(state, settings.bundles.parent, volumes, files, clock)
+        state, run = settings.directory.parent, settings.bundles.parent
+        self.plugins = HostPlugins(state, locations_of(run), volumes, files, clock)
         self.sizes = TreeSizes()
         self.events = EventBus(clock)
         self.registry = Registry(random.Random())  # noqa: S311 - names, not secrets
@@ -143,19 +143,13 @@ class Engine:
         )
         self.restarts = RestartCounts(clock)
         self.log_archive = LogArchive(settings.directory.with_name("task-logs"), clock)
-        self._remover = ContainerRemover(self.registry, images, volumes, self.log_archive, self.plugins)
+        self._remover = ContainerRemover(
+            self.registry, images, volumes, self.log_archive, self.plugins
+        )
         self.watches = Inotify()
         self.logs = LogReader(self.watches)
         self._log_forwarding = LogForwarding(self.logs, self.plugins)
-        starter = ContainerStarter(
-            runtime, networking, self._preparer, self.network_endpoints, self._log_forwarding
-        )
-        background_tasks = BackgroundTasks(
-            runtime, self._preparer, self.events, clock, self.watches, self._log_forwarding
-        )
-        self.lifecycle = Lifecycle(
-            runtime, starter, background_tasks, self._remover, self.events, clock
-        )
+        self.lifecycle = self._new_lifecycle()
         self._creator = ContainerCreator(
             self._directories,
             self.registry,
@@ -167,6 +161,17 @@ class Engine:
         )
         self.container_files = ContainerFiles(self._preparer, images)
         self.execs = Execs(runtime, self._preparer, self.events)
+
+    def _new_lifecycle(self) -> Lifecycle:
+        runtime, preparer, logs = self.runtime, self._preparer, self._log_forwarding
+        return Lifecycle(
+            runtime,
+            ContainerStarter(runtime, self._networking, preparer, self.network_endpoints, logs),
+            BackgroundTasks(runtime, preparer, self.events, self._clock, self.watches, logs),
+            self._remover,
+            self.events,
+            self._clock,
+        )
 
     @functools.cached_property
     def managed_plugins(self) -> ManagedPluginLoader:
@@ -427,22 +432,10 @@ class Engine:
     async def top(self, text: str, arguments: str) -> dict[str, Any]:
         return await stats_and_top.top(self.runtime, self.find(text), arguments)
 
-    async def stats_stream(
+    def stats_stream(
         self, container: Container, *, once: bool = False
     ) -> AsyncIterator[dict[str, Any]]:
-        """Yield the objects of `docker stats`, one a second, each with the previous reading."""
-        before: Stats | None = None
-        if not container.state.running:
-            yield stats_and_top.empty_stats(container)
-            return
-        while container.state.running:
-            now = await self.runtime.stats(container.id)
-            if before is not None or once:
-                yield await asyncio.to_thread(
-                    stats_and_top.stats_to_wire, container, now, before
-                )
-            before = now
-            await asyncio.sleep(_STATS_SECONDS)  # clients compute rates from two readings
+        return stats_and_top.stats_stream(self.runtime, container, once=once)
 
     async def update(self, text: str, requested: ContainerUpdate) -> list[str]:
         """Apply `docker update`; return warnings."""

@@ -57,6 +57,6 @@ class ManagedPluginLoader(TaskOwner):
                 contents.PluginContents(images),
                 processes,
                 self._events.publish,
-                self._start_task,
+                self._new_task,
             )
         return self.loaded

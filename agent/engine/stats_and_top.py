@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ from agent.runtime.runtime import Runtime, Stats
 from shoal.common.child_processes import child_process
 from shoal.model.errors import Conflict, InvalidArgument
 
+_STATS_SECONDS = 1.0
 _PS_SECONDS = 10.0
 
 
@@ -168,3 +170,19 @@ async def _ps(*arguments: str) -> list[str]:
     if process.returncode:
         raise InvalidArgument(f"ps: {errors.decode(errors='replace').strip()}")
     return output.decode(errors="replace").splitlines()
+
+
+async def stats_stream(
+    runtime: Runtime, container: Container, *, once: bool = False
+) -> AsyncIterator[dict[str, Any]]:
+    """Yield the objects of `docker stats`, one a second, each with the previous reading."""
+    before: Stats | None = None
+    if not container.state.running:
+        yield empty_stats(container)
+        return
+    while container.state.running:
+        now = await runtime.stats(container.id)
+        if before is not None or once:
+            yield await asyncio.to_thread(stats_to_wire, container, now, before)
+        before = now
+        await asyncio.sleep(_STATS_SECONDS)  # clients compute rates from two readings

@@ -1,4 +1,4 @@
-"""Finds the plugins that the host runs by itself, by their sockets, `.spec` and `.json` files."""
+"""Finds the plugins that the host runs itself, by their sockets, `.spec` and `.json` files."""
 
 import os
 from collections.abc import Iterator, Sequence
@@ -25,11 +25,14 @@ class Location(msgspec.Struct, frozen=True):
     fifos: Path = DOCKER_FIFOS
 
 
-DOCKER_LOCATIONS = (
-    Location(Path("/run/docker/plugins"), (".sock",)),
-    Location(Path("/etc/docker/plugins"), (".spec", ".json")),
-    Location(Path("/usr/lib/docker/plugins"), (".spec", ".json")),
-)
+def locations_of(run: Path) -> tuple[Location, ...]:
+    """Return where Docker looks, after a directory that no other host of a sandbox shares."""
+    return (
+        Location(run / "plugins", fifos=run / "logging"),
+        Location(Path("/run/docker/plugins"), (".sock",)),
+        Location(Path("/etc/docker/plugins"), (".spec", ".json")),
+        Location(Path("/usr/lib/docker/plugins"), (".spec", ".json")),
+    )
 
 
 class _Spec(msgspec.Struct, frozen=True, rename="pascal"):

@@ -1,11 +1,11 @@
 """The plugins of this host: the entry point to this package. The engine owns it."""
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from agent.plugins.discovery import DOCKER_LOCATIONS, Location
+from agent.plugins.discovery import Location
 from agent.plugins.kinds import LOG_DRIVER, VOLUME_DRIVER
 from agent.plugins.mount_children import MountChildren
 from agent.plugins.mounts import PluginMounts
@@ -31,13 +31,17 @@ class HostPlugins:
     """
 
     def __init__(
-        self, state: Path, run: Path, local: Volumes, files: StateFiles, clock: Clock
+        self,
+        state: Path,
+        locations: Sequence[Location],
+        local: Volumes,
+        files: StateFiles,
+        clock: Clock,
     ) -> None:
-        own = Location(run / "plugins", fifos=run / "logging")
-        self.registry = PluginRegistry((own, *DOCKER_LOCATIONS))
+        self.registry = PluginRegistry(locations)
         self.records = VolumeRecords(state / "plugin-volumes", files, local)
-        self.volumes = PluginVolumes(self.registry, self.records, local, clock)
         self.children = MountChildren()
+        self.volumes = PluginVolumes(self.registry, self.records, local, self.children, clock)
         self.mounts = PluginMounts(self.volumes, self.records, self.children)
         self.logging = Counter[str]()
         self.notes: list[Entry] = []

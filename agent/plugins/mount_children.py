@@ -46,6 +46,8 @@ class MountChildren(TaskOwner):
 
     async def detach_dead(self, directory: str) -> None:
         """Remove what a killed FUSE plugin has left: it cannot mount there again otherwise."""
+        if not await asyncio.to_thread(mount_program.fuse_mounts, Path(directory)):
+            return
         command = (*_PROGRAM, msgspec.json.encode(DetachDead(directory)).decode())
         if (failure := await self._run(directory, command, _CHECK_SECONDS)) != "":
             _log.warning("dead mounts not removed", at=directory, reason=failure or "it hangs")

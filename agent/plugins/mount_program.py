@@ -63,14 +63,19 @@ def _bind(request: Bind) -> None:
         mount_calls.mount_in_container(target, request.pid, Path(request.destination))
 
 
+def fuse_mounts(directory: Path) -> list[Path]:
+    """Return the FUSE mounts at and below a directory, without touching them."""
+    found = (each.mount_point for each in mounts() if each.filesystem.startswith("fuse"))
+    return [each for each in found if each.is_relative_to(directory)]
+
+
 def _detach_dead(directory: Path) -> None:
-    for each in reversed(mounts()):
-        if each.filesystem.startswith("fuse") and each.mount_point.is_relative_to(directory):
-            try:
-                os.statvfs(each.mount_point)
-            except OSError as error:
-                if error.errno == errno.ENOTCONN:
-                    mount_calls.detach(each.mount_point)
+    for mountpoint in reversed(fuse_mounts(directory)):
+        try:
+            os.statvfs(mountpoint)
+        except OSError as error:
+            if error.errno == errno.ENOTCONN:
+                mount_calls.detach(mountpoint)
 
 
 def _main() -> None:

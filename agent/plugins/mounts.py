@@ -80,8 +80,7 @@ class PluginMounts(TaskOwner):
     async def _repair(self, driver: VolumeDriver, name: str) -> bool:
         """Undo what a crash of the plugin may have done. True if it had lost the volume."""
         volume = self._records[name]
-        if volume.mountpoint.strip("/."):
-            await self._children.detach_dead(driver.plugin.host_path(volume.mountpoint))
+        await self._volumes.clear_mountpoint(driver, name)
         if await driver.get(name) is not None:
             return False
         await driver.create(name, volume.options)

@@ -37,7 +37,7 @@ class PluginRegistry:
         self.installed: dict[str, Installed] = {}
 
     def names(self, kind: str) -> list[str]:
-        """Return the enabled plugins of a kind. Before its first use, one counts for volumes."""
+        """Return the enabled plugins of a kind. Until it is used, one counts for volumes."""
         managed = self.installed.values()
         return [each.plugin.name for each in managed if each.enabled and kind in each.kinds] + [
             name

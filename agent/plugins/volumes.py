@@ -5,6 +5,7 @@ briefly, and not at all for a plugin that still owes the answer to an earlier on
 """
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import UTC
 from functools import partial
@@ -17,6 +18,7 @@ from agent.delays import delayed_by
 from agent.images.image import parse_rfc3339
 from agent.plugins.client import Refused, Unanswered, with_retries
 from agent.plugins.kinds import VOLUME_DRIVER
+from agent.plugins.mount_children import MountChildren
 from agent.plugins.registry import PluginRegistry
 from agent.plugins.volume_driver import RemoteVolume, VolumeDriver
 from agent.plugins.volume_records import PluginVolume, Reference, VolumeRecords
@@ -43,14 +45,20 @@ class PluginVolumes(TaskOwner):
     """
 
     def __init__(
-        self, registry: PluginRegistry, records: VolumeRecords, local: Volumes, clock: Clock
+        self,
+        registry: PluginRegistry,
+        records: VolumeRecords,
+        local: Volumes,
+        children: MountChildren,
+        clock: Clock,
     ) -> None:
         super().__init__()
         self._registry = registry
         self._records = records
         self._local = local
         self._clock = clock
-        self._overdue: dict[str, asyncio.Event] = {}
+        self._children = children
+        self._overdue: dict[tuple[str, str], asyncio.Event] = {}
         self.scopes = {each.driver: each.scope for each in records}
 
     async def driver(self, name: str) -> VolumeDriver:
@@ -72,7 +80,14 @@ class PluginVolumes(TaskOwner):
             )
         if name and not (owner or driver or options):
             known = await self.find(name)
-        driver = known.driver if known else driver
+        elif known and not (driver and await self._is_lost(known)):
+            return known
+        if known:
+            driver, labels, options = (
+                known.driver,
+                labels or known.labels,
+                options or known.options,
+            )
         if not is_volume_plugin(driver):
             return None
         if not _is_name(name or "anonymous"):
@@ -85,6 +100,22 @@ class PluginVolumes(TaskOwner):
                 await self._wait_for_plugin(driver)
             async with self._records.lock(name):
                 return await with_retries(partial(self._create, name, driver, labels, options))
+
+    async def _is_lost(self, volume: PluginVolume) -> bool:
+        """Whether the plugin says that it lacks a volume: another host may have removed it."""
+
+        async def lacks(driver: VolumeDriver) -> bool:
+            return await driver.get(volume.name) is None
+
+        try:
+            return not volume.references and await self._ask_briefly(volume.driver, lacks)
+        except ClusterError:
+            return False
+
+    async def clear_mountpoint(self, driver: VolumeDriver, name: str) -> None:
+        """Unmount what a killed plugin has left of a volume."""
+        if (volume := self._records.get(name)) is not None and volume.mountpoint.strip("/."):
+            await self._children.detach_dead(driver.plugin.host_path(volume.mountpoint))
 
     async def _wait_for_plugin(self, name: str) -> None:
         async def look() -> None:
@@ -99,17 +130,20 @@ class PluginVolumes(TaskOwner):
     async def _create(
         self, name: str, plugin: str, labels: Mapping[str, str], options: Mapping[str, str]
     ) -> PluginVolume:
-        if (known := self._records.get(name)) is not None:
-            return known  # if the plugin has lost it, the next mount creates it again
+        if (known := self._records.get(name)) is not None and known.references:
+            return known
         driver = await self.driver(plugin)
         scope = await self._scope(driver)
         if (remote := await driver.get(name)) is None:
+            await self.clear_mountpoint(driver, name)
             try:
                 await driver.create(name, options)
             except Refused:
                 if await driver.get(name) is None:  # or another host was faster
                     raise
             remote = await driver.get(name) or RemoteVolume(name)
+        elif known is not None:
+            return known
         volume = replace(self._volume(driver, scope, remote), labels=labels, options=options)
         self._records.add(volume)
         return volume
@@ -142,17 +176,23 @@ class PluginVolumes(TaskOwner):
         except ClusterError as error:
             return _wire(volume, "") | {"Status": {"Error": str(error)}}
 
-    async def list_all(self) -> tuple[list[tuple[PluginVolume, Json]], list[str]]:
+    async def list_all(
+        self, users_of: UsersOf
+    ) -> tuple[list[tuple[PluginVolume, Json]], list[str]]:
         """Return all volumes with their JSON, and a warning for each plugin that fails."""
 
         async def volumes_of(driver: VolumeDriver) -> list[tuple[PluginVolume, Json]]:
             scope, found = await self._scope(driver), []
+            missing = {v.name: v for v in self._records if v.driver == driver.plugin.name}
             for remote in await driver.volumes():
+                missing.pop(remote.name, None)
                 volume = self._records.get(remote.name) or self._volume(driver, scope, remote)
                 if volume.driver == driver.plugin.name and _is_name(volume.name):
                     path = driver.plugin.host_path(remote.mountpoint)
                     found.append((volume, _wire(volume, path)))
                 await asyncio.sleep(0)  # there may be thousands
+            for volume in missing.values() if scope == "global" else ():
+                self._forget_if_unused(volume, users_of)
             return found
 
         lists, warnings = await self._ask_all(volumes_of)
@@ -160,12 +200,21 @@ class PluginVolumes(TaskOwner):
         rows |= {row[0].name: row for each in lists for row in each}
         return [row for name, row in rows.items() if name not in self._local], warnings
 
+    def _forget_if_unused(self, volume: PluginVolume, users_of: UsersOf) -> None:
+        """Drop the record of a volume that another host has removed."""
+        is_idle = not (volume.references or self._records.lock(volume.name).locked())
+        if is_idle and self._records.get(volume.name) is volume:
+            with contextlib.suppress(Conflict):
+                self._local.check_unused(volume.name, users_of)
+                self._records.remove(volume.name)
+
     async def remove(self, volume: PluginVolume, users_of: UsersOf, *, force: bool) -> None:
         """Have the plugin remove a volume. With `force` this host forgets it in any case."""
 
         async def attempt() -> None:
             driver = await self.driver(volume.driver)
             await self.unmount_due(driver, volume.name)
+            await self.clear_mountpoint(driver, volume.name)
             try:
                 await driver.remove(volume.name)
             except Refused:
@@ -196,7 +245,10 @@ class PluginVolumes(TaskOwner):
             except Refused as error:
                 _log.warning("plugin refuses to unmount", volume=name, reason=str(error))
             except Unanswered:
-                self._records.set_reference(name, mount_id, Reference())
+                # Only once more: a plugin may crash at each Unmount that it does not expect.
+                self._records.set_reference(
+                    name, mount_id, Reference() if reference.path else None
+                )
                 raise
             self._records.set_reference(name, mount_id, None)
 
@@ -248,7 +300,8 @@ class PluginVolumes(TaskOwner):
         self, plugin: str, question: Callable[[VolumeDriver], Awaitable[T]]
     ) -> T:
         late = Unanswered(f"plugin {plugin} does not answer within {_SURVEY_SECONDS:g} s")
-        if plugin in self._overdue and not self._overdue[plugin].is_set():
+        key = plugin, question.__name__  # a slow List says nothing about Get
+        if key in self._overdue and not self._overdue[key].is_set():
             raise late
         ended = asyncio.Event()
 
@@ -262,7 +315,7 @@ class PluginVolumes(TaskOwner):
             async with asyncio.timeout(_SURVEY_SECONDS):
                 return await self._shielded(ask(), f"ask {plugin}")
         except TimeoutError as error:
-            self._overdue[plugin] = ended
+            self._overdue[key] = ended
             raise late from error
 
 

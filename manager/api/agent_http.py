@@ -84,18 +84,20 @@ async def ask(
     target: str,
     headers: Mapping[str, str] | None = None,
     *,
+    content: bytes = b"",
     limit: int = 1 << 20,
 ) -> tuple[int, bytes]:
-    """Send a request without a body; return the status and the body of its small answer.
+    """Send a request, with JSON as its `content`; return the status and its small answer.
 
     Raises:
         Unavailable: the agent does not answer, or answers more than `limit` bytes.
     """
+    sent = {**(headers or {}), "Connection": "close"}
+    if content:
+        sent |= {"Content-Type": "application/json", "Content-Length": str(len(content))}
     connection = await agents.connect(node)
     try:
-        connection.writer.write(
-            request_head(method, target, {**(headers or {}), "Connection": "close"})
-        )
+        connection.writer.write(request_head(method, target, sent) + content)
         await connection.writer.drain()
         response = await read_response_head(connection, node)
         body = b""

@@ -132,8 +132,8 @@ def _check_plugin_label(node: Node, spec: NodeSpec) -> None:
             continue
         if spec.role != _MANAGER:
             raise failed_precondition(
-                f"{plugins.LABEL}: {node.hostname} is a worker: install the plugin on a manager,"
-                " and give the label to that node"
+                f"{plugins.LABEL}: {node.hostname} is a worker: install the plugin on a"
+                " manager, and give the label to that node"
             )
         if name not in enabled:
             raise failed_precondition(

@@ -97,8 +97,8 @@ class PluginDistribution:
         target = f"{COPIES_PATH}?name={quote(plugin, safe='')}"
         try:
             async with asyncio.timeout(seconds):
-                status, answer = await agent_http.request(
-                    self._agents, node, method, target, content=content
+                status, answer = await agent_http.ask(
+                    method, self._agents, node, target, content=content
                 )
         except (ClusterError, TimeoutError) as error:
             status, answer = HTTPStatus.SERVICE_UNAVAILABLE, repr(error).encode()

@@ -7,7 +7,7 @@ from msgspec import Struct
 from manager.view import View
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
-from shoal.model.plugins import COPIED, REVISION, ClusterPlugin, labelled, reported
+from shoal.model.plugins import COPIED, PROBLEM, REVISION, ClusterPlugin, labelled, reported
 from shoal.model.states import NodeRole, NodeState
 
 
@@ -71,6 +71,7 @@ def orders(view: View) -> Iterator[Order]:
             is_source = name in named and named[name].id == node.id
             if not is_source and running.get(name) != plugin.revision:
                 yield Order(node.id, name, plugin.revision)
-        for name in reported(node, COPIED):
+        never_installed = reported(node, PROBLEM).keys() - running.keys()
+        for name in sorted({*reported(node, COPIED), *never_installed}):
             if name not in known and name not in named:
                 yield Order(node.id, name)

@@ -29,11 +29,15 @@ class TaskOwner:
             task.cancel()
         await self._group.__aexit__(kind, error, trace)
 
-    def _start_task(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
+    def _start_task(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Start a task that is cancelled when the object closes.
 
         Work that must finish first belongs directly in `_group`.
         """
+        _ = self._new_task(work, name)
+
+    def _new_task(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
+        """As `_start_task`, for a caller who may cancel the task earlier."""
         task = self._group.create_task(work, name=name)
         self._started.add(task)
         task.add_done_callback(self._started.discard)

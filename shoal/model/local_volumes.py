@@ -66,7 +66,7 @@ def is_on_local_disk(driver: str, options: Mapping[str, str]) -> bool:
     """Whether a volume with this driver and these options keeps data that only its host has.
 
     It is for drivers of the scope `local`. Plugins for file servers, rclone's for example, have
-    that scope too, because each host keeps its own list of volumes: their names tell them apart.
+    that scope too, because each host keeps its own list of volumes: their names show it.
     """
     kind = options.get("type", "").lower().removeprefix("fuse.")
     words = re.split(r"[-_.]", driver.lower().rpartition("/")[2].partition(":")[0])

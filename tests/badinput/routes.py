@@ -410,7 +410,19 @@ HOST = (
         model=DisconnectRequest,
         body={"Container": "nosuch"},
     ),
-    _get("/plugins"),
+    _get("/plugins", filters=True),
+    _get("/plugins/privileges"),
+    _post("/plugins/pull", query=("name",)),
+    _post("/plugins/create", "/plugins/create?name=bad", query=("name",)),
+    _post("/plugins/{name*}/enable", "/plugins/nosuch/enable", query=("timeout",)),
+    *(
+        _post(f"/plugins/{{name*}}/{verb}", f"/plugins/nosuch/{verb}")
+        for verb in ("disable", "upgrade", "set", "push")
+    ),
+    _delete("/plugins/{name*}", "/plugins/nosuch"),
+    _get("/shoal/plugins/copies", query=("name",)),
+    _post("/shoal/plugins/copies"),
+    _delete("/shoal/plugins/copies", "/shoal/plugins/copies?name=nosuch", query=("name",)),
     _get("/plugins/{name*}/json", "/plugins/nosuch/json"),
     _post(
         "/build",
@@ -443,8 +455,7 @@ HOST = (
 UNBUILT = frozenset(
     {
         *(f"{method} /containers/{{id}}/checkpoints" for method in ("GET", "POST", "DELETE")),
-        *("PUT /volumes/{name}", "GET /plugins/privileges"),
-        *(f"{method} /plugins/{{rest*}}" for method in ("POST", "DELETE")),
+        "PUT /volumes/{name}",
     }
 )
 """Routes that answer 501 with a sentence, whatever is asked."""

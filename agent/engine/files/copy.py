@@ -9,12 +9,13 @@ import asyncio
 import os
 import posixpath
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
+from agent.delays import mount_deadline
 from agent.engine import hosts_and_resolv_conf
 from agent.engine.bundle_preparation import ROOT, BundlePreparer
 from agent.engine.container import Container
@@ -205,7 +206,8 @@ class ContainerFiles:
                     rootfs.resolve_user, root, record.config.user, ()
                 )
                 full["owner"] = (user.uid, user.gid)
-            child = await running.enter_async_context(_start_program(full))
+            async with mount_deadline() if record.plugin_mounts else nullcontext():
+                child = await running.enter_async_context(_start_program(full))
             if is_running:  # it may stop now: the child has entered the root and keeps it
                 await locked.aclose()
             yield child

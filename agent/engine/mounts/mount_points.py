@@ -82,12 +82,16 @@ class MountPoints:
                     populate.append(requested.destination)
         except BaseException:
             self.release_claims(container)
-            for name in anonymous:
-                if name in self._volumes:
-                    await _in_thread(partial(self._volumes.remove, name))
-                await self.plugins.mounts.remove_anonymous(name, lambda _: ())
+            await self._remove_anonymous(anonymous)
             raise
         return tuple(found.values()), tuple(populate)
+
+    async def _remove_anonymous(self, names: Collection[str]) -> None:
+        for name in names:
+            if name in self._volumes:
+                await _in_thread(partial(self._volumes.remove, name))
+            else:
+                await self.plugins.mounts.remove_anonymous(name, lambda _: ())
 
     def release_claims(self, container: str) -> None:
         """End the claims on volumes: the container is registered now, or was not created."""

@@ -66,7 +66,7 @@ class ManagedPlugins:
         return iter(sorted(self._records.values(), key=lambda each: each.name))
 
     async def adopt(self) -> None:
-        """Take over the plugins of an earlier agent; those that ended start in the background."""
+        """Take over an earlier agent's plugins; those that ended start in the background."""
         for directory in list(self._settings.state.glob("*")):
             try:
                 if not (directory / _RECORD).exists():

@@ -63,8 +63,7 @@ class PluginProcesses:
         layout = Layout(self.settings, record)
         try:
             await self._runtime.delete(record.id)
-            if await asyncio.to_thread(mount_points_below, layout.propagated):
-                await self._children.detach_dead(str(layout.propagated))
+            await self._children.detach_dead(str(layout.propagated))
             layers = await self._images.layers(record.content.image_id)
             spec = await run_in_dedicated_thread(partial(_prepare, layout, layers))
             await self._runtime.create(self._bundle(record, spec))
@@ -80,7 +79,7 @@ class PluginProcesses:
                 async with asyncio.timeout(_SOCKET_CHECK_SECONDS):
                     ended = await self._runtime.wait(record.id)
             except TimeoutError:
-                if os.path.lexists(socket):
+                if await asyncio.to_thread(os.path.lexists, socket):
                     return
             else:
                 raise Conflict(f"it ended with {ended.code}{await self._last_output(record)}")

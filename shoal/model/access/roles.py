@@ -111,6 +111,11 @@ TABLE = (
     *_rows(ADMIN, "POST", "/networks/prune"),
     # Plugins
     *_rows(VIEWER, "GET", "/plugins", "/plugins/{name*}/json", unmasked_for=ADMIN),
+    *_rows(ADMIN, "GET", "/plugins/privileges"),
+    *_rows(ADMIN, "POST", "/plugins/pull|create"),
+    *_rows(ADMIN, "POST", "/plugins/{name*}/enable|disable|upgrade|set|push"),
+    *_rows(ADMIN, "DELETE", "/plugins/{name*}"),
+    *_rows(ADMIN, "GET POST DELETE", "/shoal/plugins/copies"),
     # The cluster; `/swarm` has the join tokens
     *_rows(ADMIN, "GET", "/swarm", "/swarm/unlockkey"),
     *_rows(ADMIN, "POST", "/swarm/init|join|leave|update|unlock"),

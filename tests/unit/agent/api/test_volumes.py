@@ -16,6 +16,7 @@ from agent.volumes import Volumes
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from tests.containers import make_plugins
 
 
 @pytest.fixture
@@ -27,6 +28,7 @@ def engine(tmp_path: Path) -> Engine:
         "Engine",
         SimpleNamespace(
             volumes=kept,
+            plugins=make_plugins(tmp_path),
             sizes=TreeSizes(),
             users_of=lambda _: (),
             volume_users=Counter,

@@ -19,7 +19,7 @@ from agent.runtime.runtime import Runtime
 from shoal.common.clock import SystemClock
 from shoal.common.inotify import Inotify
 from shoal.model.container import ContainerConfig, HealthConfig
-from tests.containers import make_container, make_record
+from tests.containers import make_container, make_plugins, make_record
 
 pytestmark = pytest.mark.looptime
 
@@ -64,7 +64,7 @@ async def test_a_paused_container_is_not_probed(tmp_path: Path) -> None:
         events,
         clock,
         watches,
-        LogForwarding(LogReader(watches)),
+        LogForwarding(LogReader(watches), make_plugins(tmp_path)),
     )
     background_tasks.reset_health(container)
     async with background_tasks.run_beside(container):

@@ -21,7 +21,7 @@ from agent.runtime.runtime import Exit, Runtime
 from agent.volumes import Volumes
 from shoal.common.clock import SystemClock
 from shoal.model.errors import Conflict, Unavailable
-from tests.containers import make_container, make_record
+from tests.containers import make_container, make_plugins, make_record
 
 
 class SlowStarter:
@@ -60,6 +60,7 @@ class Bench:
                 cast("Images", NoImages()),
                 volumes,
                 LogArchive(path / "logs", clock),
+                make_plugins(path),
             ),
             EventBus(clock),
             clock,

@@ -67,7 +67,7 @@ def test_a_plain_request_passes() -> None:
         ({"Host": {"Dns": ["x"]}}, "invalid IP address: x"),
         ({"Host": {"SecurityOpt": ["x"]}}, "security-opt"),
         ({"Host": {"Runtime": "x"}}, "runtime name: x"),
-        ({"Host": {"LogConfig": {"Type": "x"}}}, "no log driver named 'x' is registered"),
+        ({"Host": {"LogConfig": {"Type": "x y"}}}, "no log driver named 'x y' is registered"),
         (
             {"Host": {"LogConfig": {"Type": "json-file", "Config": {"compress": "true"}}}},
             "log opt 'compress': only rotated files are",

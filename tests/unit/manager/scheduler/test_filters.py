@@ -1,6 +1,7 @@
 """Each filter's rule and message, and the combined message for many nodes."""
 
 import pytest
+from msgspec.structs import replace
 
 from manager.scheduler import filters, pipeline
 from manager.scheduler.filters import Demand, demand_of
@@ -168,7 +169,7 @@ def test_filters_that_have_nothing_to_ask_are_left_out() -> None:
         host_ports=frozenset({("tcp", 1)}),
         max_replicas=1,
     )
-    assert pipeline.relevant_filters(full) == filters.NODE_FILTERS
+    assert pipeline.relevant_filters(replace(full, plugins=("nas",))) == filters.NODE_FILTERS
     empty = demand_of(make_spec(), {})
     load = Load(tables(make_node()))
     assert all(one(empty, make_node(), load) is None for one in filters.NODE_FILTERS)

@@ -9,12 +9,20 @@ from shoal.model.container import DriverConfig, Mount, VolumeOptions
 from shoal.model.ids import NodeID
 from shoal.model.local_volumes import local_volumes, volume_warnings
 from shoal.model.objects import Task
+from shoal.model.plugins import SHARED, VOLUME, Entry
 from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES, REBALANCE, SHARE_VOLUMES
 from shoal.model.spec.service import Global, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement
 from shoal.model.states import NodeState, TaskState
 from shoal.model.volume_locations import NodeVolumes, VolumeClaim, VolumeReport
-from tests.builders import make_cluster, make_node, make_service, make_spec, make_task
+from tests.builders import (
+    make_cluster,
+    make_node,
+    make_service,
+    make_spec,
+    make_task,
+    with_plugins,
+)
 from tests.properties.world import World
 
 START_FIRST = UpdateConfig(order="start-first")
@@ -244,3 +252,26 @@ def test_which_volumes_are_local(source: str, driver: str, kind: str, is_local: 
     options = VolumeOptions(driver_config=DriverConfig(name=driver, options={"type": kind}))
     mount = Mount(type="volume", source=source, target="/v", volume_options=options)
     assert local_volumes(make_spec(mounts=(mount,))) == ((source,) if is_local else ())
+
+
+@pytest.mark.parametrize(
+    ("driver", "notes", "place"),
+    [
+        ("disks", (), "waits for volume data on host-n2"),
+        ("disks", ((SHARED, "disks:latest"),), "n3"),
+        ("rclone/docker-volume-rclone", (), "n3"),
+    ],
+)
+def test_the_scope_of_a_plugin_decides(
+    driver: str, notes: tuple[Entry, ...], place: str
+) -> None:
+    hosts, entries = Hosts(), ((VOLUME, f"{driver}:latest"), *notes)
+    options = VolumeOptions(driver_config=DriverConfig(name=driver))
+    mount = replace(mounts("data")[0], volume_options=options)
+    hosts.put(make_service(hosts.ids.new(), make_spec(name="db", mounts=(mount,))))
+    assert hosts.places() == [f"no suitable node (3 of 3: missing plugin {driver})"]
+    hosts.put(with_plugins(make_node("n2"), *entries))
+    assert hosts.places() == ["n2"]
+    hosts.put(with_plugins(make_node("n3"), *entries))
+    hosts.put(with_plugins(make_node("n2", availability="drain"), *entries))
+    assert hosts.places()[0].startswith(place)

@@ -1,0 +1,174 @@
+"""`docker plugin`, with a plugin that is built here and runs the host's Python."""
+
+import json
+import os
+import shutil
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from shoal.common.mountinfo import mount_points_below
+from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.host_registry import registry_on
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+
+CONFIG = {
+    "entrypoint": ["/usr/bin/python3", "-S", "/program.py"],
+    "interface": {
+        "socket": "test.sock",
+        "types": ["docker.volumedriver/1.0", "docker.logdriver/1.0"],
+    },
+    "env": [{"name": "GREETING", "value": "hello", "settable": ["value"]}],
+    "linux": {"capabilities": ["CAP_SYS_ADMIN"]},
+    "mounts": [{"source": "/usr", "destination": "/usr", "type": "bind", "options": ["ro"]}],
+    "propagatedMount": "/data",
+}
+GREET = ("run", "--rm", "--network=none", "-v", "greeted:/v", "busybox", "cat", "/v/greeting")
+
+
+def directory(parent: Path, version: str, **config: object) -> str:
+    root = parent / version / "rootfs"
+    root.mkdir(parents=True)
+    for name in ("bin", "lib", "lib64"):
+        (root / name).symlink_to(f"usr/{name}")
+    shutil.copy(Path(__file__).with_name("program.py"), root)
+    (root / "version").write_text(version)
+    root.with_name("config.json").write_text(json.dumps({**CONFIG, **config}))
+    return str(root.parent)
+
+
+@pytest.fixture
+def own(images: None) -> Iterator[Cluster]:
+    """Two hosts in no cluster yet, which may lose their power."""
+    found = Cluster(f"p{os.getpid() % 100000}")
+    try:
+        found.up(1, 1, "--bare")
+        found.load("busybox-latest")
+        yield found
+    finally:
+        found.sandbox("down")
+
+
+def pid_of_plugin(cluster: Cluster, host: str) -> int:
+    [state] = cluster.run_directory(host).glob("managed-plugins/*/bundle/state.json")
+    return int(json.loads(state.read_text())["init"]["pid"])
+
+
+def test_from_a_registry_through_an_upgrade_to_its_removal(
+    host: Cluster, tmp_path: Path
+) -> None:
+    docker, refusal = partial(host.docker, "m1"), partial(host.docker, "m1", check=False)
+    images = docker("images", "-aq")
+    with registry_on(host, "m1", tmp_path) as registry, ExitStack() as undo:
+        undo.callback(refusal, "plugin", "rm", "-f", "greeter")
+        undo.callback(refusal, "volume", "rm", "-f", "greeted")
+        first, second = f"{registry}/greeter:1", f"{registry}/greeter:2"
+        for name in (first, second):
+            docker("plugin", "create", name, directory(tmp_path, name[-1]))
+            assert "digest: sha256:" in docker("plugin", "push", name)
+            docker("plugin", "rm", name)
+        assert "is a plugin" in refusal("pull", first)
+        asked = refusal("plugin", "install", first, stdin="n\n")
+        assert "mount: [/usr]" in asked
+        assert "capabilities: [CAP_SYS_ADMIN]" in asked
+        assert docker("plugin", "ls", "-q") == ""
+
+        docker("plugin", "install", "--alias=greeter", first, "GREETING=hi", stdin="y\n")
+        docker("volume", "create", "-d", "greeter", "greeted")
+        assert docker(*GREET) == "hi 1"
+        assert docker("images", "-aq") == images
+        assert "in use by volume greeted" in refusal("plugin", "disable", "greeter")
+        assert "active plugin" in refusal("plugin", "set", "greeter", "GREETING=no")
+
+        docker("plugin", "disable", "-f", "greeter")
+        docker("plugin", "upgrade", "--skip-remote-check", "greeter", second, stdin="y\n")
+        docker("plugin", "enable", "greeter")
+        os.kill(pid_of_plugin(host, "m1"), signal.SIGKILL)
+        assert docker(*GREET) == "hi 2"
+
+        docker("volume", "rm", "greeted")
+        assert "is enabled" in refusal("plugin", "rm", "greeter")
+        docker("plugin", "disable", "greeter")
+        docker("plugin", "rm", "greeter")
+    state = host.run_directory("m1").with_name("state") / "plugins"
+    assert (mount_points_below(state), list(state.iterdir())) == ([], [])
+
+
+def test_lines_wait_for_a_log_plugin(host: Cluster, tmp_path: Path) -> None:
+    docker, refusal = partial(host.docker, "m1"), partial(host.docker, "m1", check=False)
+    run = ("run", "--network=none", "--log-driver=keeper")
+    assert "no log driver named 'keeper'" in refusal(*run, "busybox")
+    with ExitStack() as undo:
+        undo.callback(refusal, "plugin", "rm", "-f", "keeper")
+        undo.callback(refusal, "rm", "-f", "talker")
+        docker("plugin", "create", "keeper", directory(tmp_path, "1"))
+        docker("plugin", "enable", "keeper")
+        assert "unknown option wrong" in refusal(*run, "--rm", "--log-opt=wrong=1", "busybox")
+        docker(*run, "-d", "--name=talker", "busybox", "sleep", "1000")
+        assert "in use by the logs" in refusal("plugin", "disable", "keeper")
+        docker("plugin", "disable", "-f", "keeper")
+        docker("exec", "talker", "sh", "-c", "echo meanwhile > /proc/1/fd/1")
+        eventually(lambda: docker("logs", "talker"), lambda text: text == "meanwhile")
+        docker("plugin", "enable", "keeper")
+        [data] = host.run_directory("m1").parent.glob("state/plugins/*/propagated-mount")
+        (data / "log").touch()
+        eventually((data / "log").read_bytes, lambda log: log.count(b"meanwhile") == 1)
+
+
+def test_one_that_does_not_start_says_why(host: Cluster, tmp_path: Path) -> None:
+    broken = directory(tmp_path, "1", entrypoint=["sh", "-c", "echo no licence; exit 3"])
+    host.docker("m1", "plugin", "create", "broken", broken)
+    refusal = host.docker("m1", "plugin", "enable", "broken", check=False)
+    host.docker("m1", "plugin", "rm", "broken")
+    assert "it ended with 3: no licence" in refusal
+
+
+def test_a_label_brings_it_to_a_newcomer_where_it_survives(
+    own: Cluster, tmp_path: Path
+) -> None:
+    m1, w1 = partial(own.docker, "m1"), partial(own.docker, "w1")
+
+    def await_plugins(*wanted: tuple[bool, list[str]]) -> None:
+        eventually(
+            lambda: own.call("w1", "/plugins"),
+            lambda found: (
+                found is not None
+                and [(each["Enabled"], each["Settings"]["Env"]) for each in found] == [*wanted]
+            ),
+            pause=0.3,
+        )
+
+    m1("swarm", "init")
+    m1("plugin", "create", "127.0.0.1:1/greeter", directory(tmp_path, "1"))
+    name = m1("plugin", "enable", "127.0.0.1:1/greeter")
+    label = ("node", "update", f"--label-add=shoal.plugins={name}", "m1")
+    eventually(lambda: m1(*label, check=False), lambda answer: answer.strip() == "m1")
+    token = m1("swarm", "join-token", "-q", "worker")
+    w1("swarm", "join", "--token", token, f"{own.hosts['m1']['address']}:2377")
+    await_plugins((True, ["GREETING=hello"]))
+    m1("plugin", "disable", name)
+    m1("plugin", "set", name, "GREETING=hi")
+    m1("plugin", "enable", name)
+    await_plugins((True, ["GREETING=hi"]))
+
+    mount = f"--mount=src=greeted,dst=/v,volume-driver={name}"
+    w1("run", "-d", "--name=user", "--restart=always", mount, "busybox", "sleep", "1000")
+    pid = pid_of_plugin(own, "w1")
+    own.sandbox("kill", "w1", "daemons")
+    own.sandbox("start", "w1")
+    assert (w1(*GREET), pid_of_plugin(own, "w1")) == ("hi 1", pid)
+    own.sandbox("kill", "w1")
+    own.sandbox("start", "w1")
+    read = partial(w1, "exec", "user", "cat", "/v/greeting", check=False)
+    eventually(read, lambda text: text == "hi 1", pause=0.5)
+
+    w1("rm", "-f", "user")
+    w1("volume", "rm", "greeted")
+    m1("node", "update", "--label-rm=shoal.plugins", "m1")
+    await_plugins()
+    assert m1("plugin", "ls", "--format={{.Enabled}}") == "true"

@@ -1,0 +1,133 @@
+"""`rclone serve docker` as the volume plugin of three hosts; their remote is one directory."""
+
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.sandbox.mounts import detach_below
+from tests.e2e.cluster import Cluster, eventually
+
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.e2e,
+    pytest.mark.timeout(300),
+    pytest.mark.skipif(
+        not (shutil.which("rclone") and Path("/dev/fuse").exists()),
+        reason="needs rclone and FUSE: ./scripts/install --tests",
+    ),
+]
+
+
+class Rclone:
+    """The plugin's processes, by host."""
+
+    def __init__(self, cluster: Cluster, directory: Path) -> None:
+        self._cluster = cluster
+        self._directory = directory
+        self.remote = directory / "remote"
+        self.remote.mkdir()
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+
+    def start(self, host: str) -> None:
+        own, socket = self._directory / host, self._sockets(host) / "rclone.sock"
+        socket.parent.mkdir(exist_ok=True)
+        socket.unlink(missing_ok=True)
+        flags = (f"--base-dir={own}/mounts", f"--cache-dir={own}", f"--socket-addr={socket}")
+        self.processes[host] = subprocess.Popen(
+            ["rclone", "serve", "docker", "--config=/dev/null", *flags]
+        )
+        eventually(socket.exists, bool)
+
+    def kill(self, host: str) -> None:
+        self.processes[host].kill()
+        self.processes[host].wait()
+
+    def close(self) -> None:
+        for host in self.processes:
+            self.kill(host)
+        detach_below(self._directory)
+        self._cluster.run("m1", "service", "rm", "wanderer")
+        for host in self.processes:
+            shutil.rmtree(self._sockets(host))
+            self._cluster.run(host, "rm", "-f", "reader")
+            remove = partial(self._cluster.run, host, "volume", "rm", "-f", "remote")
+            eventually(remove, lambda done: done.returncode == 0, pause=0.5)
+
+    def _sockets(self, host: str) -> Path:
+        return self._cluster.run_directory(host) / "plugins"
+
+
+@pytest.fixture
+def rclone(cluster: Cluster, tmp_path: Path) -> Iterator[Rclone]:
+    found = Rclone(cluster, tmp_path)
+    yield found
+    found.close()
+
+
+def test_a_service_finds_its_files_on_each_host(cluster: Cluster, rclone: Rclone) -> None:
+    docker, visits = partial(cluster.docker, "m1"), rclone.remote / "visits"
+
+    def await_reason(reason: str) -> None:
+        errors = partial(
+            docker, "service", "ps", "--no-trunc", "--format={{.Error}}", "wanderer"
+        )
+        eventually(errors, lambda text: reason in text, pause=0.5)
+
+    def move(source: str, target: str) -> None:
+        flags = (
+            f"--constraint-rm=node.hostname=={source}",
+            f"--constraint-add=node.hostname=={target}",
+        )
+        update = partial(cluster.run, "m1", "service", "update", "-d", *flags, "wanderer")
+        eventually(update, lambda done: done.returncode == 0)
+
+    visits.touch()
+    docker(
+        *("service", "create", "-d", "--name=wanderer", "--no-resolve-image", "--init"),
+        *("--constraint=node.hostname==w1", "--hostname={{.Node.Hostname}}"),
+        f"--mount=src=remote,dst=/v,volume-driver=rclone,volume-opt=remote={rclone.remote}",
+        *(
+            "busybox",
+            "sh",
+            "-c",
+            "s=$(cat /v/visits); echo $s $(hostname) >/v/visits; sleep 999",
+        ),
+    )
+    await_reason("missing plugin rclone")
+    for host in ("w1", "w2", "m1"):
+        rclone.start(host)
+    eventually(visits.read_text, lambda text: text == "w1\n")
+    move("w1", "w2")
+    eventually(visits.read_text, lambda text: text == "w1 w2\n")
+
+    docker("volume", "create", "-d", "rclone", "-o", f"remote={rclone.remote}", "remote")
+    rclone.processes["m1"].send_signal(signal.SIGSTOP)
+    move("w2", "m1")
+    await_reason("waits for plugin rclone to mount volume remote")
+    assert docker("run", "--rm", "-v", "/anonymous", "busybox", "echo", "free") == "free"
+    rclone.kill("m1")
+    rclone.start("m1")
+    eventually(visits.read_text, lambda text: text == "w1 w2 m1\n")
+
+
+def test_a_container_outlives_a_mount_that_hangs_and_dies(
+    cluster: Cluster, rclone: Rclone
+) -> None:
+    docker = partial(cluster.docker, "w1")
+    (rclone.remote / "file").write_text("kept")
+    rclone.start("w1")
+    docker("volume", "create", "-d", "rclone", "-o", f"remote={rclone.remote}", "remote")
+    docker("run", "-d", "--name=reader", "-v", "remote:/v:ro", "busybox", "sleep", "999")
+    rclone.processes["w1"].send_signal(signal.SIGSTOP)
+    assert "plugin rclone does not answer" in cluster.call("w1", "/volumes")["Warnings"][0]
+    assert "Local Volumes" in docker("system", "df")
+    rclone.kill("w1")
+    rclone.start("w1")
+    read = partial(docker, "exec", "reader", "cat", "/v/file", check=False)
+    eventually(read, lambda text: text == "kept", pause=1)
+    assert "Read-only" in docker("exec", "reader", "touch", "/v/new", check=False)

@@ -1,0 +1,180 @@
+"""The agent's side of the protocol, against a plugin whose answers each test chooses."""
+
+import asyncio
+import json
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiohttp import web
+from msgspec.structs import replace
+
+from agent.logs.reader import LogReader
+from agent.plugins.client import InvalidAnswer
+from agent.plugins.host import HostPlugins
+from agent.plugins.log_forwarder import PluginForwarder
+from agent.plugins.log_stream import LogStream
+from agent.plugins.mount_program import Bind
+from proto.log_plugin_pb2 import LogEntry
+from shoal.cli.sandbox.mounts import detach_below
+from shoal.common.inotify import Inotify
+from shoal.model.errors import Conflict, InvalidArgument, Unimplemented
+from tests.containers import make_plugins
+
+pytestmark = pytest.mark.root
+
+
+class Scripted:
+    """The plugin `nas`. The answer None ends the connection; bytes are sent as they are."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.spec = directory / "plugins" / "nas.spec"
+        self.calls: list[tuple[str, Any]] = []
+        self.called = asyncio.Condition()
+        self.once: dict[str, object] = {}
+        self.answers: dict[str, object] = {
+            "Activate": {"Implements": ["VolumeDriver", "LogDriver"]},
+            "Capabilities": {"capabilities": {"scope": "global"}},
+            "Get": {"Volume": {"Name": "v"}},
+            "Mount": {"Mountpoint": str(directory / "data")},
+        }
+        self.bind = Bind(volume="v", target=str(directory / "bound"), destination="/v")
+
+    async def handle(self, request: web.BaseRequest) -> web.Response:
+        method = request.path.partition(".")[2]
+        self.calls.append((method, await request.json()))
+        async with self.called:
+            self.called.notify_all()
+        answer = self.once.pop(method, self.answers.get(method, {}))
+        if answer is None and request.transport is not None:
+            request.transport.abort()
+        return web.Response(body=answer if isinstance(answer, bytes) else json.dumps(answer))
+
+    def got(self, method: str, key: str = "ID") -> list[Any]:
+        return [request[key] for name, request in self.calls if name == method]
+
+    async def until(self, condition: Callable[[], object]) -> None:
+        async with self.called:
+            await self.called.wait_for(condition)
+
+    @asynccontextmanager
+    async def agent(self, *containers: str) -> AsyncIterator[HostPlugins]:
+        async with AsyncExitStack() as stack:
+            plugins = make_plugins(self.directory)
+            await plugins.open(stack)
+            plugins.mounts.adopt(containers)
+            await plugins.volumes.ensure("v", "nas", {}, {"size": "1"})
+            yield plugins
+
+
+@pytest.fixture
+async def nas(tmp_path: Path) -> AsyncIterator[Scripted]:
+    plugin = Scripted(tmp_path)
+    runner = web.ServerRunner(web.Server(plugin.handle))
+    await runner.setup()
+    await web.TCPSite(runner, "127.0.0.1", 0).start()
+    (tmp_path / "data").mkdir()
+    plugin.spec.parent.mkdir()
+    plugin.spec.write_text(f"\ufefftcp://127.0.0.1:{runner.addresses[0][1]}\r\n")
+    yield plugin
+    await runner.cleanup()
+    detach_below(tmp_path)
+
+
+async def test_it_is_found_by_a_file_and_activated_at_first_use(nas: Scripted) -> None:
+    plugins = make_plugins(nas.directory)
+    nas.spec.with_suffix(".json").write_text(
+        json.dumps({"addr": nas.spec.read_text("utf-8-sig")})
+    )
+    nas.spec.write_text("nas.sock")
+    with pytest.raises(InvalidArgument, match=r"nas\.spec: 'nas\.sock' is no address"):
+        await plugins.volumes.ensure("v", "nas", {}, {})
+    nas.spec.unlink()
+    assert (plugins.entries(), nas.calls) == ((("Volume", "nas"),), [])
+    nas.once["Activate"] = {"Implements": ["NetworkDriver"]}
+    with pytest.raises(Unimplemented, match="overlay"):
+        await plugins.volumes.ensure("v", "nas", {}, {})
+    await plugins.volumes.ensure("v", "nas", {}, {})
+    assert ("shoal.shared", "nas") in plugins.entries()
+    with pytest.raises(Conflict, match="driver 'nas' already has volume 'v'"):
+        await plugins.volumes.ensure("v", "local", {}, {})
+
+
+async def test_each_mount_gets_its_unmount_across_restarts(nas: Scripted) -> None:
+    nas.once["Mount"] = None
+    async with nas.agent() as plugins:
+        await plugins.mounts.mount("a", nas.bind)
+        await plugins.mounts.mount("b", nas.bind)
+        away = nas.spec.rename(nas.directory / "away")
+        await plugins.mounts.release("a", ["v"])
+    assert nas.got("Unmount") == nas.got("Mount")[:1]
+    away.rename(nas.spec)
+    async with nas.agent("b") as plugins:
+        await nas.until(lambda: len(nas.got("Unmount")) == 2)
+        await plugins.mounts.release("b", ["v"])
+        await nas.until(lambda: len(nas.got("Unmount")) == 3)
+    assert nas.got("Unmount") == nas.got("Mount")
+
+
+async def test_a_forgotten_volume_is_created_again_and_filled(nas: Scripted) -> None:
+    (nas.directory / "root/v/seed").mkdir(parents=True)
+    async with nas.agent() as plugins:
+        nas.once = {"Mount": {"Err": "no such volume"}, "Get": {"Err": "no such volume"}}
+        await plugins.mounts.mount(
+            "a", replace(nas.bind, fill_from=str(nas.directory / "root"))
+        )
+    assert nas.got("Create", "Opts") == [{"size": "1"}]
+    assert os.listdir(nas.directory / "data") == ["seed"]
+
+
+@pytest.mark.parametrize(
+    ("answer", "reason"),
+    [
+        ({}, "no absolute path"),
+        ({"Mountpoint": "/"}, "no absolute path"),
+        ({"Mountpoint": "/no/such/directory"}, "No such file"),
+        ({"Mountpoint": 5}, "expected str"),
+        (b"<html>", "invalid JSON"),
+        pytest.param(bytes(5 << 20), "larger than 4 MiB", id="large"),
+    ],
+)
+async def test_lies_are_named(nas: Scripted, answer: object, reason: str) -> None:
+    nas.answers["Mount"] = answer
+    async with nas.agent() as plugins:
+        with pytest.raises(InvalidAnswer, match=f"plugin nas: .*{reason}"):
+            await plugins.mounts.mount("a", nas.bind)
+
+
+def read_entries(fifo: str, count: int) -> list[LogEntry]:
+    with open(fifo, "rb", buffering=0) as stream:
+        return [
+            LogEntry.FromString(stream.read(int.from_bytes(stream.read(4))))
+            for _ in range(count)
+        ]
+
+
+async def test_a_log_plugin_gets_what_it_had_not_read_when_it_died(nas: Scripted) -> None:
+    lines = (f"1970-01-01T00:00:01.00000000{n}+00:00 stderr F line {n}\n" for n in range(5))
+    (nas.directory / "log").write_text("".join(lines))
+    stream = LogStream(make_plugins(nas.directory).registry, "nas", {"ContainerID": "a"})
+    ended, entries = asyncio.Event(), []
+    ended.set()
+    with LogReader(Inotify()) as logs:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(PluginForwarder(nas.directory, stream, bool, logs).run(ended))
+            await nas.until(lambda: nas.got("StartLogging", "File"))
+            entries += await asyncio.to_thread(
+                read_entries, nas.got("StartLogging", "File")[0], 2
+            )
+            await nas.until(lambda: nas.got("StartLogging", "File")[1:])
+            entries += await asyncio.to_thread(
+                read_entries, nas.got("StartLogging", "File")[1], 3
+            )
+    assert [(each.source, each.time_nano, each.line) for each in entries] == [
+        ("stderr", 10**9 + n, b"line %d" % n) for n in range(5)
+    ]
+    assert nas.got("StopLogging", "File") == nas.got("StartLogging", "File")

@@ -1,0 +1,47 @@
+"""What the label `shoal.plugins` asks of each host."""
+
+import pytest
+
+from manager.plugins import plan
+from shoal.model.ids import NodeID
+from shoal.model.plugins import COPIED, LABEL, PROBLEM, REVISION, ClusterPlugin
+from shoal.model.states import NodeRole
+from tests.builders import make_node, with_plugins
+from tests.properties.world import World
+
+M1, W1 = NodeID("m1"), NodeID("w1")
+STORED = ClusterPlugin(
+    id=ClusterPlugin.id_for("nas"), name="nas", source=M1, revision="1", sealed=b""
+)
+
+
+@pytest.mark.parametrize(
+    ("role", "read"), [(NodeRole.MANAGER, {"nas": M1}), (NodeRole.WORKER, {})]
+)
+def test_only_a_manager_is_a_source(role: NodeRole, read: dict[str, NodeID]) -> None:
+    world = World()
+    world.put(
+        with_plugins(
+            make_node(M1, role=role, labels={LABEL: "nas"}), (REVISION, "nas:latest 2")
+        )
+    )
+    assert plan.changed_at_source(world.tables) == read
+
+
+def test_it_outlives_its_source_but_not_its_label() -> None:
+    world = World()
+    world.put(STORED)
+    world.put(make_node(W1))
+    assert plan.withdrawn(world.tables) == []
+    assert list(plan.orders(world.tables)) == [plan.Order(W1, "nas", "1")]
+    world.put(with_plugins(make_node(W1), (REVISION, "nas:latest 1")))
+    assert list(plan.orders(world.tables)) == []
+    world.put(make_node(M1, role=NodeRole.MANAGER))
+    assert [each.name for each in plan.withdrawn(world.tables)] == ["nas"]
+
+
+def test_only_what_the_cluster_has_brought_is_removed() -> None:
+    world = World()
+    own = ((REVISION, "own 1"), (PROBLEM, "own it does not start"))
+    world.put(with_plugins(make_node(W1), *own, (COPIED, "copy"), (PROBLEM, "failed why")))
+    assert list(plan.orders(world.tables)) == [plan.Order(W1, "copy"), plan.Order(W1, "failed")]
