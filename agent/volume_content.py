@@ -7,6 +7,9 @@ from pathlib import Path
 from agent.runtime.oci import rootfs
 from shoal.model.errors import Conflict
 
+_TAR_PIPE = 'tar -C "$0" -cf - . | tar -C "$1" --numeric-owner -xpf -'
+_COPY_BY_TAR = ("bash", "-o", "pipefail", "-c", _TAR_PIPE)
+
 
 def fill(volume: str, root: Path, destination: str, target: Path, marker: Path | None) -> None:
     """Copy the directory `destination` of a container's root to `target`, with owner and mode.
@@ -22,11 +25,10 @@ def fill(volume: str, root: Path, destination: str, target: Path, marker: Path |
             return
         if marker:
             marker.touch()
-        done = subprocess.run(
-            ["cp", "-a", f"/proc/{os.getpid()}/fd/{source}/.", f"{target}/."],
-            capture_output=True,
-            check=False,
-        )
+        paths = (f"/proc/{os.getpid()}/fd/{source}/.", f"{target}/.")
+        done = subprocess.run(["cp", "-a", *paths], capture_output=True, check=False)
+        if done.returncode != 0:  # cp sets modes as ACLs, at which some FUSE file systems fail
+            done = subprocess.run([*_COPY_BY_TAR, *paths], capture_output=True, check=False)
     finally:
         os.close(source)
     if done.returncode != 0:

@@ -50,7 +50,7 @@ class ManagedPluginLoader(TaskOwner):
         if self.loaded is None:
             host, images = self._host, self._images
             processes = process.PluginProcesses(
-                self._settings, self._runtime, images, host.children, self._logs, self._watches
+                self._settings, self._runtime, images, self._logs, self._watches
             )
             self.loaded = lifecycle.ManagedPlugins(
                 host,

@@ -8,6 +8,7 @@ import asyncio
 import errno
 import os
 import sys
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -44,13 +45,15 @@ class MountChildren(TaskOwner):
         if failure:
             raise InvalidAnswer(f"{what} cannot be used: {one_line(failure)}")
 
-    async def detach_dead(self, directory: str) -> None:
-        """Remove what a killed FUSE plugin has left: it cannot mount there again otherwise."""
-        if not await asyncio.to_thread(mount_program.fuse_mounts, Path(directory)):
-            return
+    async def detach_dead(self, directory: str) -> bool:
+        """Unmount what a killed FUSE plugin has left; return whether there was anything."""
+        mounted = partial(asyncio.to_thread, mount_program.fuse_mounts, Path(directory))
+        if not (before := await mounted()):
+            return False
         command = (*_PROGRAM, msgspec.json.encode(DetachDead(directory)).decode())
         if (failure := await self._run(directory, command, _CHECK_SECONDS)) != "":
             _log.warning("dead mounts not removed", at=directory, reason=failure or "it hangs")
+        return await mounted() != before
 
     async def is_dead(self, mountpoint: str) -> bool:
         """Whether the server of a FUSE mount has ended; one that hangs has not."""

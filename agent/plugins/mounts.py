@@ -78,11 +78,11 @@ class PluginMounts(TaskOwner):
         return await self._mount(driver, container, request)
 
     async def _repair(self, driver: VolumeDriver, name: str) -> bool:
-        """Undo what a crash of the plugin may have done. True if it had lost the volume."""
+        """Undo what a crash of the plugin may have done. True if there was anything."""
         volume = self._records[name]
-        await self._volumes.clear_mountpoint(driver, name)
+        was_dead = await self._volumes.clear_mountpoint(driver, name)
         if await driver.get(name) is not None:
-            return False
+            return was_dead
         await driver.create(name, volume.options)
         return True
 

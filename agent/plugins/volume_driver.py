@@ -1,6 +1,8 @@
 """The calls of Docker's volume plugin protocol, each made once."""
 
-from collections.abc import Mapping
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import msgspec
@@ -8,6 +10,7 @@ import msgspec
 from agent.plugins.client import LONG_SECONDS, Answer, InvalidAnswer, Plugin, Refused, one_line
 
 _MAX_PATH_LENGTH = 4096
+_TURN_SECONDS, _SETTLE_SECONDS = 5.0, 0.1
 
 
 class RemoteVolume(msgspec.Struct, frozen=True, rename="pascal"):
@@ -33,7 +36,8 @@ class _Answer(Answer, frozen=True):
 class VolumeDriver:
     """An activated volume plugin. Paths are as the plugin sees them."""
 
-    def __init__(self, plugin: Plugin) -> None:
+    def __init__(self, plugin: Plugin, mounting: asyncio.Lock) -> None:
+        self._mounting = mounting
         self.plugin = plugin
 
     async def create(self, name: str, options: Mapping[str, str]) -> None:
@@ -45,7 +49,10 @@ class VolumeDriver:
 
     async def mount(self, name: str, mount_id: str) -> str:
         request = {"Name": name, "ID": mount_id}
-        answer = await self.plugin.call("VolumeDriver.Mount", request, _Answer, LONG_SECONDS)
+        async with self._turn(0.0):
+            answer = await self.plugin.call(
+                "VolumeDriver.Mount", request, _Answer, LONG_SECONDS
+            )
         path = answer.mountpoint
         is_valid = path.startswith("/") and path.isprintable() and len(path) < _MAX_PATH_LENGTH
         if not is_valid or not path.strip("/.") or ".." in path.split("/"):
@@ -56,7 +63,8 @@ class VolumeDriver:
         return path
 
     async def unmount(self, name: str, mount_id: str) -> None:
-        await self._call("Unmount", Name=name, ID=mount_id)
+        async with self._turn(_SETTLE_SECONDS):
+            await self._call("Unmount", Name=name, ID=mount_id)
 
     async def path(self, name: str) -> str:
         """Return where a volume is mounted; "" if the plugin does not tell."""
@@ -85,6 +93,22 @@ class VolumeDriver:
         except Refused:
             return "local"
         return "global" if scope.lower() == "global" else "local"
+
+    @asynccontextmanager
+    async def _turn(self, pause: float) -> AsyncIterator[None]:
+        """Keep a plugin's Mounts and Unmounts apart, unless one of them is slow.
+
+        Debian's rclone 1.60 deadlocks if one arrives during an Unmount or right after it.
+        """
+        has_turn = False
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_TURN_SECONDS):
+                has_turn = await self._mounting.acquire()
+        try:
+            yield
+        finally:
+            if has_turn:
+                asyncio.get_running_loop().call_later(pause, self._mounting.release)
 
     async def _call(self, method: str, **request: str) -> _Answer:
         return await self.plugin.call(f"VolumeDriver.{method}", request, _Answer)

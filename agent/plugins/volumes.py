@@ -59,10 +59,12 @@ class PluginVolumes(TaskOwner):
         self._clock = clock
         self._children = children
         self._overdue: dict[tuple[str, str], asyncio.Event] = {}
+        self._mounting: dict[str, asyncio.Lock] = {}
         self.scopes = {each.driver: each.scope for each in records}
 
     async def driver(self, name: str) -> VolumeDriver:
-        return VolumeDriver(await self._registry.activated(name, VOLUME_DRIVER))
+        plugin = await self._registry.activated(name, VOLUME_DRIVER)
+        return VolumeDriver(plugin, self._mounting.setdefault(plugin.name, asyncio.Lock()))
 
     async def ensure(
         self, name: str, driver: str, labels: Mapping[str, str], options: Mapping[str, str]
@@ -112,10 +114,11 @@ class PluginVolumes(TaskOwner):
         except ClusterError:
             return False
 
-    async def clear_mountpoint(self, driver: VolumeDriver, name: str) -> None:
-        """Unmount what a killed plugin has left of a volume."""
-        if (volume := self._records.get(name)) is not None and volume.mountpoint.strip("/."):
-            await self._children.detach_dead(driver.plugin.host_path(volume.mountpoint))
+    async def clear_mountpoint(self, driver: VolumeDriver, name: str) -> bool:
+        """Unmount what a killed plugin has left of a volume; return whether there was any."""
+        if (volume := self._records.get(name)) is None or not volume.mountpoint.strip("/."):
+            return False
+        return await self._children.detach_dead(driver.plugin.host_path(volume.mountpoint))
 
     async def _wait_for_plugin(self, name: str) -> None:
         async def look() -> None:

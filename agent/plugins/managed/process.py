@@ -17,7 +17,6 @@ from agent.plugins import mount_calls
 from agent.plugins.client import one_line
 from agent.plugins.managed.layout import Layout
 from agent.plugins.managed.record import PluginRecord
-from agent.plugins.mount_children import MountChildren
 from agent.plugins.settings import PluginSettings
 from agent.runtime.oci import rootfs
 from agent.runtime.runtime import Bundle, Runtime
@@ -40,14 +39,12 @@ class PluginProcesses:
         settings: PluginSettings,
         runtime: Runtime,
         images: ImageStore,
-        children: MountChildren,
         logs: LogReader,
         watches: Inotify,
     ) -> None:
         self.settings = settings
         self._runtime = runtime
         self._images = images
-        self._children = children
         self._logs = logs
         self._watches = watches
 
@@ -63,7 +60,6 @@ class PluginProcesses:
         layout = Layout(self.settings, record)
         try:
             await self._runtime.delete(record.id)
-            await self._children.detach_dead(str(layout.propagated))
             layers = await self._images.layers(record.content.image_id)
             spec = await run_in_dedicated_thread(partial(_prepare, layout, layers))
             await self._runtime.create(self._bundle(record, spec))

@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import signal
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
@@ -43,9 +44,17 @@ def directory(parent: Path, version: str, **config: object) -> str:
 
 
 @pytest.fixture
-def own(images: None) -> Iterator[Cluster]:
-    """Two hosts in no cluster yet, which may lose their power."""
-    found = Cluster(f"p{os.getpid() % 100000}")
+def own(images: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
+    """Two hosts in no cluster yet, each with a trust policy; they may lose their power."""
+    program, shoal = tmp_path / "shoal", Path(sys.executable).with_name("shoal")
+    program.write_text(
+        f'#!/bin/sh\nexec {shoal} "$@" --signature-policy {tmp_path}/$(uname -n)\n'
+    )
+    program.chmod(0o755)
+    monkeypatch.setenv("SHOAL_SANDBOX_PROGRAM", str(program))
+    (tmp_path / "m1").write_text('{"default": [{"type": "insecureAcceptAnything"}]}')
+    (tmp_path / "w1").write_text('{"default": [{"type": "reject"}]}')
+    found = Cluster(f"pl{os.getpid() % 100000}")
     try:
         found.up(1, 1, "--bare")
         found.load("busybox-latest")
@@ -150,6 +159,8 @@ def test_a_label_brings_it_to_a_newcomer_where_it_survives(
     eventually(lambda: m1(*label, check=False), lambda answer: answer.strip() == "m1")
     token = m1("swarm", "join-token", "-q", "worker")
     w1("swarm", "join", "--token", token, f"{own.hosts['m1']['address']}:2377")
+    eventually(lambda: str(own.call("w1", "/info")), lambda info: "refused by the rule" in info)
+    shutil.copy(tmp_path / "m1", tmp_path / "w1")
     await_plugins((True, ["GREETING=hello"]))
     m1("plugin", "disable", name)
     m1("plugin", "set", name, "GREETING=hi")

@@ -119,9 +119,10 @@ def test_a_container_outlives_a_mount_that_hangs_and_dies(
     cluster: Cluster, rclone: Rclone
 ) -> None:
     docker = partial(cluster.docker, "w1")
-    (rclone.remote / "file").write_text("kept")
     rclone.start("w1")
     docker("volume", "create", "-d", "rclone", "-o", f"remote={rclone.remote}", "remote")
+    docker("run", "--rm", "-v", "remote:/etc", "busybox", "sh", "-c", "printf kept >/etc/file")
+    assert (rclone.remote / "passwd").exists()  # filled from the image
     docker("run", "-d", "--name=reader", "-v", "remote:/v:ro", "busybox", "sleep", "999")
     rclone.processes["w1"].send_signal(signal.SIGSTOP)
     assert "plugin rclone does not answer" in cluster.call("w1", "/volumes")["Warnings"][0]
