@@ -21,7 +21,7 @@ def fill(volume: str, root: Path, destination: str, target: Path, marker: Path |
     except OSError:
         return  # the image has no directory there
     try:
-        if not target.is_dir() or not ((marker and marker.exists()) or _is_empty(target)):
+        if not target.is_dir() or not ((marker and marker.exists()) or is_empty(target)):
             return
         if marker:
             marker.touch()
@@ -40,6 +40,6 @@ def fill(volume: str, root: Path, destination: str, target: Path, marker: Path |
         marker.unlink()
 
 
-def _is_empty(directory: Path) -> bool:
+def is_empty(directory: Path) -> bool:
     with os.scandir(directory) as entries:
         return next(entries, None) is None

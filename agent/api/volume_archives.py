@@ -12,7 +12,8 @@ from agent.api.cluster import WORKER, Cluster
 from agent.backup import volume_archives
 from agent.engine.engine import Engine
 from agent.tree_removal import remove_tree_if_possible
-from agent.volumes import Volume, check_volume, is_empty
+from agent.volume_content import is_empty
+from agent.volumes import Volume, check_volume
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router
@@ -125,9 +126,11 @@ class VolumeArchiveHandlers:
         return VolumeUse(exists=True, has_files=has_files, labels=volume.labels, users=users)
 
     def _plain(self, name: str) -> Volume:
-        report = self._volumes.report
-        if name in {*report.local, *report.other} - {one.name for one in self._volumes}:
-            raise FailedPrecondition(f"volume {name} belongs to a plugin: back up its storage")
+        if (other := self._engine.plugins.records.get(name)) is not None:
+            raise FailedPrecondition(
+                f"volume {name} belongs to the plugin {other.driver}: back it up where the"
+                " plugin keeps it"
+            )
         volume = self._volumes.get(name)
         if volume.options:
             raise FailedPrecondition(
