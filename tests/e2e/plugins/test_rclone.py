@@ -55,6 +55,7 @@ class Rclone:
         for host in self.processes:
             shutil.rmtree(self._sockets(host))
             self._cluster.run(host, "rm", "-f", "reader")
+            self._cluster.run(host, "rmi", "fills-remote")
             remove = partial(self._cluster.run, host, "volume", "rm", "-f", "remote")
             eventually(remove, lambda done: done.returncode == 0, pause=0.5)
 
@@ -121,9 +122,10 @@ def test_a_container_outlives_a_mount_that_hangs_and_dies(
     docker = partial(cluster.docker, "w1")
     rclone.start("w1")
     docker("volume", "create", "-d", "rclone", "-o", f"remote={rclone.remote}", "remote")
-    docker("run", "--rm", "-v", "remote:/etc", "busybox", "sh", "-c", "printf kept >/etc/file")
-    assert (rclone.remote / "passwd").exists()  # filled from the image
-    docker("run", "-d", "--name=reader", "-v", "remote:/v:ro", "busybox", "sleep", "999")
+    docker("run", "--name=reader", "-w", "/v", "busybox", "sh", "-c", "printf kept >file")
+    docker("commit", "reader", "fills-remote")
+    docker("rm", "reader")
+    docker("run", "-d", "--name=reader", "-v", "remote:/v:ro", "fills-remote", "sleep", "999")
     rclone.processes["w1"].send_signal(signal.SIGSTOP)
     assert "plugin rclone does not answer" in cluster.call("w1", "/volumes")["Warnings"][0]
     assert "Local Volumes" in docker("system", "df")
