@@ -34,6 +34,8 @@ _PARTS_OF_OTHER_ACTIONS = frozenset(
         "POST /exec/{id}/start",
         "POST /exec/{id}/resize",
         "POST /session",
+        "POST /shoal/plugins/copies",
+        "DELETE /shoal/plugins/copies",
     }
 )
 _NAME_PARAMETERS = ("name", "names", "fromImage", "container", "t")
