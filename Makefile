@@ -1,5 +1,5 @@
 # One word, one line each. `make setup` once; ./scripts/test runs everything as CI does.
-.PHONY: setup format lint types arch unit test integration e2e upgrade machine proto dashboard check
+.PHONY: setup format lint types arch unit test integration e2e upgrade machine proto dashboard check dist
 BIN := .venv/bin
 
 setup: ; ./scripts/install --dev
@@ -21,3 +21,4 @@ machine: ; $(BIN)/pytest -q tests/machine
 proto: ; ./scripts/proto
 dashboard: ; $(BIN)/python scripts/dashboard_types.py && $(BIN)/python scripts/dashboard_bundle.py format types
 check: lint types arch unit
+dist: ; ./scripts/dist

@@ -56,7 +56,7 @@ class UpgradeHandlers:
         if status.obstacles:
             raise FailedPrecondition(f"the format cannot rise: {'; '.join(status.obstacles)}")
         if (target := status.rises_to) is not None:
-            await operations.writer.write(lambda: (_rise(memory, target, asked), None))
+            await operations.writer.write(lambda: (rise(memory, target, asked), None))
         return call.json(releases.upgrade_status(status.nodes, memory.format))
 
     async def _status(self, memory: Memory) -> releases.UpgradeStatus:
@@ -93,7 +93,8 @@ def _manager_sessions(memory: Memory) -> dict[NodeID, NodeSession | None]:
     return {node.id: node.session for node in memory.nodes() if may_write(node)}
 
 
-def _rise(memory: Memory, target: Format, asked: dict[NodeID, NodeSession | None]) -> Group:
+def rise(memory: Memory, target: Format, asked: dict[NodeID, NodeSession | None]) -> Group:
+    """Return the record of a rise, if the managers are still those that were asked."""
     if _manager_sessions(memory) != asked:
         raise Unavailable("a manager has just joined or restarted: try again", retry_after=1.0)
     before = memory.keyed(ClusterFormat, CLUSTER_FORMAT)

@@ -23,7 +23,7 @@ PATIENCE_SECONDS = 180.0
 
 # The lease cannot be renewed while this host's own member restarts.
 _LEASE = LeaseSettings(ttl=120, renew_every=0.05, retry_every=0.01, attempt=0.05)
-_POLL_SECONDS = 0.5
+_POLL_SECONDS = 1.0
 
 
 class _Manager(NamedTuple):

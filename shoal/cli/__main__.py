@@ -11,8 +11,10 @@ import importlib
 import os
 import signal
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import NamedTuple
+
+from shoal import __version__
 
 
 class Verb(NamedTuple):
@@ -33,6 +35,8 @@ VERBS = (
     Verb("dashboard", "shoal.cli.access.dashboard", "switch the dashboard on, and open it"),
     Verb("alerts", "shoal.cli.alerts.command", "be told when something breaks; silence it"),
     Verb("audit", "shoal.cli.audit.command", "show who did what, in the cluster and on hosts"),
+    Verb("install", "shoal.cli.install.install", "set up this machine as a host"),
+    Verb("uninstall", "shoal.cli.install.uninstall", "stop being a host; the data stays"),
     Verb("restart", "manager.upgrade.restart_command", "restart the daemons; managers in turn"),
     Verb("upgrade", "shoal.cli.install.upgrade", "the nodes' versions and the store's format"),
     Verb("access", "shoal.cli.access.command", "who may in from outside: add, ls, rm"),
@@ -49,8 +53,23 @@ VERBS = (
     ),
     Verb("volume", "shoal.cli.backup.volume", "back up, restore or move a volume"),
     Verb("sandbox", "shoal.cli.sandbox.command", "several hosts on this machine, to try it on"),
+    Verb("completion", "shoal.cli.install.completion", "print a shell's completion script"),
     Verb("dial-stdio", "shoal.cli.client.dial_stdio", "this host's end of an ssh:// address"),
 )
+
+
+def build_parser(chosen: Container[str]) -> argparse.ArgumentParser:
+    """Return the parser; only the chosen verbs are imported and get their arguments."""
+    parser = argparse.ArgumentParser(
+        prog="shoal", description="A container platform out of a few Linux hosts."
+    )
+    parser.add_argument("--version", action="version", version=f"shoal {__version__}")
+    verbs = parser.add_subparsers(dest="verb", metavar="VERB", required=True)
+    for verb in VERBS:
+        subparser = verbs.add_parser(verb.name, help=verb.help, description=verb.help)
+        if verb.name in chosen:
+            importlib.import_module(verb.module).add_arguments(subparser)
+    return parser
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -58,25 +77,16 @@ def main(argv: Sequence[str] | None = None) -> int:
     words = list(sys.argv[1:] if argv is None else argv)
     if words[2:] and words[0] in ("-H", "--context"):  # where the docker CLI has them
         words[:3] = words[2], *words[:2]
-    parser = argparse.ArgumentParser(
-        prog="shoal", description="A container platform out of a few Linux hosts."
-    )
-    verbs = parser.add_subparsers(dest="verb", metavar="VERB", required=True)
     chosen = next((word for word in words if not word.startswith("-")), "")
-    run: Callable[[argparse.Namespace], int] | None = None
-    for verb in VERBS:
-        subparser = verbs.add_parser(verb.name, help=verb.help, description=verb.help)
-        if verb.name == chosen:
-            module = importlib.import_module(verb.module)
-            module.add_arguments(subparser)
-            run = module.run
-            words = getattr(module, "with_implied_command", list)(words)
+    parser = build_parser({chosen})
+    module = next((importlib.import_module(v.module) for v in VERBS if v.name == chosen), None)
+    words = getattr(module, "with_implied_command", list)(words)
     # Words after `--` belong to another program. argparse would also give it the options before
     # `--`.
     ours, theirs = _split(words)
     arguments = parser.parse_args(ours)
     del arguments.verb
-    if run is None:
+    if module is None:
         parser.error("a verb is wanted")
     if "program" in arguments:  # a `--` after the program's name is the program's
         arguments.program += words[len(ours) :] if arguments.program else theirs
@@ -84,7 +94,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         if "command" not in arguments:
             parser.error(f"nothing is expected after --, but there is {theirs[0]}")
         arguments.command = [*arguments.command, *theirs]
-    return _run(run, arguments)
+    return _run(module.run, arguments)
 
 
 def _split(words: list[str]) -> tuple[list[str], list[str]]:

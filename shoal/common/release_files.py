@@ -77,11 +77,8 @@ def _member_path(state: str) -> Path:
 def _load(path: Path, kind: type[T]) -> T | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=kind)
-    except (FileNotFoundError, NotADirectoryError):
-        return None
-    except (OSError, msgspec.MsgspecError) as error:
-        _log.warning("unreadable file ignored", path=str(path), reason=str(error))
-        return None
+    except (OSError, msgspec.MsgspecError):
+        return None  # such as an empty file after a power cut; the next start writes it again
 
 
 def _save(path: Path, record: msgspec.Struct) -> None:

@@ -11,15 +11,17 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.e2e.cluster import eventually
+from typing_extensions import override
+
 from tests.loopback import free_port
 from tests.machine.image import CHECKOUT, ROOT, Image, sources
+from tests.scratch_system import Shell
 
 _BOOT_SECONDS = 900.0
 _MEMORY_MB = 3072
 
 
-class Machine:
+class Machine(Shell):
     """A machine that runs. `port` on loopback leads to its ssh."""
 
     def __init__(self, image: Image, directory: Path) -> None:
@@ -49,19 +51,6 @@ class Machine:
             return subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=console, stderr=console
             )
-
-    def run(self, script: str, seconds: float = 600) -> str:
-        """What a shell on it prints; an AssertionError with all of it if that fails."""
-        done = self._shell(script, seconds)
-        assert done.returncode == 0, f"{script}\n{done.stdout}"
-        return done.stdout.strip()
-
-    def until(self, script: str, seconds: float = 300) -> str:
-        """Again and again until it succeeds; what it printed then."""
-        done = eventually(
-            lambda: self._shell(script, seconds), lambda one: one.returncode == 0, seconds, 0.5
-        )
-        return done.stdout.strip()
 
     def await_boot(self) -> None:
         """Until one can log in."""
@@ -95,18 +84,18 @@ class Machine:
         except subprocess.TimeoutExpired:
             return False
 
-    def bring_sources(self) -> None:
-        """Have this checkout there as it is now, with the images that tests load."""
+    def bring(self, package: Path) -> None:
+        """Have the package there, and the tests of this checkout with their images."""
         names = [*sources(), *_images()]
         packed = subprocess.run(
-            ["tar", "-cz", "--null", "-T", "-"],
+            ["tar", "-c", "--null", "-T", "-", "-C", package.parent, package.name],
             input="\0".join(names).encode(),
             cwd=ROOT,
             check=True,
             capture_output=True,
         ).stdout
         done = subprocess.run(
-            self._command(remote=f"tar -xz -C {CHECKOUT}"),
+            self._command(remote=f"tar -x -C {CHECKOUT}"),
             input=packed,
             check=False,
             timeout=600,
@@ -127,6 +116,7 @@ class Machine:
             self._line.wait()
             self._line = None
 
+    @override
     def _shell(self, script: str, seconds: float) -> subprocess.CompletedProcess[str]:
         return self._ssh(f"set -e; cd {CHECKOUT}; export {_ENVIRONMENT}\n{script}", seconds)
 
@@ -155,16 +145,16 @@ class Machine:
         return ["ssh", *key, *said, *flags, "root@127.0.0.1", *filter(None, [remote])]
 
 
-_ENVIRONMENT = "DOCKER_HOST=unix:///run/shoal/docker.sock LC_ALL=C.UTF-8"
+_ENVIRONMENT = "DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8"
 
 
 @contextlib.contextmanager
-def running(image: Image, directory: Path) -> Iterator[Machine]:
-    """A machine that has booted, with the sources of this checkout."""
+def running(image: Image, package: Path, directory: Path) -> Iterator[Machine]:
+    """A machine that has booted, with the package still to be installed."""
     machine = Machine(image, directory)
     try:
         machine.await_boot()
-        machine.bring_sources()
+        machine.bring(package)
         yield machine
     finally:
         machine.end()

@@ -1,35 +1,43 @@
-"""A disk with a plain Debian 12 and what `scripts/install` puts there, to be emulated.
+"""Bare Debian systems, as directories and as disks to be emulated.
 
-Made of Debian's packages in a minute or two, and kept in `build/machine` until what is to be
-installed changes. The sources are not part of it: they are brought when the machine runs.
+They are made in a minute or two each, and kept in `build/machine` until their recipe changes.
+The systems have no network later, so apt's cache has what they are going to install.
 """
 
 import hashlib
 import os
 import shutil
 import subprocess
+import sys
+from collections.abc import Callable
 from pathlib import Path
 
 from msgspec import Struct
 
+from shoal.cli.install.packages import HOST_PACKAGES
+from tests.upgrade.versions import FIRST
+
 ROOT = Path(__file__).parents[2]
 CHECKOUT = "/opt/shoal"
 _KEPT = ROOT / "build" / "machine"
-_RELEASE = "bookworm"
-_PACKAGES = (
-    *("systemd-sysv", "linux-image-amd64", "openssh-server", "iproute2", "ca-certificates"),
-    *("dbus", "udev", "kmod"),
-)
+RELEASES = {"bookworm": "3.11", "trixie": "3.13"}
+"""Debian 12 and 13, with their Pythons."""
+TEST_PACKAGES = "conntrack curl iptables"
+TEST_LIBRARIES = "/opt/test-libraries"
+_LIBRARIES = "pytest pytest-asyncio pytest-timeout looptime hypothesis blockbuster dnslib"
+_BASE = "systemd-sysv,iproute2,ca-certificates"
+_MACHINE = f"{_BASE},busybox-static,linux-image-amd64,openssh-server,dbus,udev,kmod"
+_DOWNLOAD = f"""apt-get -qq update
+apt-get -qq install --download-only python3 {" ".join(HOST_PACKAGES)} {TEST_PACKAGES}"""
 _DISK_BYTES = 8 << 30
 _FSTAB = "/dev/vda / ext4 defaults 0 1\n"
 _NETWORK = "[Match]\nName=en* eth*\n[Network]\nDHCP=yes\n"
 # In a mount namespace of its own, so that nothing stays mounted however this ends.
-# Collecting tests compiles pytest's plugins, which takes the emulated machine a long time.
-_INSTALL = f"""
+_CHROOT = """
 for each in proc sys dev; do mount --rbind /$each "$1/$each"; done
-exec chroot "$1" sh -ec 'cd {CHECKOUT} && ./scripts/install --dev
-    .venv/bin/pytest -qq --collect-only tests/contract tests/integration'
+exec chroot "$1" sh -ec "$2"
 """
+_GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT))
 
 
 class Image(Struct, frozen=True, kw_only=True):
@@ -42,43 +50,67 @@ class Image(Struct, frozen=True, kw_only=True):
 
 
 def sources() -> list[str]:
-    """The files of this checkout, as they are now, by their names in it."""
-    command = ["git", "-c", f"safe.directory={ROOT}", "ls-files", "-z"]
-    command += ["--cached", "--others", "--exclude-standard"]
+    """What tests need of this checkout. The programs are left out: they are the package's."""
+    command = [*_GIT, "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
+    command += ["tests", "scripts", "deploy/images", "pyproject.toml"]
     listed = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
     return [n for n in listed.stdout.split("\0") if n and (ROOT / n).exists()]
 
 
-def image() -> Image:
-    """The image, made if there is none of what is installed now."""
-    made = _KEPT / _key()
-    if not made.is_dir():
-        shutil.rmtree(_KEPT, ignore_errors=True)
-        making = _KEPT / "making"
-        making.mkdir(parents=True)
-        _make(making)
-        making.rename(made)
+def image(release: str) -> Image:
+    """A machine's disk without Shoal, and without what that depends on."""
+    made = _kept(release, lambda directory: _make_disk(release, directory))
     return Image(
         disk=made / "disk", kernel=made / "vmlinuz", initrd=made / "initrd", key=made / "key"
     )
 
 
-def _key() -> str:
-    parts = [ROOT / "pyproject.toml", ROOT / "scripts" / "install", Path(__file__)]
-    return hashlib.sha256(b"\0".join(each.read_bytes() for each in parts)).hexdigest()[:16]
+def first_version_root() -> Path:
+    """A Debian 12 on which the first version's own installer has run, in a checkout."""
+    return _kept("first", _make_first_version) / "root"
 
 
-def _make(directory: Path) -> None:
-    root = directory / "root"
-    log = directory / "log"
-    packages = f"--include={','.join(_PACKAGES)}"
-    _run(log, "mmdebstrap", "--variant=minbase", packages, _RELEASE, str(root))
-    checkout = root / CHECKOUT.lstrip("/")
-    for each in sources():
-        (checkout / each).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy2(ROOT / each, checkout / each)
+def _kept(name: str, make: Callable[[Path], None]) -> Path:
+    recipe = Path(__file__).read_bytes() + _DOWNLOAD.encode()
+    made = _KEPT / name / hashlib.sha256(recipe).hexdigest()[:16]
+    if not made.is_dir():
+        shutil.rmtree(made.parent, ignore_errors=True)
+        making = made.with_name("making")
+        making.mkdir(parents=True)
+        make(making)
+        making.rename(made)
+    return made
+
+
+def _bootstrap(log: Path, root: Path, release: str, packages: str) -> Path:
+    """Make a root directory, and return the empty place of the checkout in it."""
+    _run(log, "mmdebstrap", "--variant=minbase", f"--include={packages}", release, str(root))
     _as_here(root)
-    _run(log, "unshare", "--mount", "sh", "-ec", _INSTALL, "install", str(root))
+    checkout = root / CHECKOUT.lstrip("/")
+    checkout.mkdir()
+    return checkout
+
+
+def _inside(log: Path, root: Path, script: str) -> None:
+    _run(log, "unshare", "--mount", "sh", "-ec", _CHROOT, "chroot", str(root), script)
+
+
+def _make_first_version(directory: Path) -> None:
+    root, log, archive = directory / "root", directory / "log", str(directory / "first.tar")
+    checkout = _bootstrap(log, root, "bookworm", _BASE)
+    _run(log, *_GIT, "archive", "-o", archive, FIRST)
+    _run(log, "tar", "-xf", archive, "-C", str(checkout))
+    dependencies = f"apt-get -qq install --no-install-recommends {' '.join(HOST_PACKAGES)}"
+    _inside(log, root, f"{CHECKOUT}/scripts/install --sandbox; {dependencies}")
+
+
+def _make_disk(release: str, directory: Path) -> None:
+    root, log = directory / "root", directory / "log"
+    _bootstrap(log, root, release, _MACHINE)
+    _inside(log, root, _DOWNLOAD)
+    pip = (sys.executable, "-m", "pip", "install", "--only-binary=:all:")
+    target = (f"--python-version={RELEASES[release]}", f"--target={root}{TEST_LIBRARIES}")
+    _run(log, *pip, *target, *_LIBRARIES.split())
     key = directory / "key"
     _run(log, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key))
     _settle(root, key.with_name("key.pub").read_text())
@@ -132,4 +164,5 @@ def _run(log: Path, *command: str) -> None:
 
 
 if __name__ == "__main__":
-    image()
+    for each in RELEASES:
+        image(each)

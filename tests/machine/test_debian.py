@@ -1,4 +1,4 @@
-"""A plain Debian 12 on its own kernel: the installer, the unit, cgroup v2, a power cut.
+"""Bare Debian 12 and 13 on their own kernels: the package, the unit, cgroup v2, a power cut.
 
 Each test goes on where the one before it left the machine.
 """
@@ -10,6 +10,7 @@ import re
 import pytest
 
 from tests.machine.emulated import Machine
+from tests.machine.image import TEST_LIBRARIES, TEST_PACKAGES
 
 pytestmark = [
     pytest.mark.root,
@@ -23,17 +24,17 @@ _NO_MORE = "busybox sh -c 'for f in {files}; do echo $f: $(cat /sys/fs/cgroup/$f
 _LIVES = "docker inspect -f '{{.State.Pid}} {{.State.StartedAt}}' $(docker ps -q)"
 
 
-def test_the_installer_starts_a_host_that_answers_at_once(machine: Machine) -> None:
+def test_the_package_starts_a_host_that_answers_at_once(machine: Machine) -> None:
     assert machine.run("stat -fc %T /sys/fs/cgroup") == "cgroup2fs"
-    said = machine.run("./scripts/install && docker version")  # no wait between them
+    said = machine.run("apt install -y ./shoal_*.deb </dev/null && docker version", 1500)
     assert "shoal.service runs" in said
     assert "Server: Shoal" in said
     assert "doctor" in machine.run("cd / && shoal --help")
     assert machine.run("systemctl is-enabled shoal; systemctl is-active shoal") == (
         "enabled\nactive"
     )
-    assert machine.run("systemctl is-active etcd || true") == "inactive"
-    told = machine.run("env -u DOCKER_HOST docker info")  # where a Docker Engine has it
+    assert machine.run("command -v etcd dockerd || true") == ""
+    told = machine.run("docker info")
     assert "Cgroup Version: 2" in told
     assert "Backing Filesystem: extfs" in told
     assert "Default Runtime: crun" in told
@@ -126,6 +127,7 @@ _ADOPTED = "outlives_the_program or neither_running"
 
 
 def test_what_not_every_kernel_has_works_on_debians(machine: Machine) -> None:
+    machine.run(f"apt-get install -y {TEST_PACKAGES} </dev/null")
     machine.run("modprobe -a macvlan ipvlan 8021q wireguard sctp")
     chosen = {
         "integration/network/test_local_networks.py": "on_a_link_of_the_host",
@@ -136,7 +138,9 @@ def test_what_not_every_kernel_has_works_on_debians(machine: Machine) -> None:
     }
     files = " ".join(f"tests/{file}" for file in chosen)
     said = machine.run(
-        f".venv/bin/python -m pytest -q {files} -k '{' or '.join(chosen.values())}'"
+        f"PYTHONPATH={TEST_LIBRARIES} /usr/lib/shoal/current/bin/python -m pytest -q {files}"
+        f" -k '{' or '.join(chosen.values())}'",
+        1500,
     )
     assert re.search(r"^\d+ passed", said, re.MULTILINE)
     assert "skipped" not in said
@@ -149,3 +153,15 @@ def test_containers_end_in_order_with_the_machine(machine: Machine) -> None:
     machine.run(f'docker run -d --stop-signal INT -v said:/said busybox sh -c "{waits}"')
     machine.reboot()
     assert machine.run("cat /var/lib/shoal/volumes/said/_data/how") == "ended"
+
+
+def test_after_a_purge_only_what_it_names_is_left(machine: Machine) -> None:
+    machine.until("test $(docker ps -q | wc -l) = 2")
+    said = machine.run("apt-get purge -y shoal </dev/null")
+    assert "  /var/lib/shoal/volumes" in said
+    left = machine.run("""
+        find /etc /run /usr /var /sys/fs/cgroup -iname '*shoal*' -o -lname '*shoal*'
+        ls /var/lib/shoal; nft list tables
+        { ip link; mount; ps -eo comm; } | grep -E 'shoal|conmon|etcd|sleep' || true
+    """)
+    assert left.splitlines() == ["/var/lib/shoal", "volumes"]

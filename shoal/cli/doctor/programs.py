@@ -10,6 +10,7 @@ from shoal.common.credential_helpers import helper_for
 from shoal.common.etcd_known_bugs import Version, find_version, known_bugs_of, version_text
 from shoal.common.etcd_programs import choose_etcd
 from shoal.common.mountinfo import mounts
+from shoal.common.release_files import load_member_format
 from shoal.model.registry_auth import registry_of
 
 
@@ -52,6 +53,12 @@ def etcd(host: CheckedHost) -> Iterable[Finding]:
     yield finding
     if number := find_version(output):
         yield from judge_etcd(number)
+    member = load_member_format(host.config.state)
+    if member is not None and member.current.etcd < number[:2]:
+        yield warning(
+            f"this manager still runs etcd {version_text(member.current.etcd)}",
+            "`shoal upgrade finish`, once every manager has this version",
+        )
 
 
 def credential_helpers(host: CheckedHost) -> Iterable[Finding]:

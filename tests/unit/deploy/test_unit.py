@@ -1,7 +1,6 @@
 """The systemd unit starts what there is, and keeps its hands off the containers."""
 
 import argparse
-import re
 import shutil
 import subprocess
 from configparser import ConfigParser
@@ -31,16 +30,6 @@ def test_the_command_line_is_one_that_the_program_takes() -> None:
     assert "@" not in " ".join(flags), "a placeholder that nobody fills in"
 
 
-def test_the_installer_names_its_own_program() -> None:
-    script = (ROOT / "scripts" / "install").read_text()
-    found = re.search(r'sed "(s\|[^"]*)" deploy/shoal.service', script)
-    assert found is not None
-    rule = found[1].replace("$root", "/opt/shoal")
-    done = subprocess.run(["sed", rule, UNIT], capture_output=True, text=True, check=True)
-    line = next(row for row in done.stdout.splitlines() if row.startswith("ExecStart="))
-    assert line == "ExecStart=/opt/shoal/.venv/bin/shoal host"
-
-
 def test_stopping_the_unit_stops_no_container() -> None:
     service = unit()["Service"]
     assert service["KillMode"] == "process"
@@ -57,7 +46,7 @@ def test_started_means_that_docker_can_be_used() -> None:
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="no systemd-analyze here")
 def test_systemd_understands_every_line(tmp_path: Path) -> None:
-    text = UNIT.read_text().replace("/usr/local/bin/shoal", "/bin/true")
+    text = UNIT.read_text().replace("/usr/bin/shoal", "/bin/true")
     copy = tmp_path / "shoal.service"
     copy.write_text(text)
     done = subprocess.run(

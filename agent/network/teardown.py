@@ -1,0 +1,15 @@
+"""Removes a stopped host's network devices and firewall rules.
+
+`shoal uninstall` runs this module with the prefix of the host's links.
+"""
+
+import asyncio
+import sys
+from ipaddress import IPv4Network
+
+from agent.network.host_network import HostNetwork
+
+_ANY_SUBNET = IPv4Network("192.0.2.0/24")  # devices and rules are found by their names
+
+if __name__ == "__main__":
+    asyncio.run(HostNetwork(prefix=sys.argv[1], local_subnet=_ANY_SUBNET).destroy())

@@ -1,0 +1,1 @@
+"""Builds what is released: the wheel, and the Debian packages; run by `scripts/dist`."""

@@ -1,0 +1,137 @@
+"""Puts a Debian package together; docs/design/packaging.md explains its layout."""
+
+import gzip
+import hashlib
+import re
+import shutil
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from scripts.distribution.debian_programs import ETCD, PACKAGES, unpack_programs
+from scripts.distribution.manual_page import manual_page
+from scripts.distribution.wheel import GLIBC, PYTHON_MINORS, ROOT, install_wheel
+from shoal.cli.install.completion import completion_script
+from shoal.cli.install.layout import PACKAGE_COMMAND, PACKAGE_HOME
+from shoal.cli.install.packages import HOST_PACKAGES
+from shoal.cli.install.unit_files import PACKAGE_UNIT, TEMPLATE
+from shoal.common.release_files import REFUSED_STATUS
+from shoal.model.releases import STATE_FORMAT
+
+_ENVIRONMENT = PACKAGE_HOME / "environment"
+_DOCS = Path("/usr/share/doc/shoal")
+_DEPENDS = (
+    f"python3 (>= 3.{PYTHON_MINORS[0]})",
+    f"python3 (<< 3.{PYTHON_MINORS[-1] + 1})",
+    f"libc6 (>= {GLIBC})",
+    "libstdc++6",
+    *HOST_PACKAGES,
+)
+_COMPLETIONS = {
+    "bash": "/usr/share/bash-completion/completions/shoal",
+    "zsh": "/usr/share/zsh/vendor-completions/_shoal",
+    "fish": "/usr/share/fish/vendor_completions.d/shoal.fish",
+}
+_TEMPLATES = {
+    **{
+        name: f"/DEBIAN/{name}"
+        for name in ("control", "preinst", "postinst", "prerm", "postrm")
+    },
+    "shoal": f"{_ENVIRONMENT}/bin/shoal",
+    "prune-versions": f"{PACKAGE_HOME}/prune-versions",
+    "prune-versions.conf": f"{PACKAGE_UNIT}.d/prune-versions.conf",
+    "copyright": f"{_DOCS}/copyright",
+}
+
+
+def build_package(wheel: Path, architecture: str, compression: str) -> Path:
+    """Build the package of a wheel, beside it."""
+    version = wheel.name.split("-")[1]
+    package = wheel.with_name(f"shoal_{version}_{architecture}.deb")
+    with TemporaryDirectory() as scratch:
+        tree = Path(scratch)
+        _add_environment(tree, wheel, architecture)
+        digest = hashlib.sha256(_checksums(tree).encode()).hexdigest()[:8]
+        _add_programs(tree, architecture)
+        _add_manuals(tree, version)
+        shutil.copy(TEMPLATE, _place(tree, PACKAGE_UNIT))
+        values = {
+            # Debian sorts 1.0~rc1 before 1.0.
+            "VERSION": re.sub(r"(?<=\d)\.?(a|b|rc|dev)(?=\d)", r"~\1", version, count=1),
+            "BUILD": f"{version}-{digest}",
+            "ARCHITECTURE": architecture,
+            "DEPENDS": ", ".join(_DEPENDS),
+            "SIZE": sum(file.stat().st_size // 1024 + 1 for file in _files(tree)),
+            "FORMAT": STATE_FORMAT,
+            "ETCD": ETCD,
+            "REFUSED": REFUSED_STATUS,
+        }
+        _add_templates(tree, values)
+        _place(tree, "/DEBIAN/md5sums").write_text(_checksums(tree))
+        subprocess.check_call(["chmod", "-R", "u=rwX,go=rX,a-s", tree])
+        build = ("dpkg-deb", "--root-owner-group", f"-Z{compression}", "--build")
+        subprocess.check_output([*build, tree, package])
+    return package
+
+
+def _add_environment(tree: Path, wheel: Path, architecture: str) -> None:
+    """Add a virtual environment that follows the system's Python from release to release."""
+    libraries = install_wheel(wheel, architecture, _place(tree, _ENVIRONMENT / "site-packages"))
+    _place(tree, _DOCS / "libraries.txt").write_text(libraries)
+    settings = "home = /usr/bin\ninclude-system-site-packages = false\n"
+    _place(tree, _ENVIRONMENT / "pyvenv.cfg").write_text(settings)
+    for minor in PYTHON_MINORS:
+        link = _place(tree, _ENVIRONMENT / f"lib/python3.{minor}/site-packages")
+        link.symlink_to("../../site-packages")
+    _place(tree, _ENVIRONMENT / "bin/python").symlink_to("/usr/bin/python3")
+    _place(tree, _ENVIRONMENT / "etcd").symlink_to(PACKAGE_HOME / "etcd")
+    _place(tree, PACKAGE_COMMAND).symlink_to("../lib/shoal/current/bin/shoal")
+
+
+def _add_programs(tree: Path, architecture: str) -> None:
+    with TemporaryDirectory() as scratch:
+        unpack_programs(architecture, Path(scratch))
+        usr = Path(scratch, "usr")
+        (usr / "bin/etcd").rename(_place(tree, PACKAGE_HOME / "etcd" / ETCD / "etcd"))
+        (usr / "bin/docker").rename(_place(tree, PACKAGE_HOME / "bin/docker"))
+        for name in PACKAGES:
+            notice = usr / "share/doc" / name / "copyright"
+            notice.rename(_place(tree, _DOCS / f"{name}.copyright"))
+
+
+def _add_manuals(tree: Path, version: str) -> None:
+    page = gzip.compress(manual_page(version).encode(), mtime=0)
+    _place(tree, "/usr/share/man/man1/shoal.1.gz").write_bytes(page)
+    for shell, path in _COMPLETIONS.items():
+        _place(tree, path).write_text(completion_script(shell))
+    shutil.copy(ROOT / "README.md", _place(tree, _DOCS / "README.md"))
+    shutil.copytree(ROOT / "docs", _place(tree, _DOCS / "docs"))
+
+
+def _add_templates(tree: Path, values: Mapping[str, object]) -> None:
+    for name, path in _TEMPLATES.items():
+        text = (ROOT / "deploy" / "debian" / name).read_text()
+        file = _place(tree, path)
+        file.write_text(re.sub(r"@([A-Z]+)@", lambda found: str(values[found[1]]), text))
+        file.chmod(0o755 if text.startswith("#!") else 0o644)
+
+
+def _place(tree: Path, installed: Path | str) -> Path:
+    """Return where a file of the package is in the tree, and make its directory."""
+    path = tree / Path(installed).relative_to("/")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    return path
+
+
+def _files(tree: Path) -> list[Path]:
+    found = (tree / "usr").rglob("*")
+    return sorted(path for path in found if path.is_file() and not path.is_symlink())
+
+
+def _checksums(tree: Path) -> str:
+    return "".join(
+        f"{hashlib.md5(file.read_bytes(), usedforsecurity=False).hexdigest()}"
+        f"  {file.relative_to(tree)}\n"
+        for file in _files(tree)
+    )

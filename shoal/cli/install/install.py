@@ -1,0 +1,113 @@
+"""`shoal install`: makes this machine a host, or makes the host run this installation.
+
+The Debian package and `scripts/install` run it, too. It plans only what is missing.
+"""
+
+import argparse
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+import shoal
+from shoal.cli.install import links, unit_files
+from shoal.cli.install.layout import is_packaged, own_program
+from shoal.cli.install.packages import package_steps
+from shoal.cli.install.steps import Step, add_plan_arguments, carry_out
+from shoal.cli.install.upgrade import check_host
+from shoal.common.config import HostConfig
+from shoal.common.programs import run_program
+from shoal.common.release_files import last_start_path, load_last_start
+from shoal.common.systemd_unit import UNIT, has_systemd, main_pid, systemctl, unit_config
+from shoal.model.errors import FailedPrecondition
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add_plan_arguments(parser)
+    for flag, text in {
+        "--docker-socket": "fail where /run/docker.sock cannot be Shoal's",
+        "--no-enable": "do not have the host start at boot",
+        "--no-start": "do not start or restart the host now",
+        "--packages-only": "set up no host: enough for `shoal sandbox`",
+    }.items():
+        parser.add_argument(flag, action="store_true", help=text)
+    parser.add_argument("--with", dest="extra", nargs="+", action="extend", default=[],
+                        metavar="PACKAGE", help="install these packages, too")  # fmt: skip
+
+
+def run(arguments: argparse.Namespace) -> int:
+    os.umask(0o022)
+    # dpkg's PATH lacks /usr/local, and that of `su` lacks sbin.
+    usual = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+    os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:{usual}"
+    steps = list(package_steps(arguments.extra))
+    if arguments.packages_only:
+        if arguments.docker_socket:
+            steps += links.docker_path_steps(unit_config(), is_required=True)
+        carry_out(steps, arguments)
+        return 0
+    config = unit_config()
+    if os.geteuid() == 0:
+        check_host(config, shoal.__version__)
+    steps += links.docker_path_steps(config, is_required=arguments.docker_socket)
+    steps += links.command_steps(unit_files.unit_program())
+    steps += _service_steps(config, arguments)
+    carry_out(steps, arguments)
+    if not steps:
+        print("This host is set up already.")
+    elif not arguments.dry_run and _runs_this_installation(config):
+        print(f"{UNIT} runs Shoal {shoal.__version__}.")
+        if not any(Path(config.state, "identity").glob("*")):
+            print(f"Next: docker -H unix://{config.run}/docker.sock swarm init")
+    return 0
+
+
+def _service_steps(config: HostConfig, arguments: argparse.Namespace) -> Iterator[Step]:
+    if unit_files.is_masked():
+        yield Step(f"leave {UNIT} masked")
+        return
+    # The package is also installed into images, whose systemd runs later.
+    has_unit = has_systemd() or (is_packaged() and shutil.which("systemctl") is not None)
+    files = list(unit_files.unit_steps()) if has_unit else []
+    yield from files
+    if has_unit and not arguments.no_enable and (files or not _is_enabled()):
+        yield Step(f"have {UNIT} start at boot", partial(systemctl, "reenable", UNIT))
+    if not has_systemd():
+        program = own_program("shoal")
+        yield Step(f"start nothing, as systemd does not run here; run `{program} host`")
+    elif arguments.no_start:
+        text = f"load {UNIT}, but not start this version; `shoal restart` does"
+        yield Step(text, partial(systemctl, "daemon-reload"))
+    elif not main_pid():
+        yield Step(f"start {UNIT}", _restart)
+    elif files or not _runs_this_installation(config):
+        yield Step(f"restart {UNIT}, one manager at a time; containers run on", _restart)
+
+
+def _is_enabled() -> bool:
+    return run_program(("systemctl", "is-enabled", UNIT)).status == 0
+
+
+def _runs_this_installation(config: HostConfig) -> bool:
+    """Whether the unit's supervisor was started from these files, as they are now."""
+    last = load_last_start(config)
+    running = (shoal.__version__, sys.prefix, main_pid())
+    if last is None or (last.version, last.prefix, last.pid) != running:
+        return False
+    started = last_start_path(config).stat().st_mtime
+    root = Path(shoal.__file__).parents[1]
+    return is_packaged() or all(
+        module.stat().st_mtime <= started
+        for package in ("shoal", "agent", "manager", "proto")
+        for module in (root / package).rglob("*.py")
+    )
+
+
+def _restart() -> None:
+    systemctl("daemon-reload")
+    if subprocess.call((own_program("shoal"), "restart")):
+        again = "dpkg --configure shoal" if is_packaged() else "shoal install"
+        raise FailedPrecondition(f"the installation is not complete: `{again}` continues it")

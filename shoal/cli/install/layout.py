@@ -1,0 +1,22 @@
+"""Where this installation of Shoal is: in the Debian package, or where pip has put it."""
+
+import sys
+import sysconfig
+from pathlib import Path
+
+PACKAGE_HOME = Path("/usr/lib/shoal")
+PACKAGE_COMMAND = Path("/usr/bin/shoal")
+
+
+def is_packaged() -> bool:
+    return Path(sys.prefix).is_relative_to(PACKAGE_HOME)
+
+
+def own_program(name: str) -> Path:
+    """Return the path of `shoal` or of its `docker`, which stays the same over upgrades."""
+    if is_packaged():
+        return PACKAGE_COMMAND if name == "shoal" else PACKAGE_HOME / "bin" / name
+    user_base = sysconfig.get_path("purelib", "posix_user")
+    is_users = Path(__file__).is_relative_to(user_base)
+    scheme = "posix_user" if is_users else sysconfig.get_default_scheme()
+    return Path(sysconfig.get_path("scripts", scheme), name)

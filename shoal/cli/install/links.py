@@ -1,0 +1,106 @@
+"""Links that lead to Shoal: its commands, and Docker's paths where no Docker is.
+
+Dashboards, reverse proxies and backup programs mount Docker's paths into their containers.
+"""
+
+import os
+import shutil
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+from shoal.cli.install.layout import is_packaged, own_program
+from shoal.cli.install.steps import Step
+from shoal.common.config import HostConfig
+from shoal.model.errors import FailedPrecondition
+
+_COMMANDS = Path("/usr/local/bin")
+_SOCKET = Path("/run/docker.sock")
+_VOLUMES = Path("/var/lib/docker/volumes")
+_TMPFILES = Path("/etc/tmpfiles.d/shoal.conf")
+
+
+def command_steps(former: Path | None) -> Iterator[Step]:
+    """Plan `shoal` and `docker` for every shell; `former` is what the present unit starts."""
+    for name in ("shoal", "docker"):
+        link, target = _COMMANDS / name, own_program(name)
+        present = _target(link)
+        lacks_docker = name == "docker" and shutil.which(name) is None
+        if target in (link, present) or not (target.exists() or lacks_docker):
+            continue
+        is_former = present is not None and (
+            present.match(f".venv/bin/{name}")
+            or (former is not None and present == former.with_name(name))
+        )
+        if link.exists() and not is_former:
+            if name == "shoal" and not link.samefile(target):
+                yield Step(f"leave {link}, which is another program; this one is {target}")
+        elif is_former or lacks_docker or not is_packaged():
+            yield _link_step(link, target)
+
+
+def docker_path_steps(config: HostConfig, *, is_required: bool) -> Iterator[Step]:
+    """Plan Docker's paths; FailedPrecondition if they are required, but somebody else's."""
+    socket, volumes = Path(config.run, "docker.sock"), Path(config.state, "volumes")
+    if owner := _other_owner():
+        if is_required:
+            raise FailedPrecondition(f"{_SOCKET} cannot be Shoal's: {owner}")
+        yield Step(f"leave {_SOCKET}, since {owner}; use DOCKER_HOST=unix://{socket}")
+        return
+    if _target(_SOCKET) != socket:
+        yield _link_step(_SOCKET, socket)
+    rule = f"L {_SOCKET} - - - - {socket}\n"
+    if not _TMPFILES.exists() or _TMPFILES.read_text() != rule:
+        yield Step(f"write {_TMPFILES}, which links {_SOCKET} at boot", partial(_write, rule))
+    if _VOLUMES.exists() and not _VOLUMES.is_symlink():
+        yield Step(f"leave {_VOLUMES} as it is; Shoal's volumes are in {volumes}")
+    elif _target(_VOLUMES) != volumes:
+        yield _link_step(_VOLUMES, volumes)
+
+
+def command_removal_steps() -> Iterator[Step]:
+    for name in ("shoal", "docker"):
+        if _target(link := _COMMANDS / name) == own_program(name):
+            yield Step(f"remove {link}", link.unlink)
+
+
+def docker_path_removal_steps(config: HostConfig) -> Iterator[Step]:
+    if _TMPFILES.exists():
+        yield Step(f"remove {_TMPFILES}", _TMPFILES.unlink)
+    if _target(_SOCKET) == Path(config.run, "docker.sock"):
+        yield Step(f"remove the link {_SOCKET}", _SOCKET.unlink)
+    if _target(_VOLUMES) == Path(config.state, "volumes"):
+        yield Step(f"remove the link {_VOLUMES}", _unlink_volumes)
+
+
+def _other_owner() -> str:
+    if shutil.which("dockerd"):
+        return "a Docker Engine is installed here"
+    if _SOCKET.exists() and not _SOCKET.is_symlink():
+        return "another program has made it"
+    return ""
+
+
+def _target(link: Path) -> Path | None:
+    return link.readlink() if link.is_symlink() else None
+
+
+def _link_step(link: Path, target: Path) -> Step:
+    def make() -> None:
+        link.parent.mkdir(parents=True, exist_ok=True)
+        link.unlink(missing_ok=True)
+        link.symlink_to(target)
+
+    return Step(f"link {link} to {target}", make)
+
+
+def _write(rule: str) -> None:
+    _TMPFILES.parent.mkdir(exist_ok=True)
+    _TMPFILES.write_text(rule)
+
+
+def _unlink_volumes() -> None:
+    _VOLUMES.unlink()
+    parent = _VOLUMES.parent
+    if not (os.listdir(parent) or parent.is_mount() or parent.is_symlink()):
+        parent.rmdir()

@@ -1,0 +1,113 @@
+"""The system's packages that a host needs; they are installed without their services."""
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import cache, partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from shoal.cli.install.layout import is_packaged, own_program
+from shoal.cli.install.steps import Step
+from shoal.common.programs import run_program
+from shoal.model.errors import FailedPrecondition
+
+HOST_PACKAGES = (
+    *("runc", "crun", "conmon", "tini", "nftables", "iproute2", "procps", "mount"),
+    *("ca-certificates", "wireguard-tools", "wireguard-go", "zstd"),
+)
+"""Also what the Debian package depends on, which has an etcd of its own."""
+
+_SERVICES = {
+    "etcd-server": "etcd",
+    "openssh-server": "ssh",
+    "docker-registry": "docker-registry",
+    "prometheus": "prometheus",
+}
+_POLICY = Path("/usr/sbin/policy-rc.d")
+_SAVED_POLICY = _POLICY.with_name("policy-rc.d.before-shoal")
+
+
+def package_steps(extra: Sequence[str]) -> Iterator[Step]:
+    """Plan the missing packages, and the docker CLI if there is none."""
+    wanted = [*extra] if is_packaged() else ["etcd-server", *HOST_PACKAGES, *extra]
+    if shutil.which("apt-get") is None:
+        yield Step(f"leave it to you, as there is no apt-get, to install: {' '.join(wanted)}")
+        return
+    installed = _installed()
+    if missing := [name for name in dict.fromkeys(wanted) if name not in installed]:
+        text = f"install these packages, and not start their services: {' '.join(missing)}"
+        yield Step(text, partial(_install, missing))
+    if shutil.which("docker") is None and not own_program("docker").exists():
+        yield Step(f"unpack the docker CLI (no daemon) as {own_program('docker')}", _get_docker)
+
+
+def _installed() -> set[str]:
+    """Include what packages provide: installing runc would remove Docker's containerd.io."""
+    form = "${db:Status-Status} ${Package} ${Provides}\n"
+    listed = run_program(("dpkg-query", "-W", "-f", form), seconds=120).output
+    rows = (line.replace(",", " ").split() for line in listed.splitlines())
+    return {name for row in rows if row[:1] == ["installed"] for name in row[1:]}
+
+
+def _install(packages: Sequence[str]) -> None:
+    _refresh()
+    with _services_forbidden():
+        if _apt_get("-y", "install", "--no-install-recommends", "--", *packages):
+            raise FailedPrecondition(f"apt-get could not install {' '.join(packages)}")
+    for service in filter(None, map(_SERVICES.get, packages)):
+        command = (
+            ("systemctl", "--no-reload", "disable", f"{service}.service")
+            if shutil.which("systemctl")
+            else ("update-rc.d", service, "disable")
+        )
+        if run_program(command, seconds=120).status:
+            print(f"shoal: could not keep {service} from starting at boot", file=sys.stderr)
+
+
+@contextmanager
+def _services_forbidden() -> Iterator[None]:
+    """Keep packages from starting their services; the machine's own policy is put back."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda received, _: sys.exit(128 + received))
+    if os.path.lexists(_POLICY) and not os.path.lexists(_SAVED_POLICY):
+        _POLICY.rename(_SAVED_POLICY)
+    try:
+        _POLICY.write_text("#!/bin/sh\nexit 101\n")
+        _POLICY.chmod(0o755)
+        yield
+    finally:
+        _POLICY.unlink(missing_ok=True)
+        if os.path.lexists(_SAVED_POLICY):
+            _SAVED_POLICY.rename(_POLICY)
+
+
+def _get_docker() -> None:
+    _refresh()
+    shown = run_program(("apt-cache", "show", "docker-cli"), seconds=120).output
+    package = "docker-cli" if "Package: docker-cli" in shown else "docker.io"
+    with TemporaryDirectory() as scratch:
+        shutil.chown(scratch, "_apt")
+        if _apt_get("download", package, directory=scratch):
+            raise FailedPrecondition(f"apt-get could not download {package}")
+        archive = next(Path(scratch).glob("*.deb"))
+        unpacked = run_program(("dpkg-deb", "-x", str(archive), scratch), seconds=600)
+        if unpacked.status:
+            raise FailedPrecondition(f"{package} could not be unpacked: {unpacked.output}")
+        shutil.copy(Path(scratch, "usr/bin/docker"), own_program("docker"))
+
+
+@cache
+def _refresh() -> None:
+    if _apt_get("update"):
+        print("shoal: apt-get update failed; using the lists that are there", file=sys.stderr)
+
+
+def _apt_get(*words: str, directory: str | None = None) -> int:
+    environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive", "LC_ALL": "C.UTF-8"}
+    command = ("apt-get", "-qq", *words)
+    return subprocess.call(command, env=environment, cwd=directory, stdout=sys.stderr)

@@ -1,0 +1,141 @@
+"""Three managers of the first version get the package, and the next one, under systemd.
+
+They run in namespaces: three emulated machines would be too slow to keep a leader. Each test
+goes on where the one before it left them.
+"""
+
+import os
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+from shoal import __version__
+from shoal.model.releases import series
+from tests.machine.image import CHECKOUT, ROOT, first_version_root
+from tests.packages import as_version
+from tests.scratch_system import ScratchSystem, connect, scratch_system
+
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.machine,
+    pytest.mark.timeout(1800),
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root for namespaces"),
+]
+
+Hosts = list[ScratchSystem]
+MAJOR, MINOR = series(__version__)
+NEXT, TOO_FAR = f"{MAJOR}.{MINOR + 1}.0", f"{MAJOR}.{MINOR + 2}.0"
+UNIT = "/etc/systemd/system/shoal.service"
+LIVES = "docker inspect -f '{{.State.Pid}} {{.State.StartedAt}}' $(docker ps -q)"
+RUNNING = "docker version -f '{{.Server.Platform.Name}}'"
+ETCD = "readlink /proc/$(pgrep -x etcd)/exe"
+
+
+@pytest.fixture(scope="module")
+def hosts(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
+    root, place = first_version_root(), tmp_path_factory.mktemp("hosts")
+    packages = [package, as_version(package, NEXT), as_version(package, TOO_FAR)]
+    with ExitStack() as stack:
+        found = [
+            stack.enter_context(scratch_system(root, place / name, systemd=True))
+            for name in ("m1", "m2", "m3")
+        ]
+        connect(found)
+        for host in found:
+            host.bring(*packages, ROOT / "build/images/busybox-latest.tar")
+            host.run(f"""{CHECKOUT}/scripts/install --docker-socket
+                ln -sf {CHECKOUT}/.venv/bin/{{docker,shoal}} /usr/local/bin
+                docker load -i busybox-latest.tar""")
+        found[0].run("docker swarm init --advertise-addr 192.0.2.10")
+        token = found[0].run("docker swarm join-token -q manager")
+        for host in found[1:]:
+            host.run(f"docker swarm join --token {token} 192.0.2.10:2377")
+        found[0].run("docker service create -d --mode global --init busybox sleep 100000")
+        for host in found:
+            host.until(f"{LIVES} >lives")
+        yield found
+
+
+@pytest.fixture(autouse=True)
+def containers_run_on(hosts: Hosts) -> Iterator[None]:
+    yield
+    for host in hosts:
+        assert host.run(LIVES) == host.run("cat lives")
+
+
+def install(version: str) -> str:
+    return f"apt-get install -y --allow-downgrades ./shoal_{version}_*.deb"
+
+
+def test_the_package_takes_over_the_unit_and_keeps_the_old_etcd(hosts: Hosts) -> None:
+    host = hosts[0]
+    host.run(f"sed -i 's/shoal host$/& --labels a=b/' {UNIT}")
+    host.run(f"{install(__version__)}; test ! -e {UNIT}; systemctl is-enabled shoal")
+    assert host.run(RUNNING) == f"Shoal {__version__}"
+    assert host.run("shoal --version") == f"shoal {__version__}"
+    assert host.run("docker info -f '{{.Labels}}'") == "[a=b]"
+    assert host.run(ETCD) == "/usr/bin/etcd"
+    host.until("shoal upgrade finish 2>&1 | grep 'manager m2 runs 0.1.0'")
+
+
+def test_a_host_goes_back_to_its_checkout(hosts: Hosts) -> None:
+    host = hosts[1]
+    host.run(install(__version__))
+    said = host.run(f"{CHECKOUT}/scripts/install; shoal restart; apt-get purge -y shoal")
+    assert "another installation" in said
+    host.run(f"ln -s {CHECKOUT}/.venv/bin/docker /usr/local/bin; systemctl is-enabled shoal")
+    assert host.run(RUNNING) == "Shoal 0.1.0"
+    host.until("docker node ls")
+
+
+def test_etcd_rises_when_every_manager_has_the_package(hosts: Hosts) -> None:
+    for host in hosts[1:]:
+        host.run(install(__version__))
+    hosts[0].until("shoal upgrade | grep 'raises it to 1, etcd 3.5'")
+    assert {host.run(ETCD) for host in hosts} == {"/usr/bin/etcd"}
+    hosts[0].until("shoal upgrade finish")
+    assert {host.run(ETCD) for host in hosts} == {"/usr/lib/shoal/etcd/3.5/etcd"}
+    assert "etcd 3.5" in hosts[0].run(f"! shoal upgrade check {__version__} --etcd 3.4")
+
+
+def test_a_version_that_is_too_far_changes_nothing(hosts: Hosts) -> None:
+    look = "systemctl show -p MainPID shoal; shoal --version; dpkg -s shoal"
+    before = hosts[0].run(look)
+    assert "is too far" in hosts[0].run(f"! {install(TOO_FAR)}")
+    assert hosts[0].run(look) == before
+
+
+def test_managers_restart_one_at_a_time_and_stay_unlocked(hosts: Hosts) -> None:
+    hosts[0].until("docker swarm update --autolock=true")
+    # A process of the present version, which waits for its settings.
+    hosts[0].run("mkfifo pipe; shoal host --config pipe >/dev/null 2>&1 & echo $! >client")
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda host: host.run(install(NEXT)), hosts))
+    times = "-p ActiveExitTimestampMonotonic -p ActiveEnterTimestampMonotonic"
+    away = sorted(
+        sorted(map(int, host.run(f"systemctl show --value {times} shoal").split()))
+        for host in hosts
+    )
+    assert all(one[1] < following[0] for one, following in pairwise(away))
+    for host in hosts:
+        assert host.run(RUNNING) == f"Shoal {NEXT}"
+        host.until("docker node ls")
+
+
+def test_a_version_stays_while_a_process_runs_it(hosts: Hosts) -> None:
+    versions = "ls /usr/lib/shoal/versions | cut -d- -f1"
+    assert hosts[1].run(versions) == NEXT
+    assert hosts[0].run(versions).split() == [__version__, NEXT]
+    assert (
+        hosts[0].run(f"kill $(cat client); shoal restart >/dev/null 2>&1; {versions}") == NEXT
+    )
+
+
+def test_a_host_goes_back_one_version_and_keeps_the_others_near(hosts: Hosts) -> None:
+    hosts[2].run(install(__version__))
+    assert hosts[2].run(RUNNING) == f"Shoal {__version__}"
+    assert "which m3 runs" in hosts[0].run(f"! {install(TOO_FAR)}")

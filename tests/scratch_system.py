@@ -1,0 +1,146 @@
+"""A throw-away system in namespaces: an overlay on a root directory, with systemd if wanted.
+
+It has its own processes, control groups and network, and cannot change the kernel's settings.
+"""
+
+import contextlib
+import os
+import shutil
+import subprocess
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from typing_extensions import override
+
+from shoal.cli.sandbox import cgroups
+from tests.e2e.cluster import eventually
+
+_NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--cgroup")
+_ENVIRONMENT = {
+    "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+    "HOME": "/root",
+    "LC_ALL": "C.UTF-8",
+    "DEBIAN_FRONTEND": "noninteractive",
+    "container": "other",
+}
+# Containers' overlays cannot be on an overlay, so new directories of /var/lib are on a tmpfs.
+_SET_UP = """
+mount -t tmpfs none "$PWD"; cd "$PWD"; mkdir upper work root lib
+mount -t overlay -o "lowerdir=$1,upperdir=upper,workdir=work" none root
+for each in dpkg apt systemd; do
+    mkdir -p lib/$each root/var/lib/$each; mount --bind root/var/lib/$each lib/$each
+done
+mount --rbind lib root/var/lib; cd root
+mount -t proc none proc; mount --bind proc/sys/net proc/sys/net
+mount --rbind proc/sys proc/sys; mount -o remount,bind,ro proc/sys
+mount -t sysfs none sys; mount -o remount,bind,ro sys
+mount -t cgroup2 none sys/fs/cgroup
+for each in dev run; do mount -t tmpfs -o mode=755 none $each; done
+mount -t tmpfs none tmp
+cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/fd /dev/std* dev
+mkdir dev/{pts,shm}; mount -t devpts -o newinstance none dev/pts; ln -s pts/ptmx dev/ptmx
+mkdir .old; pivot_root . .old; cd /; umount -l .old; rmdir .old
+echo "$2" >/etc/hostname; hostname "$2"
+"""
+_WITHOUT_INIT = "echo up; read line"
+_WITH_SYSTEMD = """
+rm -rf /lib/systemd/system/*.wants /etc/systemd/system/*.wants /etc/fstab
+systemctl -q add-wants sysinit.target systemd-journald.service
+echo up; exec /lib/systemd/systemd </dev/null >/dev/null 2>&1
+"""
+
+
+class Shell(ABC):
+    """Runs scripts as root on another system."""
+
+    def run(self, script: str, seconds: float = 600) -> str:
+        """Return what the script prints; an AssertionError has all of it if it fails."""
+        done = self._shell(script, seconds)
+        assert done.returncode == 0, f"{script}\n{done.stdout}"
+        return done.stdout.strip()
+
+    def until(self, script: str, seconds: float = 300) -> str:
+        """Repeat the script until it succeeds; return what it printed then."""
+        done = eventually(
+            lambda: self._shell(script, seconds), lambda one: one.returncode == 0, seconds, 0.5
+        )
+        return done.stdout.strip()
+
+    @abstractmethod
+    def _shell(self, script: str, seconds: float) -> subprocess.CompletedProcess[str]: ...
+
+
+class ScratchSystem(Shell):
+    """A running system; `pid` is its first process."""
+
+    def __init__(self, pid: int, group: Path) -> None:
+        self.pid = pid
+        self._group = group
+
+    def bring(self, *files: Path) -> None:
+        """Copy files into its /tmp."""
+        for file in files:
+            shutil.copy(file, f"/proc/{self.pid}/root/tmp")
+
+    @override
+    def _shell(self, script: str, seconds: float) -> subprocess.CompletedProcess[str]:
+        enter = ("nsenter", "--target", str(self.pid), "--net", *_NAMESPACES)
+        return subprocess.run(
+            _in_group(self._group / "shell", (*enter, "bash", "-ec", f"cd /tmp\n{script}")),
+            env=_ENVIRONMENT,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=seconds,
+            check=False,
+        )
+
+
+@contextlib.contextmanager
+def scratch_system(root: Path, place: Path, *, systemd: bool) -> Iterator[ScratchSystem]:
+    """Start a system that is named as the new directory `place`."""
+    place.mkdir()
+    name = f"scratch-{os.getpid()}-{place.name}"
+    group = cgroups.hierarchies()[0] / name
+    # A group with processes cannot hand controllers down.
+    leave = "mkdir /sys/fs/cgroup/init.scope; echo 1 >/sys/fs/cgroup/init.scope/cgroup.procs\n"
+    script = _SET_UP + leave + (_WITH_SYSTEMD if systemd else _WITHOUT_INIT)
+    unshare = ("unshare", "--net", *_NAMESPACES, "--fork", "--kill-child")
+    command = _in_group(group, (*unshare, "bash", "-ec", script, "init", str(root), place.name))
+    pipe = subprocess.PIPE
+    with subprocess.Popen(
+        command, cwd=place, env=_ENVIRONMENT, stdin=pipe, stdout=pipe
+    ) as holder:
+        try:
+            assert holder.stdout is not None
+            assert holder.stdout.readline() == b"up\n"
+            cgroups.join(f"{name}/shell", holder.pid)
+            pid = int(subprocess.check_output(["pgrep", "-P", str(holder.pid)]))
+            system = ScratchSystem(pid, group)
+            system.run("ip link set lo up")
+            if systemd:
+                system.until("systemctl is-active multi-user.target")
+            yield system
+        finally:
+            holder.kill()
+            assert not cgroups.remove_when_empty(name, 60)
+
+
+def connect(systems: Sequence[ScratchSystem]) -> None:
+    """Put the systems on one link, as 192.0.2.10 and following."""
+    first = systems[0]
+    first.run("ip link add eth0 type bridge; ip link set eth0 address 02:00:00:00:00:01")
+    for number, other in enumerate(systems[1:]):
+        pair = f"port{number} up master eth0 type veth peer name eth0 netns {other.pid}"
+        enter = ["nsenter", "--target", str(first.pid), "--net"]
+        subprocess.run([*enter, "ip", "link", "add", *pair.split()], check=True)
+    for number, system in enumerate(systems, 10):
+        system.run(f"ip address add 192.0.2.{number}/24 dev eth0; ip link set eth0 up")
+        system.run("ip route add default dev eth0")
+
+
+def _in_group(group: Path, command: Sequence[str]) -> list[str]:
+    join = 'mkdir -p "$0"; echo $$ >"$0/cgroup.procs"; exec "$@"'
+    return ["sh", "-ec", join, str(group), *command]

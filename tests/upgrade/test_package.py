@@ -1,0 +1,62 @@
+"""The Debian package, on a throw-away copy of this machine's system without a network."""
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from shoal import __version__
+from tests.e2e.cluster import ROOT, build_images
+from tests.packages import build_native_package
+from tests.scratch_system import ScratchSystem, connect, scratch_system
+
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.e2e,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root for namespaces"),
+]
+
+_MAKE_BARE = """
+rm -rf /etc/shoal /etc/systemd/system/shoal.* /etc/dpkg/dpkg.cfg.d /usr/local/bin/*
+rm -f /usr/{bin,sbin}/{docker,dockerd,etcd}
+"""
+_LEFTOVERS = """
+find /etc /run /usr/{bin,local/bin} /var/lib /sys/fs/cgroup -name '*shoal*' -o -lname '*shoal*'
+find /usr/lib /usr/share/doc -maxdepth 1 -name shoal
+ls /var/lib/shoal; nft list tables
+{ ip link; findmnt -lo target; ps -eo comm; } | grep -E 'shoal|conmon|etcd|sleep' || true
+"""
+
+
+def check_manuals(system: ScratchSystem) -> None:
+    assert system.run("shoal --version") == f"shoal {__version__}"
+    assert r"\-\-store\-quota" in system.run("zcat /usr/share/man/man1/shoal.1.gz")
+    completed = system.run("""set +e; . /usr/share/bash-completion/completions/shoal
+        COMP_WORDS=(shoal upgrade fi) COMP_CWORD=2; _shtab_shoal; echo "${COMPREPLY[@]}" """)
+    assert completed == "finish"
+    system.run("grep -q store-quota /usr/share/zsh/vendor-completions/_shoal")
+    system.run("grep -q store-quota /usr/share/fish/vendor_completions.d/shoal.fish")
+
+
+def test_it_is_installed_runs_a_service_and_is_purged(tmp_path: Path) -> None:
+    build_images()
+    package = build_native_package(tmp_path / "dist", "none")
+    with scratch_system(Path("/"), tmp_path / "host", systemd=False) as system:
+        connect([system])
+        system.bring(package, ROOT / "build/images/busybox-latest.tar")
+        shutil.rmtree(package.parent)
+        system.run(f"{_MAKE_BARE}\ndpkg --no-triggers -i {package.name}")
+        check_manuals(system)
+        system.run("setsid shoal host >host.log 2>&1 &")
+        system.until("docker version || ! cat host.log", 60)
+        system.run("docker swarm init; docker load -i busybox-latest.tar")
+        volume = "--mount source=kept,target=/kept"
+        system.run(f"docker service create -d --name a --init {volume} busybox sleep 1000")
+        system.until("docker service ps --no-trunc a; docker service ls | grep 1/1", 60)
+        system.until("shoal upgrade | grep 'has format 1, etcd 3.5'", 60)
+        assert "too far" in system.run("! shoal upgrade check 99.0.0")
+        said = system.run("dpkg --no-triggers --purge shoal")
+        assert "  /var/lib/shoal/volumes" in said
+        assert system.run(_LEFTOVERS).splitlines() == ["/var/lib/shoal", "volumes"]
