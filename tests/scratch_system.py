@@ -42,6 +42,7 @@ cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/fd /d
 mkdir dev/{pts,shm}; mount -t devpts -o newinstance none dev/pts; ln -s pts/ptmx dev/ptmx
 mkdir .old; pivot_root . .old; cd /; umount -l .old; rmdir .old
 echo "$2" >/etc/hostname; hostname "$2"
+rm -f /usr/bin/crun  # unlike runc it needs CAP_SYS_RESOURCE, which some machines lack
 """
 _WITHOUT_INIT = "echo up; read line"
 _WITH_SYSTEMD = """

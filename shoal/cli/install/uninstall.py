@@ -52,7 +52,7 @@ def _host_steps(config: HostConfig) -> Iterator[Step]:
         text = "remove their mounts, network devices and firewall rules"
         yield Step(text, partial(_clean_up, config))
     if has_unit and not unit_files.is_masked():
-        yield Step(f"disable {UNIT}", _disable)
+        yield Step(f"disable {UNIT}" + ("" if is_packaged() else " and remove it"), _disable)
     yield from links.docker_path_removal_steps(config)
     yield Step(f"keep volumes, images and the cluster's data in {config.state}")
 
