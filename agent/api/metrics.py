@@ -18,24 +18,31 @@ from shoal.model.metrics import Sample, sample
 _log = structlog.get_logger(__name__)
 
 _MANAGER_SECONDS = 5.0  # half of Prometheus' default time-out
+_FRESH_SECONDS = 1.0
 
 
 class MetricsHandler:
-    """Answers scrapes one at a time, so that many of them cannot crowd out other work."""
+    """Answers scrapes. Anybody may send them, so those within a second get the same answer."""
 
     def __init__(self, meter: Counters, manager: ManagerClient, hostname: str) -> None:
         self._meter = meter
         self._manager = manager
         self._hostname = hostname
         self._scraping = asyncio.Lock()
+        self._fresh: dict[str, bytes] = {}
 
     async def serve(self, call: Call) -> web.StreamResponse:
         content_type = content_type_for(",".join(call.request.headers.getall("Accept", ())))
         async with self._scraping:
-            of_host = host_samples(await self._meter.read(), self._hostname)
-            samples = chain(of_host, await self._manager_samples())
-            body = await asyncio.to_thread(exposition, samples, content_type)
+            body = self._fresh.get(content_type) or await self._scrape(content_type)
         return web.Response(body=body, headers={"Content-Type": content_type})
+
+    async def _scrape(self, content_type: str) -> bytes:
+        of_host = host_samples(await self._meter.read(), self._hostname)
+        samples = chain(of_host, await self._manager_samples())
+        self._fresh[content_type] = await asyncio.to_thread(exposition, samples, content_type)
+        asyncio.get_running_loop().call_later(_FRESH_SECONDS, self._fresh.pop, content_type)
+        return self._fresh[content_type]
 
     async def _manager_samples(self) -> list[Sample]:
         if not self._manager.is_manager:

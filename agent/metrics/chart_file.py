@@ -6,6 +6,7 @@ A slot has a checksum, its minute, and a row for each service: a hash of its nam
 
 import hashlib
 import os
+import shutil
 import struct
 import zlib
 from collections.abc import Mapping
@@ -34,7 +35,8 @@ class ChartFile:
     def reserve(self) -> None:
         """Take the disk space now, so that the charts go on when the disk is full."""
         with self._open() as file:
-            os.posix_fallocate(file.fileno(), 0, FILE_BYTES)
+            if shutil.disk_usage(self._path).free > 2 * FILE_BYTES:  # never the last of it
+                os.posix_fallocate(file.fileno(), 0, FILE_BYTES)
 
     def write(self, minute: int, used: Mapping[str, Usage]) -> None:
         """Store a minute, counted from 1970; of too many services, the busiest."""

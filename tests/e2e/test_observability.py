@@ -71,10 +71,17 @@ def two(images: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clus
         for image in ("busybox-latest", "demo-web-1"):
             found.load(image)
         found.docker(
-            *(*CREATE, "site", "--constraint=node.hostname==w1", "--limit-memory=64m"),
+            *(
+                *CREATE,
+                "site",
+                "--constraint=node.hostname==w1",
+                "--limit-memory=64m",
+                "--init",
+            ),
             *("--health-cmd=true", "--health-interval=2s"),
             *("--label=shoal.ingress.host=site.test", "demo/web:1"),
         )
+        found.await_running("m1", "site", 1)  # only then does an update get a state
         found.docker("m1", "service", "update", "-d", "--force", "site")
         switch = ["ingress", "-H", found.hosts["m1"]["docker_host"], "on"]
         subprocess.run([shoal, *switch, "--traefik", tool("traefik")], check=True)
@@ -133,6 +140,7 @@ def test_the_metrics_address_serves_nothing_else(two: Cluster) -> None:
 
 def test_charts_show_a_services_usage_requests_and_restarts(two: Cluster) -> None:
     def totals(**query: str) -> dict[str, float]:
+        visit_site(two)
         series = ask(two, "charts", minutes=15, **query)["Series"]
         return {name: sum(filter(None, values)) for name, values in series.items()}
 

@@ -19,18 +19,22 @@ from shoal.model.metrics import Sample, sample
 from shoal.model.objects import Service
 from shoal.model.states import NodeState, TaskState
 
-_USAGE_SECONDS = 1.0
+_USAGE_SECONDS = 3.0
 
 
 async def manager_samples(backend: Backend) -> list[Sample]:
     """Return the samples. Without a quorum, the cluster's are stale and left out."""
     operations, view = backend.operations, backend.operations.memory
-    has_quorum = await _has_quorum(operations)
+    async with asyncio.TaskGroup() as group:
+        is_current = group.create_task(_is_current(operations), name="read barrier")
+        of_store = await _store_samples(operations)
+    # A lone manager's barrier does not ask etcd, so it would not notice that etcd hangs.
+    has_quorum = is_current.result() and bool(of_store)
     samples = [
         sample("manager_has_quorum", has_quorum),
         sample("manager_is_leader", has_quorum and backend.leader() == operations.me),
         sample("store_revision", view.revision),
-        *await _store_samples(operations),
+        *of_store,
         *_loop_samples(backend.loop_statistics),
     ]
     if not has_quorum:
@@ -44,7 +48,7 @@ async def manager_samples(backend: Backend) -> list[Sample]:
     return [*samples, *_node_samples(view), *_certificate_samples(view)]
 
 
-async def _has_quorum(operations: Operations) -> bool:
+async def _is_current(operations: Operations) -> bool:
     try:
         await operations.barrier.wait()
     except Unavailable:

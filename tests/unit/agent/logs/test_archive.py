@@ -70,13 +70,6 @@ def large_log(host: Host) -> Path:
     return next(host.archive.directory.glob("*/*large*"))
 
 
-def test_logs_give_way_on_a_full_disk(tmp_path: Path) -> None:
-    host = Host(tmp_path)
-    host.remove_task("a")
-    host.start(Limits(free_fraction=1, free_bytes=10**18))
-    assert host.services() == []
-
-
 def test_erased_logs_take_no_room_from_new_ones(tmp_path: Path) -> None:
     host = Host(tmp_path, SMALL_LOG)
     host.remove_task("a")

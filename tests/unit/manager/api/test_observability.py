@@ -6,6 +6,8 @@ import pytest
 
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.model.errors import Unavailable
+from shoal.model.store_usage import StoreUsage
 from tests.unit.manager.api.manager_api import WORKER, manager_api
 
 
@@ -32,3 +34,15 @@ async def test_wrong_queries_are_refused_with_the_reason(tmp_path: Path) -> None
     async with manager_api(tmp_path) as (_, client):
         for query, reason in refusals.items():
             assert reason in (await client.ask("GET", f"/shoal/v1/{query}"))[1]["message"]
+
+
+async def test_a_manager_without_its_store_reports_no_stale_cluster(tmp_path: Path) -> None:
+    async def no_answer() -> StoreUsage:
+        raise Unavailable("etcd does not answer")
+
+    async with manager_api(tmp_path) as (manager, client):
+        for has_quorum in (True, False):
+            values = {name: value for name, value, *_ in await client.get("/internal/metrics")}
+            assert values["manager_has_quorum"] == values["manager_is_leader"] == has_quorum
+            assert ("cluster_node_ready" in values) == has_quorum
+            manager.operations.store_usage = no_answer

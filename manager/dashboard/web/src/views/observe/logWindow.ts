@@ -20,6 +20,9 @@ export interface LogState {
 
 const MOST_LINES = 2000;
 const RETRY_MS = 2000;
+const DRAW_MS = 200;
+const FLOOD_LINES = 200;
+const FLOOD_DRAW_MS = 1500;
 
 /** A time as lines have it, moved by some nanoseconds. */
 export function lineTime(time: string, moved = 0): string {
@@ -33,6 +36,7 @@ export class LogWindow extends Store<LogState> {
   /** Whether the user looks at the newest lines, so that the oldest may go. */
   atEnd = true;
   private abort = new AbortController();
+  private waiting: LogPage[] = [];
 
   constructor(private readonly route: string) {
     super({ lines: [], before: "", after: "", live: false, busy: true, warnings: [], error: "" });
@@ -47,7 +51,7 @@ export class LogWindow extends Store<LogState> {
       try {
         await follow<LogPage>(
           `${this.route}&follow=1`,
-          (page) => (pages++ ? this.addLive(page) : this.begin(page)),
+          (page) => (pages++ ? this.collect(page, signal) : this.begin(page)),
           signal,
         );
       } catch (error) {
@@ -107,6 +111,19 @@ export class LogWindow extends Store<LogState> {
     if (!Lines.length) void this.extend("before");
   }
 
+  /** Pages are drawn together: a flood of them would come faster than a browser draws. */
+  private collect(page: LogPage, signal: AbortSignal): void {
+    if (signal.aborted || this.waiting.push(page) > 1) return;
+    setTimeout(
+      () => {
+        if (signal.aborted) return;
+        const pages = this.waiting.splice(0);
+        this.addLive({ ...page, ...pages.at(-1), Lines: pages.flatMap(({ Lines }) => Lines) });
+      },
+      page.Lines.length > FLOOD_LINES ? FLOOD_DRAW_MS : DRAW_MS,
+    );
+  }
+
   private addLive(page: LogPage): void {
     this.change({ warnings: page.Warnings });
     if (!this.atEnd && this.value.lines.length + page.Lines.length > MOST_LINES) this.pause();
@@ -129,6 +146,7 @@ export class LogWindow extends Store<LogState> {
 
   private restart(): AbortSignal {
     this.abort.abort();
+    this.waiting = [];
     this.abort = new AbortController();
     return this.abort.signal;
   }
