@@ -36,6 +36,7 @@ SHARED_MODULES = (
     "shoal.common.join_wire",
     "shoal.common.uninterrupted",
     "shoal.common.data_key_files",
+    "shoal.common.keep_alive",
     "shoal.common.known_managers",
     "shoal.common.log",
     "shoal.common.process_memory",
