@@ -113,6 +113,8 @@ class RemoteMemberAPI:
     async def _ask_any_manager(self, ask: Callable[[str], Awaitable[T]]) -> T:
         last_error: Unavailable | None = None
         for address in self._managers():
+            if address == self._config.manager_address:
+                continue  # without its member, this manager knows only the past
             try:
                 return await ask(address)
             except Unavailable as error:

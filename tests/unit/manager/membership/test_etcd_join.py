@@ -4,13 +4,21 @@ import asyncio
 import random
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from manager.membership.etcd_join import STANDING_SECONDS, MemberRemoved, watch_for_removal
+from manager.membership.etcd_join import (
+    STANDING_SECONDS,
+    MemberRemoved,
+    RemoteMemberAPI,
+    watch_for_removal,
+)
 from manager.membership.etcd_member import AddedLearner, EtcdMember, PeerTLS
+from manager.membership.secret_files import ManagerFiles
 from manager.store.simulated import SimulatedEtcd
 from shoal.common.config import HostConfig
+from shoal.common.identity import Identity
 from shoal.common.supervisor_messages import Pids, Reply
 from shoal.model.errors import ClusterError, PermissionDenied, Unavailable
 from shoal.model.ids import ClusterID, NodeID
@@ -78,3 +86,13 @@ async def test_nobody_is_asked_while_all_is_well_or_nothing_is_there(
             await watch_for_removal(
                 member(tmp_path, others, data=data), others, lambda: healthy
             )
+
+
+async def test_a_manager_does_not_ask_itself(tmp_path: Path) -> None:
+    """The last that it has heard may be its own demotion."""
+    config = HostConfig(state=str(tmp_path), address="127.0.0.1")
+    others = RemoteMemberAPI(
+        config, Mock(Identity), lambda: [config.manager_address], ManagerFiles(config)
+    )
+    with pytest.raises(Unavailable, match="no manager's address is known"):
+        await others.has_member("https://127.0.0.1:2384")
