@@ -77,6 +77,11 @@ def _services_of_tasks(view: View) -> Iterable[str]:
     return found
 
 
+def _services_with_remains(view: View) -> Iterable[str]:
+    """Also deleted services of which only specs are left."""
+    return (*_services_of_tasks(view), *(each.service_id for each in view.service_versions()))
+
+
 def _nodes_of_tasks(view: View) -> Iterable[str]:
     """All nodes, also removed ones that still have tasks."""
     found: dict[str, None] = dict.fromkeys(node.id for node in view.nodes())
@@ -394,7 +399,7 @@ TABLE: tuple[Row, ...] = (
     ),
     Row("schedule", _scheduler, _single_key, schedule.decide),
     Row("rebalance", _tasks_or_any_node, _services, rebalance.decide, UPDATE_MESSAGE),
-    Row("reaper", _reaper, _services_of_tasks, reaper.decide, UPDATE_MESSAGE),
+    Row("reaper", _reaper, _services_with_remains, reaper.decide, UPDATE_MESSAGE),
     Row("removed apps", _app, _apps, reaper.removed_app),
     Row("replaced payloads", _payloads, _payload_ids, reaper.replaced_secret_or_config),
     Row("removed networks", _removed_networks, _network_ids, networks.delete_removed),

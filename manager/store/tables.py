@@ -167,12 +167,18 @@ class Tables:
         return self._typed(task, Task)
 
     def tasks(self) -> Iterable[Task]:
-        """Return all tasks, sorted by id. Slow, because each call collects them again."""
+        return self._collect(Task)
+
+    def service_versions(self) -> Iterable[ServiceVersion]:
+        return self._collect(ServiceVersion)
+
+    def _collect(self, kind: type[T]) -> list[T]:
+        """Return all of a kind, sorted by id. Slow, because it looks at every object."""
         seen, layer = self._objects, self._below
         while layer is not None:
             seen = {**layer._objects, **seen}
             layer = layer._below
-        return sorted([one for one in seen.values() if isinstance(one, Task)], key=_ID)
+        return sorted([one for one in seen.values() if isinstance(one, kind)], key=_ID)
 
     def tasks_of_service(self, service: ServiceID) -> Sequence[Task]:
         return self.bucket("service of", service)

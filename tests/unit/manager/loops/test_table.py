@@ -163,3 +163,9 @@ def test_events_are_about_something() -> None:
     assert isinstance(Event(before=make_task()).object, Task)
     assert isinstance(Event(before=make_task(), after=make_node()).object, Node)
     assert make_node(resources=Resources()).description is not None
+
+
+def test_a_new_leader_reaps_the_specs_of_a_service_that_was_removed_before_it() -> None:
+    gone = make_service("gone")
+    left = ServiceVersion(id="gone/1", service_id=gone.id, number=1, spec=gone.spec)
+    assert list(ROWS["reaper"].all_keys(tables(left))) == ["gone"]
