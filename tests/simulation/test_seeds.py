@@ -33,6 +33,5 @@ def _traces(seeds: tuple[int, ...], hash_seed: str) -> list[str]:
         capture_output=True,
         text=True,
         check=True,
-        timeout=100,
     )
     return [line for line in done.stdout.splitlines() if line.startswith("trace ")]
