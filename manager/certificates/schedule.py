@@ -131,5 +131,7 @@ def _clean_up(
         elif one.source is Source.ACME and one.id not in needed:
             yield Delete(one), EPOCH
     for name, order in inventory.orders.items():
-        if name not in due:
+        if order.updated_at > now + _DAY:  # a wrong clock's back-off would stop the renewal
+            yield Delete(order), EPOCH
+        elif name not in due:
             yield Delete(order), max(order.updated_at, order.retry_after) + _DAY

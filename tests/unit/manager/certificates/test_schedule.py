@@ -135,6 +135,16 @@ def test_what_a_wrong_clock_did_is_undone() -> None:
     assert plan(state, START - DAY).sign == (NAME,)
 
 
+def test_a_back_off_by_a_wrong_clock_does_not_outlast_the_certificate() -> None:
+    then, identity = START + 400 * DAY, CertificateOrder.id_for(NAME)
+    order = CertificateOrder(
+        id=identity, updated_at=then, name=NAME, directory=DIRECTORY, retry_at=then
+    )
+    state = inventory(routed(NAME), certificate(Source.ACME), order)
+    assert plan(state, START + 60 * DAY).changes == (Delete(order),)
+    assert Delete(order) not in plan(state, then - timedelta(hours=1)).changes
+
+
 def test_retry_after_in_seconds_and_as_a_date() -> None:
     tomorrow = START + DAY
     for header in ("86400", f"{tomorrow:%a, %d %b %Y %T} GMT", tomorrow.ctime()):
