@@ -2,6 +2,7 @@
 
 from manager.serving import gets_requests
 from manager.view import View
+from shoal.model.constraints import matches, parse
 from shoal.model.container import Mount
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
@@ -31,7 +32,7 @@ def proxy_spec(spec: IngressSpec) -> ServiceSpec:
     """Return the service's spec. Each agent adds the program, its flags and its file."""
     constraints = [f"engine.labels.{CAPABLE_LABEL}==true"]
     if spec.node_label:
-        constraints.append(f"node.labels.{spec.node_label.replace('=', '==', 1)}")
+        constraints.append(_label_constraint(spec))
     return ServiceSpec(
         name=PROXY_SERVICE,
         mode=ServiceMode(global_=Global()),
@@ -62,6 +63,10 @@ def proxy_spec(spec: IngressSpec) -> ServiceSpec:
     )
 
 
+def _label_constraint(spec: IngressSpec) -> str:
+    return f"node.labels.{spec.node_label.replace('=', '==', 1)}"
+
+
 def is_proxy_spec(spec: ServiceSpec) -> bool:
     return is_proxy(spec.name, spec.task_template.container_spec)
 
@@ -88,6 +93,14 @@ def ingress_nodes(view: View) -> list[Node]:
     """Return the nodes whose Traefik gets connections."""
     serving = {task.node_id for task in proxy_tasks(view) if gets_requests(view, task)}
     return [node for node in view.nodes() if node.id in serving]
+
+
+def is_chosen(view: View, node: Node) -> bool:
+    """Whether the node has the ingress's label, if one is set; it may still only forward."""
+    settings = active_settings(view)
+    if settings is None or not settings.spec.node_label:
+        return True
+    return matches(parse(_label_constraint(settings.spec)), node)
 
 
 def is_capable(node: Node) -> bool:

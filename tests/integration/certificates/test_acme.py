@@ -11,20 +11,26 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
+from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.certificates.accounts import Accounts
+from manager.certificates.challenge_check import ChallengeCheck, NotAnswered
 from manager.certificates.inventory import Inventory
 from manager.certificates.ordering import OrderAttempt
 from manager.certificates.records import NotStored, Records
 from manager.store.commit import Commit, Outcome
 from manager.store.kv import Prefix
+from manager.store.tables import tables_of
 from shoal.common.certificates import find_root, load_chain
 from shoal.common.random_values import SystemIds
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import Conflict
 from shoal.model.ingress.certificates import Source
+from shoal.model.objects import TakenPort
+from shoal.model.states import NodeState
 from tests.acme_server import ACCOUNTS, ISSUED, ORDERS, Pebble
+from tests.builders import make_node
 from tests.integration.certificates.leader import HTTP_PORT, Leader
 from tests.unit.manager.api.manager_api import HOSTNAMES, WORKER, running_manager
 from tests.unit.manager.certificates.builders import ingress_on, routed
@@ -169,6 +175,40 @@ async def test_nothing_is_ordered_until_every_host_answers(
         await leader.move_host(WORKER, ADDRESS)
         await leader.jump_to(next_try)
         await leader.issued(NAME)
+
+
+@pytest.mark.parametrize(
+    ("label", "host", "problem"),
+    [
+        ("", "silent", "dial tcp"),
+        ("", "taken", "another server answers"),
+        ("edge=true", "misleading", "another server answers"),
+        ("edge=true", "silent", ""),
+        ("edge=true", "taken", ""),
+        ("", "down", ""),
+    ],
+)
+async def test_hosts_that_only_forward_are_checked(label: str, host: str, problem: str) -> None:
+    async def answer(request: web.BaseRequest) -> web.Response:
+        is_right = request.get_extra_info("sockname")[0] == ADDRESS
+        return web.Response(text="response" if is_right else "Welcome")
+
+    taken = TakenPort(protocol="tcp", port=HTTP_PORT, reason="nginx has it")
+    forwarding = make_node(
+        "n2",
+        state=NodeState.DOWN if host == "down" else NodeState.READY,
+        availability="drain",
+        taken_ports=(taken,) if host == "taken" else (),
+    )
+    edge = make_node(labels={"edge": "true"})
+    nodes = replace(edge, addr=ADDRESS), replace(forwarding, addr=SILENT)
+    view = tables_of([*nodes, *ingress_on("n1", node_label=label)])
+    async with contextlib.AsyncExitStack() as stack:
+        for address in (ADDRESS,) if host == "silent" else (ADDRESS, SILENT):
+            await stack.enter_async_context(RawTestServer(answer, host=address, port=HTTP_PORT))
+        if problem:
+            stack.enter_context(pytest.raises(NotAnswered, match=rf"{SILENT}\): {problem}"))
+        await ChallengeCheck(view, HTTP_PORT, 0).wait_until_answered(NAME, "token", "response")
 
 
 async def test_neither_users_nor_new_leaders_cause_five_failures_in_an_hour(
