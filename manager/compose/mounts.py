@@ -80,6 +80,8 @@ def _mount(document: Document, item: Element) -> Mount:
         item.refuse(_REFUSED_TYPES[kind])
         item.settle()
         return mount
+    if mount.consistency:
+        item["consistency"].notice("has no effect on Linux")
     if item["bind"]["selinux"].choice("z"):
         item.notice("nothing is relabelled (:z), because containers get no SELinux labels")
     bind, tmpfs = _bind_options(item["bind"]), item["tmpfs"]

@@ -90,12 +90,17 @@ def _namespaces_and_runtime(service: Element) -> Iterator[_Option]:
             yield service[key], key, service[key].text()
     if service["uts"].text() and service["hostname"].text():
         service["uts"].refuse("the container has the host's name then: remove uts or hostname")
-    service["userns_mode"].choice("host")  # all containers are in the host's user namespace
+    if service["userns_mode"].choice("host"):
+        service["userns_mode"].notice(
+            "has no effect: no container has a user namespace of its own"
+        )
     runtime = service["runtime"]
     if runtime.text() != "nvidia":
         yield runtime, "runtime", runtime.text()
     elif not _device_requests(service):
         runtime.refuse("GPUs need no runtime of their own here: use gpus: all")
+    else:
+        runtime.notice("has no effect: GPUs need no runtime of their own here")
 
 
 def _block_io(config: Element) -> Iterator[_Option]:
@@ -144,6 +149,12 @@ def _requested(request: Element) -> tuple[Sequence[str], int]:
         request.refuse(
             "give capabilities: [gpu], or driver: cdi and device_ids such as vendor.com/kind=0"
         )
+    if capabilities:
+        request["capabilities"].notice(
+            "has no effect: the host's CDI file says what a device can do"
+        )
+    if driver == "nvidia":
+        request["driver"].notice("has no effect: GPUs come from the host's CDI file")
     if driver == "cdi":
         return ids, 0
     return [f"nvidia.com/gpu={one}" for one in ids], 0 if ids else count

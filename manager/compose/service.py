@@ -144,6 +144,8 @@ def _check_elements_outside_specs(service: Element) -> None:
         service[key].refuse_if_set(sentence)
     if service["attach"].flag():
         service["attach"].notice("a deploy follows no logs: use `shoal logs -f`")
+    elif service["attach"].is_given:
+        service["attach"].notice("has no effect: a deploy follows no logs anyway")
 
 
 def _image(document: Document, key: str, built: str) -> str:

@@ -48,7 +48,8 @@ def _resolve(
         for name, each in active_services(services, profiles, options.services).items()
     }
     document = merged | {"name": found.name, "services": active}
-    document.pop("version", None)  # the specification says that it has no meaning
+    if document.pop("version", None) is not None:
+        reader.warnings.append("version: has no effect, and can be removed")
     for kind in RESOURCE_KINDS:
         document[kind] = used_resources(document, kind)
         if not document[kind]:

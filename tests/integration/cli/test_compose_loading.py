@@ -171,3 +171,8 @@ def test_a_directory_without_a_compose_file(tmp_path: Path) -> None:
         "networks": {"default": None},
         "ports": [{"mode": "ingress", "protocol": "udp", "published": "53", "target": 53}],
     }
+
+
+def test_version_is_not_dropped_in_silence(tmp_path: Path) -> None:
+    (warning,) = project_of(tmp_path, {"compose.yaml": f'version: "3.8"\n{_WEB}'}).warnings
+    assert warning.startswith("version: has no effect")

@@ -104,7 +104,7 @@ def test_the_manual_names_the_elements_that_are_refused() -> None:
 
 
 def test_each_key_changes_the_app_unless_the_manual_says_otherwise() -> None:
-    seen, effective = set(), set()
+    seen, effective, noticed = set(), set(), set()
     for project in map(loaded, ACCEPTED):
         whole = result(project)
         assert isinstance(whole, AppSpec), whole
@@ -122,6 +122,9 @@ def test_each_key_changes_the_app_unless_the_manual_says_otherwise() -> None:
                 or msgspec.structs.replace(without, notices=whole.notices) != whole
             ):
                 effective.add(path)
+            elif without.notices != whole.notices:
+                noticed.add(path)
+    assert seen - effective - in_manual("client") - noticed == set()
     assert in_manual("applied") - effective == set()
     assert (seen - effective - in_manual("client")) | {"version"} == in_manual("accepted")
 
