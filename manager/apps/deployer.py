@@ -112,7 +112,8 @@ class Deployer:
         for _ in range(len(first.objects) + ATTEMPTS):
             if await uninterrupted(writer.write(partial(self._next_write, target, copy, plan))):
                 plan = replace(plan, objects=first.objects)
-                return Rollout(self._operations, self._clock, plan, timedelta(seconds=patience))
+                timeout = timedelta(seconds=patience)
+                return Rollout(self._operations, self._clock, plan, timeout, self._ask_agent)
             copy, plan = await self._plan(target)
         raise Conflict(f"somebody else keeps changing app {target.app.name}; try again")
 

@@ -8,6 +8,8 @@ from datetime import timedelta
 import structlog
 
 from manager.apps.app_writer import AppWriter
+from manager.apps.image_volumes import image_volume_notices
+from manager.apps.images import AskAgent
 from manager.apps.planner import Action, DeployPlan
 from manager.apps.service_rollout import Phase, ServiceRollout
 from manager.apps.service_watch import Trouble
@@ -36,12 +38,18 @@ class Rollout:
     """The services of a deploy whose networks, secrets, configs and version are written."""
 
     def __init__(
-        self, operations: Operations, clock: Clock, plan: DeployPlan, timeout: timedelta
+        self,
+        operations: Operations,
+        clock: Clock,
+        plan: DeployPlan,
+        timeout: timedelta,
+        ask_agent: AskAgent,
     ) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock
         self._plan = plan
+        self._ask_agent = ask_agent
         self._app = plan.version.app
         self._writer = AppWriter(operations, clock, plan.version)
         self._services = {
@@ -67,6 +75,8 @@ class Rollout:
             stopped = f"{error}; the same command continues it"
         verdict = self._verdict(stopped)
         _log.info("deploy ended", app=self._app, summary=verdict.summary)
+        for notice in await image_volume_notices(self._memory, self._services, self._ask_agent):
+            await send(DeployEvent(notice=notice))
         await send(DeployEvent(verdict=verdict))
 
     async def _follow(self, send: Send) -> None:

@@ -1,0 +1,66 @@
+"""Finds an image's VOLUME that a service does not mount.
+
+Compose hands such a volume on to the next container; here each task gets a new one. Only the
+host of a task is sure to have the image, so it is asked once the task runs.
+"""
+
+import asyncio
+import posixpath
+from collections.abc import Iterable
+
+import msgspec
+import structlog
+
+from manager.apps.images import AskAgent
+from manager.serving import is_wanted_and_running
+from manager.view import View
+from shoal.model.apps import short_name
+from shoal.model.errors import ClusterError
+from shoal.model.json_names import SwarmJSON
+from shoal.model.objects import Task
+
+_log = structlog.get_logger(__name__)
+
+_SECONDS = 5.0
+"""For all services together: the verdict waits."""
+
+
+class _Mount(SwarmJSON, frozen=True):
+    type: str
+    destination: str
+
+
+class _Container(SwarmJSON, frozen=True):
+    mounts: tuple[_Mount, ...] | None
+
+
+async def image_volume_notices(view: View, names: Iterable[str], ask: AskAgent) -> list[str]:
+    """Return a sentence for each such volume of these services, as far as hosts answer."""
+    notices = []
+    deadline = asyncio.get_running_loop().time() + _SECONDS
+    for service in filter(None, map(view.service_named, names)):
+        task = next(filter(is_wanted_and_running, view.tasks_of_service(service.id)), None)
+        if task is None:
+            continue
+        try:
+            async with asyncio.timeout_at(deadline):
+                paths = await _unlisted_volumes(task, ask)
+        except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
+            _log.info("image's volumes not known", task=task.id, reason=repr(error))
+            continue
+        notices += [
+            f"service {short_name(service.spec)}: its image has VOLUME {path}, and each new"
+            f" task gets a new one: to keep its data, mount a named volume (NAME:{path})"
+            for path in paths
+        ]
+    return notices
+
+
+async def _unlisted_volumes(task: Task, ask: AskAgent) -> list[str]:
+    spec, container = task.service_spec.task_template.container_spec, task.status.container
+    if spec is None or container is None or task.node_id is None:
+        return []
+    _, body = await ask(task.node_id, f"/containers/{container.container_id}/json", {})
+    mounts = msgspec.json.decode(body, type=_Container).mounts or ()
+    volumes = {posixpath.normpath(one.destination) for one in mounts if one.type == "volume"}
+    return sorted(volumes - {posixpath.normpath(one.target) for one in spec.mounts})

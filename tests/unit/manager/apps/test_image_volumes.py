@@ -1,0 +1,44 @@
+"""A deploy says where an image's VOLUME would lose data."""
+
+from collections.abc import Mapping
+
+import pytest
+from msgspec.structs import replace
+
+from manager.apps.image_volumes import image_volume_notices
+from manager.compose.conversion import convert
+from manager.store.codec import encode
+from manager.store.tables import tables_of
+from shoal.model.errors import Unavailable
+from shoal.model.ids import NodeID
+from shoal.model.objects import ContainerStatus
+from tests.builders import make_service, make_task
+
+
+async def notices(target: str, answer: bytes | None) -> list[str]:
+    async def ask(node: NodeID, path: str, _: Mapping[str, str]) -> tuple[int, bytes]:
+        assert (node, path) == ("n1", "/containers/c1/json")
+        if answer is None:
+            raise Unavailable("the node is down")
+        return 200, answer
+
+    db = {"image": "db", "volumes": [{"type": "volume", "source": "data", "target": target}]}
+    app = convert("shop", {"services": {"db": db}, "volumes": {"data": {}}}, {}, {})
+    service = make_service("db", app.services["db"].spec)
+    task = make_task("t1", service)
+    status = replace(task.status, container=ContainerStatus(container_id="c1"))
+    view = tables_of([service, replace(task, status=status)])
+    return await image_volume_notices(view, ["shop_db", "shop_gone"], ask)
+
+
+async def test_only_a_mount_at_the_very_path_keeps_the_data() -> None:
+    kinds = {"/db/data": "volume", "/run/secrets/key": "bind"}
+    answer = encode({"Mounts": [{"Destination": at, "Type": kinds[at]} for at in kinds]})
+    assert await notices("/db/data/", answer) == []
+    (notice,) = await notices("/db", answer)
+    assert notice.startswith("service db: its image has VOLUME /db/data,")
+
+
+@pytest.mark.parametrize("answer", [None, b"<html>", b'{"Mounts": null}'])
+async def test_a_host_without_an_answer_does_not_fail_the_deploy(answer: bytes | None) -> None:
+    assert await notices("/db", answer) == []
