@@ -137,6 +137,15 @@ def test_the_keys_of_build_take_effect(host: Cluster, builds: Builds, tmp_path: 
     assert not builds.output
 
 
+def test_a_long_tmpdir_does_no_harm(
+    builds: Builds, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    too_long_for_sockets = tmp_path / ("t" * 100)
+    too_long_for_sockets.mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(too_long_for_sockets))
+    assert "web" in builds.run(project_of(tmp_path, {"Dockerfile": "FROM busybox\nENV A=b"}))
+
+
 def test_a_failed_step_comes_with_its_last_lines(builds: Builds, tmp_path: Path) -> None:
     dockerfile = "# comment\n" * 5000 + "FROM busybox\nRUN seq 30; printf end; exit 3"
     with pytest.raises(BuildFailed, match=r"cannot build web: .*code: 3") as failed:

@@ -61,7 +61,8 @@ class ImageBuild:
             BuildFailed: for any reason.
         """
         try:
-            with tempfile.TemporaryDirectory(prefix="shoal-") as work:
+            # Not in TMPDIR: the path of a socket has about 100 bytes at most.
+            with tempfile.TemporaryDirectory(prefix="shoal-", dir="/tmp") as work:
                 return await self._build(Path(work), images)
         except grpc.aio.AioRpcError as error:
             is_lost = (
