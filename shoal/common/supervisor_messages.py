@@ -10,7 +10,8 @@ import signal
 
 import msgspec
 
-MACHINE_SHUTDOWN_SIGNAL = signal.SIGPWR
+# macOS has no SIGPWR, and runs no agent; but `shoal completion` loads this module there.
+MACHINE_SHUTDOWN_SIGNAL: signal.Signals = getattr(signal, "SIGPWR", signal.SIGUSR2)
 """Replaces SIGTERM for the agent when the machine shuts down: it then stops its containers."""
 STOP_CONTAINERS_FILE = "stop-containers"
 """With this file in the run directory, a stop of the host counts as such a shutdown."""
