@@ -1,4 +1,4 @@
-# One word, one line each. `make setup` once; ./scripts/test runs everything as CI does.
+# One word, one line each. `make setup` once; ./scripts/test runs what CI does.
 .PHONY: setup format lint types arch unit test integration e2e upgrade machine proto dashboard check dist
 BIN := .venv/bin
 
