@@ -297,6 +297,8 @@ class Worker:
     def _on_status(self, task: TaskID, status: TaskStatus) -> None:
         self._statuses[task] = status
         self._reports.put(task, status)
+        if status.state > TaskState.RUNNING:
+            self._ended.set()
         self._unsaved.set()
 
     # -- running tasks
@@ -320,6 +322,9 @@ class Worker:
 
     async def _run_task(self, manager: TaskManager) -> None:
         task = manager.task.id
+        while self._waits_for_forgotten_task(manager.task):
+            self._ended.clear()
+            await self._ended.wait()
         delays = TASK_RETRY.delays(self._rng)
         while True:
             try:
@@ -334,6 +339,20 @@ class Worker:
         else:
             self._forget_task(task)
         self._ended.set()
+
+    def _waits_for_forgotten_task(self, task: AssignedTask) -> bool:
+        """Whether a task that managers do not know still writes to a new task's mounts.
+
+        Managers keep the tasks of one volume apart, but after a restore they know only one.
+        """
+        sources = _written_sources(task)
+        if not sources or self._statuses[task.id].state >= TaskState.STARTING:
+            return False
+        return any(
+            TaskState.STARTING <= self._statuses[key].state <= TaskState.RUNNING
+            and sources & _written_sources(self._managers[key].task)
+            for key in self._managers.keys() - self._assignments.tasks.keys()
+        )
 
     def _forget_task(self, task: TaskID) -> None:
         self._statuses.pop(task, None)
@@ -443,6 +462,10 @@ def _networks(assignments: Assignments) -> _Networks:
 def _unchanged(old: _Networks, new: _Networks) -> bool:
     """Compare by identity: `agent.cluster.assignments` keeps objects that did not change."""
     return all(a is b for a, b in zip(old, new, strict=True))
+
+
+def _written_sources(task: AssignedTask) -> set[str]:
+    return {one.source for one in task.container.mounts if one.source and not one.read_only}
 
 
 def _to_remove(task: AssignedTask) -> AssignedTask:

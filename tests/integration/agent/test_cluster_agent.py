@@ -26,11 +26,14 @@ from shoal.model.assignment import (
     IngressSet,
     ManagerAddress,
     MeshPart,
+    Stamp,
 )
 from shoal.model.changes import Update
+from shoal.model.container import Mount
 from shoal.model.errors import Internal, PermissionDenied
-from shoal.model.ids import NetworkID, NodeID, TaskID
+from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.objects import NodeDescription, NodeReport
+from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import TaskState
 from tests.integration.agent.cluster import CLOCK, Lab, until
 
@@ -366,3 +369,24 @@ async def test_leaving_removes_everything(lab: Lab, rig: Rig) -> None:
     assert not rig.host.containers
     assert rig.network.mesh.subnet == ""
     assert not list(rig.state.iterdir())
+
+
+async def test_a_task_waits_for_a_forgotten_one_that_still_writes_its_volume(rig: Rig) -> None:
+    rig.host = FakeHost(CLOCK, lambda _: Behaviour(stop=0.3))
+    container = ContainerSpec(mounts=(Mount(type="volume", source="data", target="/data"),))
+    worker = rig.make(()).worker
+
+    async def run_only(key: TaskID, incarnation: int) -> None:
+        task = AssignedTask(
+            id=key, service_id=ServiceID(key), service_name="db", name=key, container=container
+        )
+        stamp = Stamp(incarnation=incarnation, epoch=1, revision=1)
+        await worker.apply(stamp, Assignments(tasks={key: task}))
+        await until(lambda: worker.statuses()[key].state is TaskState.RUNNING)
+
+    async with stoppable_group() as group:
+        group.start(worker.run(), name="worker")
+        await run_only(TaskID("recent"), 1)
+        await run_only(TaskID("restored"), 2)
+        assert len(rig.host.running()) == 1
+        group.stop()
