@@ -23,7 +23,7 @@ _AT_FDCWD, _RENAME_EXCHANGE = -100, 2
 
 async def pack(directory: Path, write: Callable[[bytes], Awaitable[None]]) -> None:
     """Write the archive of a directory, whose files may change meanwhile."""
-    words = ("--create", "--format=pax", "--sparse", "--one-file-system", ".")
+    words = ("--create", "--format=pax", "--sparse", ".")
     async with _tar(directory, words, (0, _FILES_CHANGED)) as tar:
         assert tar.stdout is not None  # noqa: S101 - it was asked for
         while chunk := await tar.stdout.read(1 << 18):

@@ -1,13 +1,15 @@
 """Archives of volumes, with the real tar."""
 
+import asyncio
 import io
+import subprocess
 import tarfile
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 
-from agent.backup.volume_archives import unpack
+from agent.backup.volume_archives import pack, unpack
 from shoal.model.errors import FailedPrecondition
 
 pytestmark = pytest.mark.root
@@ -33,3 +35,22 @@ async def test_bad_archives_are_refused(tmp_path: Path, name: str, length: int |
     with pytest.raises(FailedPrecondition):
         await unpack(chunks(), tmp_path / "volume")
     assert not (tmp_path / "escaped").exists()
+
+
+def test_another_file_system_in_a_volume_is_not_left_out(tmp_path: Path) -> None:
+    """A subvolume of btrfs is one, too, and a move deletes it with the old copy."""
+    content, inner = bytearray(), tmp_path / "wal"
+
+    async def write(chunk: bytes) -> None:
+        content.extend(chunk)
+
+    inner.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "tmpfs", inner], check=True)
+    try:
+        (inner / "1").touch()
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+            runner.run(pack(tmp_path, write))
+    finally:
+        subprocess.run(["umount", "--lazy", inner], check=True)
+    with tarfile.open(fileobj=io.BytesIO(content)) as archive:
+        assert "./wal/1" in archive.getnames()
