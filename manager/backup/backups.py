@@ -1,6 +1,7 @@
 """What a running manager does with backups. The code is loaded when it is first used."""
 
 from collections.abc import AsyncIterable, AsyncIterator
+from datetime import datetime
 
 from manager.store.kv import KV
 from manager.view import View
@@ -25,11 +26,11 @@ class Backups:
 
         return BackupFiles(*self._source).content(passphrase)
 
-    async def save(self, schedule: BackupSchedule) -> str:
+    async def save(self, schedule: BackupSchedule, restored_at: datetime | None) -> str:
         """Write a backup to the schedule's destination, and say where it is."""
         from manager.backup.files import BackupFiles
 
-        location = await BackupFiles(*self._source).save(schedule)
+        location = await BackupFiles(*self._source).save(schedule, restored_at)
         return f"{self._config.hostname}:{location}" if location.startswith("/") else location
 
     async def verify(self, snapshot: AsyncIterable[bytes], running: View) -> Verification:

@@ -24,8 +24,8 @@ RETRY = timedelta(minutes=1)
 _LONGEST_SLEEP = 60.0
 """The wall clock may be set while the leader sleeps."""
 
-Save = Callable[[BackupSchedule], Awaitable[str]]
-"""Takes a backup and returns where it is."""
+Save = Callable[[BackupSchedule, datetime | None], Awaitable[str]]
+"""Takes a backup and returns where it is. The time is that of the last restore."""
 
 
 class ScheduledBackups:
@@ -63,8 +63,9 @@ class ScheduledBackups:
 
     async def _attempt(self, schedule: BackupSchedule) -> tuple[Change, ...]:
         record = begun_backup(self._memory, SCHEDULED, self._clock.now())
+        cluster = self._memory.cluster()
         try:
-            location = await self._save(schedule)
+            location = await self._save(schedule, cluster.forced_at if cluster else None)
         except ClusterError as error:
             _log.warning("scheduled backup failed", reason=str(error))
             return (Update(replace(schedule, updated_at=self._clock.now(), error=str(error))),)

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import AsyncIterator
+from datetime import datetime
 
 import msgspec
 
@@ -27,16 +28,23 @@ class BackupFiles:
     def content(self, passphrase: str) -> AsyncIterator[bytes]:
         return encrypt(take_snapshot(self._kv, self._data_key, self._clock.now()), passphrase)
 
-    async def save(self, schedule: BackupSchedule) -> str:
-        """Write a backup, then delete this cluster's oldest ones; return its location."""
+    async def save(self, schedule: BackupSchedule, restored_at: datetime | None) -> str:
+        """Write a backup, then delete this cluster's oldest ones; return its location.
+
+        Files from before a restore stay: the operator may want to try another one.
+        """
         opened = Sealer(self._data_key).open(schedule.sealed, schedule.id)
         credentials = msgspec.json.decode(opened, type=Credentials)
         destination = schedule.spec.destination
-        name = f"{self._prefix}{self._clock.now():%Y%m%dT%H%M%SZ}.backup"
+        name = self._name(self._clock.now())
         own = re.compile(re.escape(self._prefix) + r"\d{8}T\d{6}Z\.backup")
         async with open_storage(destination, credentials, self._clock) as storage:
             await storage.write(name, self.content(credentials.passphrase))
             others = set(filter(own.fullmatch, await storage.names(self._prefix))) - {name}
             for old in sorted(others, reverse=True)[schedule.spec.keep - 1 :]:
-                await storage.delete(old)
+                if restored_at is None or old >= self._name(restored_at):
+                    await storage.delete(old)
         return f"{destination.location.rstrip('/')}/{name}"
+
+    def _name(self, taken_at: datetime) -> str:
+        return f"{self._prefix}{taken_at:%Y%m%dT%H%M%SZ}.backup"

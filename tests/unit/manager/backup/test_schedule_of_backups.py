@@ -110,3 +110,17 @@ def test_a_change_of_the_ca_makes_a_backup_due() -> None:
 def test_a_schedule_that_cannot_work_is_refused(wrong: ScheduleRequest, reason: str) -> None:
     with pytest.raises(InvalidArgument, match=reason):
         set_schedule(tables(), wrong, Sealer(KEY), at(0))
+
+
+async def test_a_restored_schedule_deletes_no_earlier_backup(tmp_path: Path) -> None:
+    before, after = (
+        f"shoal-{CLUSTER[:12]}-{at(seconds):%Y%m%dT%H%M%SZ}.backup" for seconds in (-30, -10)
+    )
+    for name in (before, after):
+        (tmp_path / name).touch()
+    async with running_manager() as manager:
+        memory, wanted = manager.memory, request(str(tmp_path), keep=1)
+        await manager.write(*set_schedule(memory, wanted, manager.sealer, at(0)).changes)
+        files = BackupFiles(manager.kv, KEY, CLUSTER, manager.clock)
+        new = await files.save(memory.all_keyed(BackupSchedule)[0], at(-20))
+    assert set(await Directory(tmp_path).names("")) == {before, Path(new).name}
