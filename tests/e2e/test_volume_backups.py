@@ -20,11 +20,14 @@ def test_a_volume_is_backed_up_moved_and_restored(cluster: Cluster, tmp_path: Pa
     cluster.docker("w1", "run", "--rm", "-v", "shelf:/v", "busybox", "sh", "-c", fill)
     eventually(lambda: cluster.call("m1", "/shoal/v1/volume/places?name=shelf"), bool)
     flags = ("-d", "--name=shelf", "--mount=source=shelf,target=/v", "--stop-signal=KILL")
-    cluster.docker("m1", "service", "create", *flags, "busybox", "sleep", "1000")
+    cluster.docker(
+        "m1", "service", "create", "--no-resolve-image", *flags, "busybox", "sleep", "1000"
+    )
     try:
         cluster.await_running("m1", "shelf", 1)
         hooks = ("--before", "cp /v/n /v/dump", "--after", "rm /v/dump")
         shoal(cluster, "m1", "volume", "backup", "shelf", file, *hooks)
+        assert "Backup of a volume" in shoal(cluster, "m1", "backup", "verify", file)
 
         shoal(cluster, "m1", "volume", "move", "shelf", "--to", "w2")
         assert inside("stat -c '%u %a' /v; ls /v; touch /v/later") == "70 700\nn"

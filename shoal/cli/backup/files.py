@@ -17,7 +17,7 @@ from shoal.common.backup.encryption import decrypt
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
 from shoal.model.backup import Credentials, Destination
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 PASSPHRASE = "SHOAL_BACKUP_PASSPHRASE"  # noqa: S105 - the name of a variable
 
@@ -84,12 +84,20 @@ async def write_file(arguments: argparse.Namespace, encrypted: AsyncIterable[byt
         if sys.stdout.isatty():
             raise InvalidArgument("a backup is not written to a terminal: name a file")
         async for chunk in encrypted:
-            await asyncio.to_thread(sys.stdout.buffer.write, chunk)
+            await asyncio.to_thread(_write_output, chunk)
         return
     directory, name = _split(arguments.file)
     async with open_storage(*access_to(directory, arguments), SystemClock()) as storage:
         await storage.write(name, encrypted)
     print(f"Wrote {arguments.file}")
+
+
+def _write_output(chunk: bytes) -> None:
+    try:
+        with open(sys.stdout.fileno(), "wb", closefd=False) as output:
+            output.write(chunk)
+    except OSError as error:
+        raise FailedPrecondition(f"cannot write the backup: {error.strerror}") from error
 
 
 @asynccontextmanager

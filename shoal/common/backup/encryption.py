@@ -61,6 +61,8 @@ async def decrypt(
 async def _file_key(head: bytes, passphrase: str, name: str) -> bytes:
     if not head.startswith(_VERSION):
         raise InvalidArgument(f"{name} is {'not a backup of Shoal' if head else 'empty'}")
+    if len(head) < _HEADER_BYTES:
+        raise InvalidArgument(f"{name} is damaged or incomplete")
     damaged = InvalidArgument(f"{name} has a damaged header: was it copied as text?")
     header = _HEADER.fullmatch(head)
     if header is None:
