@@ -65,7 +65,9 @@ class RestoreHandlers:
                 statuses=last.statuses,
                 report=report,
             )
-        return replace(state, volumes=tuple(volume.name for volume in self._volumes))
+        # The report has the volumes of plugins, but only so many.
+        names = {*(volume.name for volume in self._volumes), *self._volumes.report.local}
+        return replace(state, volumes=tuple(sorted(names)))
 
 
 async def _snapshot(call: Call) -> bytes:

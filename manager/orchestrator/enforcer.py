@@ -9,11 +9,11 @@ for constraints is checked against its service's current constraints, any other 
 from collections.abc import Iterable
 from datetime import datetime
 
+from manager.orchestrator import waivers
 from manager.orchestrator.new_tasks import TaskMaker
 from manager.orchestrator.slots import OutdatedTasks, creation_order
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Group
-from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Node, NodeDescription, Task
@@ -23,24 +23,23 @@ from shoal.model.resources import (
     missing_resource,
     reservations_of,
 )
-from shoal.model.spec.task import Placement, Resources
+from shoal.model.spec.task import Resources
 from shoal.model.states import Availability, NodeState, TaskState
 
 REASON = "assigned node no longer meets constraints"
 RESOURCES_REASON = "assigned node no longer has the reserved resources"
-_NO_PLACEMENT = Placement()
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Stop the tasks of one node that no longer fit on it."""
     node = view.node(NodeID(key))
+    groups = [Group((one,), "waiver ended") for one in waivers.withdraw(view, NodeID(key))]
     if (
         node is None
         or node.state is not NodeState.READY
         or node.spec.availability != Availability.ACTIVE
     ):
-        return NOTHING
-    groups = []
+        return Decision(groups=tuple(groups)) if groups else NOTHING
     for task, reason in misfits(view, node):
         service = view.service(task.service_id)
         if service is not None:
@@ -96,8 +95,7 @@ def _constraints_hold(view: View, task: Task, node: Node) -> bool:
     service = view.service(task.service_id)
     if service is not None and not OutdatedTasks(view, service).includes(task):
         spec = service.spec
-    placement = spec.task_template.placement or _NO_PLACEMENT
     try:
-        return first_unmet(parse_all(placement.constraints), node) is None
+        return waivers.may_stay(view, task, spec, node)
     except InvalidArgument:
         return True

@@ -9,9 +9,10 @@ returns.
 from collections.abc import Sequence
 from datetime import datetime
 
+from manager.orchestrator import waivers
 from manager.orchestrator.new_tasks import TaskMaker
 from manager.orchestrator.restart import heal
-from manager.orchestrator.slots import SlotKey, by_slot, is_finished
+from manager.orchestrator.slots import OutdatedTasks, SlotKey, by_slot, is_finished
 from manager.view import View
 from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.constraints import Constraint, first_unmet, parse_all
@@ -59,7 +60,9 @@ def _for_node(
 ) -> list[Group]:
     if node.state is NodeState.DOWN:
         return []
-    if constraints is None or first_unmet(constraints, node) is not None:
+    if constraints is None or (
+        first_unmet(constraints, node) is not None and not _are_waived(make, node, tasks)
+    ):
         return stop_wanted(make, tasks, "node does not match the constraints")
     if node.spec.availability == Availability.DRAIN:
         return stop_wanted(make, tasks, "node is drained")
@@ -70,6 +73,19 @@ def _for_node(
         created = make.create(slot_key, make.predecessor(tasks), reason="wanted on each node")
         return [Group((created,), reason="a task for the node")]
     return []
+
+
+def _are_waived(make: TaskMaker, node: Node, tasks: Sequence[Task]) -> bool:
+    """An outdated task is not: the updater passes over nodes that do not match."""
+    wanted, outdated = (
+        [one for one in tasks if one.wanted],
+        OutdatedTasks(make.view, make.service),
+    )
+    return bool(wanted) and all(
+        waivers.may_stay(make.view, task, make.service.spec, node)
+        and not outdated.includes(task)
+        for task in wanted
+    )
 
 
 def accepts_new_tasks(node: Node) -> bool:

@@ -8,8 +8,9 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from manager.orchestrator import waivers
 from manager.view import View
-from shoal.model.constraints import first_unmet, parse_all, without_constraints
+from shoal.model.constraints import without_constraints
 from shoal.model.defaults import endpoint_of, restart_rule
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Node, Service, Task
@@ -173,11 +174,10 @@ class OutdatedTasks(msgspec.Struct):
         if task.node_id is None:
             return False
         node = self.view.node(task.node_id)
-        placement = self.service.spec.task_template.placement
-        if node is None or placement is None:
-            return node is not None
+        if node is None:
+            return False
         try:
-            return first_unmet(parse_all(placement.constraints), node) is None
+            return waivers.may_stay(self.view, task, self.service.spec, node)
         except InvalidArgument:
             return False
 

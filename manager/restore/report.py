@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from manager.orchestrator.slots import OutdatedTasks, name_of
 from manager.restore.takeover import States, lost_disk
 from manager.view import View
+from shoal.model.backup import ConstraintWaivers
 from shoal.model.ids import NodeID
 from shoal.model.states import TaskState
 from shoal.model.volume_locations import VolumeClaim
@@ -35,6 +36,13 @@ def notes(
             for node in view.nodes()
             if backup.node(node.id) is None and node.id != me
         ),
+        "run on, but cannot start there again until the host has the role or label": (
+            f"{task.service_spec.name} on {name_of(node)} ({' '.join(waived)})"
+            for node in view.nodes()
+            if (stored := view.keyed(ConstraintWaivers, node.id)) is not None
+            for task in view.tasks_of_node(node.id)
+            if (waived := stored.by_task.get(task.id)) and node.id in states
+        ),
         "changed since the backup, and return to it by their update rules": (
             service.spec.name
             for service in view.services()
@@ -44,10 +52,10 @@ def notes(
         "not in the backup; their containers are removed, their volumes stay": (
             task.service_name for task in found if view.service(task.service_id) is None
         ),
-        "volumes that this host lacks; their services wait for `shoal volume restore`": (
+        "volumes that their host lacks; their services wait for `shoal volume restore`": (
             claim.volume
             for claim in view.all_keyed(VolumeClaim)
-            if claim.node_id == lost_disk(me)
+            if claim.node_id in map(lost_disk, states) and view.service_named(claim.service)
         ),
     }
     for sentence, names in lists.items():

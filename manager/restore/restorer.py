@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import AsyncIterable, Callable, Iterable
+from collections.abc import AsyncIterable, Callable, Iterable, Mapping
 from datetime import datetime
 from functools import partial
 
@@ -15,13 +15,14 @@ from manager.ca.authority import Subject
 from manager.membership.ca_backends import Authorities
 from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.membership.secret_files import ManagerFiles
+from manager.orchestrator import waivers
 from manager.restore import adoption, conflicts, report, takeover
 from manager.restore.node_choice import NodeChoice
 from manager.store.codec import encode
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.feed import Feed
-from manager.store.keys import describe_key, volumes_key
+from manager.store.keys import describe_key
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.view import View
@@ -34,10 +35,11 @@ from shoal.common.identity import Identity, IdentityStore, identity_of
 from shoal.common.known_managers import save_managers
 from shoal.common.restore_request import unfinished_restore_path
 from shoal.model.backup import HostState, RestoreReport
-from shoal.model.changes import Change, Group
+from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import FailedPrecondition, Internal
 from shoal.model.ids import ClusterID, IdSource, NodeID
 from shoal.model.objects import ManagerInfo
+from shoal.model.volume_transfer import VolumeHold
 
 _log = structlog.get_logger(__name__)
 
@@ -45,10 +47,14 @@ Step = Callable[[View], Iterable[Change]]
 
 
 class Restored(Struct, frozen=True):
-    """This host's identity, and the other hosts that are expected to connect."""
+    """This host's identity, and the other hosts that are expected to connect.
+
+    `demoted` has the addresses of those that were managers.
+    """
 
     identity: Identity
     followers: frozenset[NodeID]
+    demoted: Mapping[NodeID, str]
     report: RestoreReport
 
 
@@ -71,6 +77,10 @@ def steps(
         lambda view: conflicts.free_slots_and_addresses(view, states, known),
         lambda view: conflicts.remove_surplus(view, states, known),
         lambda view: takeover.correct_claims(view, me, states),
+        lambda view: takeover.correct_volume_reports(view, states),
+        lambda view: takeover.end_past_drains(view, known),
+        lambda view: map(Delete, view.all_keyed(VolumeHold)),
+        waivers.grant,
     )
 
 
@@ -107,7 +117,7 @@ class Restorer(Struct, frozen=True):
         states = {me: own, **survey.states}
         incarnation = takeover.next_incarnation(snapshot.cluster, states, now)
         info = await self._new_member(snapshot, authorities, me, incarnation)
-        await write_records(self.kv, (r for r in snapshot.records if r.key != volumes_key(me)))
+        await write_records(self.kv, snapshot.records)
         reports = (
             Record(describe_key(node), encode(one.report)) for node, one in states.items()
         )
@@ -122,7 +132,13 @@ class Restorer(Struct, frozen=True):
             kept_tasks=report.kept_tasks(view, states),
             notes=tuple(report.notes(backup, view, me, states, survey.failures)),
         )
-        return Restored(survey.identity, frozenset(survey.states), result)
+        demoted = {
+            node: manager.address
+            for node, state in survey.states.items()
+            for manager in state.assignments.managers.managers
+            if manager.node_id == node != me
+        }
+        return Restored(survey.identity, frozenset(survey.states), demoted, result)
 
     def _subject(self, authorities: Authorities, node: NodeID) -> Subject:
         cluster, addresses = authorities.cluster().id, (self.config.address,)

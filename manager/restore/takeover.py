@@ -1,6 +1,6 @@
 """The cluster, its nodes and its volume claims after a restore. Pure."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -9,11 +9,12 @@ from manager.membership.force_new_cluster import new_incarnation
 from manager.view import View
 from shoal.model.backup import HostState
 from shoal.model.changes import Change, Create, Update
-from shoal.model.ids import NodeID
+from shoal.model.ids import NodeID, TaskID
+from shoal.model.local_volumes import is_named_by_node
 from shoal.model.objects import Cluster, ManagerInfo, Node
 from shoal.model.spec.node import NodeSpec
-from shoal.model.states import NodeState
-from shoal.model.volume_locations import VolumeClaim
+from shoal.model.states import Availability, NodeState
+from shoal.model.volume_locations import NodeVolumes, VolumeClaim
 
 States = Mapping[NodeID, HostState]
 
@@ -64,6 +65,16 @@ def mark_ready(view: View, states: States) -> Iterator[Change]:
             yield Update(replace(ready, lost_since=None, answered_at=None, doubted=""))
 
 
+def end_past_drains(view: View, known: Container[TaskID]) -> Iterator[Change]:
+    """A node that was given tasks since the backup is no longer drained."""
+    for node in view.nodes():
+        if node.spec.availability == Availability.DRAIN and any(
+            task.wanted and task.attached is None and task.id not in known
+            for task in view.tasks_of_node(node.id)
+        ):
+            yield Update(replace(node, spec=replace(node.spec, availability="active")))
+
+
 def correct_claims(view: View, me: NodeID, states: States) -> Iterator[Change]:
     """Lead claims to their data, which may have moved; a node's id comes without its disk."""
     claims = view.all_keyed(VolumeClaim)
@@ -83,8 +94,16 @@ def correct_claims(view: View, me: NodeID, states: States) -> Iterator[Change]:
         if len(hosts) == 1:
             node, hostname = hosts.popitem()
             yield Update(replace(claim, node_id=node, hostname=hostname))
-        elif is_bare:
-            yield Update(replace(claim, node_id=lost_disk(me)))
+        elif is_bare or (claimed is not None and not is_named_by_node(claim.volume)):
+            yield Update(replace(claim, node_id=lost_disk(claim.node_id)))
+
+
+def correct_volume_reports(view: View, states: States) -> Iterator[Change]:
+    """Forget volumes that are gone: the scheduler runs before the hosts report again."""
+    for node, state in states.items():
+        if (known := view.keyed(NodeVolumes, node)) is not None:
+            local = tuple(one for one in known.report.local if one in state.volumes)
+            yield Update(replace(known, report=replace(known.report, local=local)))
 
 
 def lost_disk(node: NodeID) -> NodeID:

@@ -3,7 +3,7 @@
 from shoal.model.access.records import AccessSettings, EndedSession, OidcProvider, User
 from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
 from shoal.model.apps import AppVersion
-from shoal.model.backup import BackupSchedule, LastBackup
+from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.ingress.certificates import (
     AcmeAccount,
     Certificate,
@@ -30,6 +30,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     EndedSession,  # ended-session/<id>
     BackupSchedule,  # backup-schedule/scheduled
     LastBackup,  # last-backup/<scheduled or manual>
+    ConstraintWaivers,  # constraint-waivers/<node>
     VolumeHold,  # volume-hold/<id>
     NodeVolumes,  # node-volumes/<node>
     VolumeClaim,  # volume-claim/<service name>/<slot>.<volume>

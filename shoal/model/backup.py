@@ -78,6 +78,13 @@ class LastBackup(KeyedObject, frozen=True, kw_only=True, gc=False):
     location: str = ""
 
 
+class ConstraintWaivers(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Under a node's id: the constraints that its tasks need not meet since a restore."""
+
+    table = "constraint-waivers"
+    by_task: Mapping[TaskID, tuple[str, ...]]
+
+
 class BackupStatus(FullJSON, frozen=True, kw_only=True):
     """The answer to `GET BACKUP_PATH`. `overdue` is a sentence, empty if all is well."""
 

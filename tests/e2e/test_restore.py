@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from shoal.model.backup import HOST_STATE_PATH
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import ROOT, Cluster, container_of, eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -17,7 +18,7 @@ def hosts(images: None) -> Iterator[Cluster]:
     found = Cluster(f"r{os.getpid() % 100000}")
     try:
         found.up(1, 2, "--bare")
-        found.load("busybox-latest")
+        found.docker("w1", "load", "-q", "-i", str(ROOT / "build/images/busybox-latest.tar"))
         yield found
     finally:
         found.sandbox("down")
@@ -47,17 +48,20 @@ def back_up_and_go_on(hosts: Cluster, file: Path) -> None:
     hosts.docker("m1", "network", "create", "-d", "overlay", "back")
     hosts.docker("m1", "secret", "create", "token", "-", stdin="hunter2")
     create(hosts, "untouched", "--network=back")
+    create(hosts, "labelled", "--constraint=node.labels.disk==ssd")
     create(hosts, "replaced", "--network=back", "--secret=token", "-e", "N={{.Task.Name}}")
     create(hosts, "changed", "-e", "PASSWORD=before")
     for service in ("untouched", "replaced", "changed"):
         hosts.await_running("m1", service, 1)
     shoal(hosts, "m1", "backup", str(file))
+    hosts.docker("m1", "node", "update", "--label-add=disk=ssd", "w1")
     create(hosts, "later")
     for service, flag in (("replaced", "--force"), ("changed", "--env-add=PASSWORD=after")):
         before = hosts.containers_on("w1", service)
         hosts.docker("m1", "service", "update", "-d", flag, service)
         await_replaced(hosts, "m1", service, before)
-    hosts.await_running("m1", "later", 1)
+    for service in ("labelled", "later"):
+        hosts.await_running("m1", service, 1)
 
 
 def test_no_container_of_an_unchanged_service_restarts(hosts: Cluster, tmp_path: Path) -> None:
@@ -66,13 +70,16 @@ def test_no_container_of_an_unchanged_service_restarts(hosts: Cluster, tmp_path:
     said = shoal(hosts, "m1", "backup", "verify", str(file))
     assert "service changed: changed" in said
     assert "service later: created" in said
-    kept = {name: hosts.containers_on("w1", name) for name in ("untouched", "replaced")}
+    kept = {
+        name: hosts.containers_on("w1", name) for name in ("untouched", "replaced", "labelled")
+    }
     changed = hosts.containers_on("w1", "changed")
     lost = hosts.call("m1", "/info")["Swarm"]["NodeID"]
     unlock_key = hosts.docker("m1", "swarm", "unlock-key", "-q")
     assert "still runs (m1)" in shoal(hosts, "w2", "restore", str(file), status=1)
 
     hosts.sandbox("kill", "m1")
+    eventually(lambda: hosts.call("w1", HOST_STATE_PATH), lambda state: not state["manager"])
     assert f"this host is manager {lost}" in shoal(hosts, "w2", "restore", str(file))
     await_replaced(hosts, "w2", "changed", changed)
     environment = hosts.docker("w2", "exec", container_of(hosts, "w1", "changed"), "env")
@@ -85,11 +92,14 @@ def test_no_container_of_an_unchanged_service_restarts(hosts: Cluster, tmp_path:
 
     # The same file again, on the running manager.
     kept["changed"] = hosts.containers_on("w1", "changed")
-    assert "taken over: 3" in shoal(hosts, "w2", "restore", "--force", str(file))
+    assert "taken over: 4" in shoal(hosts, "w2", "restore", "--force", str(file))
     hosts.docker("w2", "service", "scale", "-d", "replaced=2")
     hosts.await_running("w2", "replaced", 2)
     for service, containers in kept.items():
         assert containers.items() <= hosts.containers_on("w1", service).items()
-    for container in hosts.containers_on("w1", "replaced"):
-        script = "ping -c1 tasks.untouched >/dev/null && cat /run/secrets/token"
-        assert hosts.docker("w1", "exec", container, "sh", "-c", script) == "hunter2"
+    script = ("sh", "-c", "ping -c1 tasks.untouched >/dev/null && cat /run/secrets/token")
+    replicas = hosts.containers_on("w1", "replaced")
+    eventually(
+        lambda: [hosts.run("w1", "exec", one, *script).stdout for one in replicas],
+        lambda secrets: secrets == ["hunter2", "hunter2"],
+    )

@@ -1,5 +1,6 @@
 """What a restore makes of a backup and of the tasks that hosts run an hour later."""
 
+import pytest
 from msgspec.structs import replace
 
 from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
@@ -20,9 +21,11 @@ from shoal.model.objects import (
     Task,
     VirtualIP,
 )
-from shoal.model.spec.service import ReplicatedJob, ServiceMode, UpdateConfig
+from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode, UpdateConfig
+from shoal.model.spec.task import Placement
 from shoal.model.states import NodeRole, NodeState, TaskState
-from shoal.model.volume_locations import VolumeClaim
+from shoal.model.volume_locations import NodeVolumes, VolumeClaim, VolumeReport
+from shoal.model.volume_transfer import VolumeHold
 from tests.builders import (
     Ids,
     at,
@@ -38,6 +41,7 @@ from tests.builders import (
     settle,
     tables,
 )
+from tests.unit.manager.backup.test_volume_moves import SPEC, cluster, lead
 
 NOW = at(3600)
 ME = make_node("m1", role=NodeRole.MANAGER, manager=ManagerInfo())
@@ -157,3 +161,48 @@ def test_incarnations_grow_with_the_clock_and_despite_it() -> None:
     assert next_incarnation(make_cluster(), {}, at(11)) > first > 1
     host = replace(running(), stamp=Stamp(incarnation=first, epoch=0, revision=0))
     assert next_incarnation(make_cluster(), {N1.id: host}, at(0)) > first
+
+
+@pytest.mark.parametrize("mode", [make_spec().mode, ServiceMode(global_=Global())])
+@pytest.mark.parametrize(
+    ("node", "constraint"),
+    [
+        (LOST, "node.role==manager"),
+        (make_node("n1", labels={"disk": "ssd"}), "node.labels.disk==ssd"),
+        (make_node("n9", labels={"disk": "ssd"}), "node.labels.disk==ssd"),
+    ],
+)
+def test_a_task_outlives_the_role_or_label_that_the_restore_takes_away(
+    node: Node, constraint: str, mode: ServiceMode
+) -> None:
+    placement = Placement(constraints=(constraint, "node.id!=m1"))
+    service = make_service(spec=make_spec(mode=mode, placement=placement))
+    task = make_task("t1", service, node=node.id, slot=int(mode.global_ is None))
+    view = restored(service, **{str(node.id): running(task, node=node)})
+    without = view.node(node.id)
+    assert without is not None
+    # Once the operator has given it back, the constraint counts again.
+    for state, runs in ((without, True), (node, True), (without, False)):
+        view.put(state)
+        lead(view, 3600)
+        assert ("t1" in wanted(view)) is runs
+
+
+def test_a_drain_that_has_ended_does_not_return() -> None:
+    drained = make_node("n1", availability="drain")
+    view = restored(make_service(), drained, n1=running(make_task()))
+    assert lead(view, 3600) == ["n1"]
+
+
+def test_a_copy_that_was_under_way_stops_nothing() -> None:
+    service = make_service(spec=SPEC)
+    hold = VolumeHold(id="volume-hold/h", volumes=("data",), source=N1.id, until=at(3610))
+    view = restored(service, hold, n1=running(make_task("t1", service)))
+    assert lead(view, 3600) == ["n1"]
+
+
+def test_a_service_waits_for_a_volume_that_its_host_no_longer_has() -> None:
+    stale = NodeVolumes(id="node-volumes/n1", report=VolumeReport(local=("data",)))
+    claims = cluster().all_keyed(VolumeClaim)
+    view = restored(make_service(spec=SPEC), stale, *claims, n1=running())
+    assert lead(view, 3600) == [None]

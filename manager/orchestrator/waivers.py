@@ -1,0 +1,80 @@
+"""Constraints that do not stop a task, because a restore has made them false. Pure.
+
+A restore takes the role from other managers, and from every node the labels that it was given
+since the backup. A waiver lasts until its task ends or its node meets the constraint again.
+New tasks never have one.
+"""
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from manager.view import View
+from shoal.model.backup import ConstraintWaivers
+from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.constraints import Constraint, matches, parse_all
+from shoal.model.errors import InvalidArgument
+from shoal.model.ids import NodeID, TaskID
+from shoal.model.objects import Node, Task
+from shoal.model.spec.service import ServiceSpec
+
+_SET_BY_MANAGERS = ("node.role", "node.labels.")
+
+
+def may_stay(view: View, task: Task, spec: ServiceSpec, node: Node) -> bool:
+    """Whether each constraint of `spec` is met or waived. Raises `InvalidArgument`."""
+    if not (unmet := _unmet(spec, node)):
+        return True
+    stored = view.keyed(ConstraintWaivers, node.id)
+    waived = stored.by_task.get(task.id, ()) if stored is not None else ()
+    return not task.ended and all(each.text in waived for each in unmet)
+
+
+def grant(view: View) -> Iterator[Change]:
+    """Waive what would stop the tasks of a store that was just restored."""
+    for node in view.nodes():
+        needed, stored = _needed(view, node), view.keyed(ConstraintWaivers, node.id)
+        if stored is not None:
+            yield Update(replace(stored, by_task=needed))
+        elif needed:
+            yield Create(
+                ConstraintWaivers(id=ConstraintWaivers.id_for(node.id), by_task=needed)
+            )
+
+
+def withdraw(view: View, identity: NodeID) -> Iterator[Change]:
+    """Drop the waivers of a node that are no longer needed."""
+    stored, node = view.keyed(ConstraintWaivers, identity), view.node(identity)
+    if stored is None:
+        return
+    needed = _needed(view, node) if node is not None else {}
+    left = {
+        task: still
+        for task, waived in stored.by_task.items()
+        if (still := tuple(each for each in waived if each in needed.get(task, ())))
+    }
+    if not left:
+        yield Delete(stored)
+    elif left != stored.by_task:
+        yield Update(replace(stored, by_task=left))
+
+
+def _needed(view: View, node: Node) -> dict[TaskID, tuple[str, ...]]:
+    needed = {}
+    for task in view.tasks_of_node(node.id):
+        service = view.service(task.service_id)
+        if service is None or task.ended or not task.wanted:
+            continue
+        try:
+            unmet = (*_unmet(task.service_spec, node), *_unmet(service.spec, node))
+        except InvalidArgument:
+            continue
+        if texts := {one.text for one in unmet if one.key.lower().startswith(_SET_BY_MANAGERS)}:
+            needed[task.id] = tuple(sorted(texts))
+    return needed
+
+
+def _unmet(spec: ServiceSpec, node: Node) -> list[Constraint]:
+    placement = spec.task_template.placement
+    constraints = parse_all(placement.constraints) if placement is not None else ()
+    return [each for each in constraints if not matches(each, node)]
