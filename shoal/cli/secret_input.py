@@ -18,6 +18,10 @@ def read_secret(what: str, *, confirm: bool = False) -> str:
                 raise InvalidArgument(f"the two {what}s differ")
         except (EOFError, KeyboardInterrupt):
             secret = ""
+        except UnicodeError as error:
+            raise InvalidArgument(
+                f"the {what} is not in the encoding that LANG names"
+            ) from error
     if len(secret.splitlines()) != 1:
         raise InvalidArgument(f"give the {what} as one line, typed or on the standard input")
     return secret
