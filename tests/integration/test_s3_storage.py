@@ -25,6 +25,8 @@ def bucket(tmp_path: Path) -> Iterator[Destination]:
     flags = ("--addr=127.0.0.1:0", f"--auth-key={KEYS.access_key},{KEYS.secret_key}")
     command = (str(tool("rclone", "s3")), "serve", "s3", *flags, str(tmp_path))
     environment = {"HOME": str(tmp_path)}
+    if b" s3 " not in subprocess.check_output((*command[:2], "--help"), env=environment):
+        pytest.skip("needs rclone 1.65 or later: install micromamba and run scripts/test")
     with subprocess.Popen(
         command, env=environment, stderr=subprocess.PIPE, text=True
     ) as server:
