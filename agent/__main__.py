@@ -182,7 +182,7 @@ async def _serve(
         "network": network.run(),
         "names": discovery.run(),
         "network endpoints": endpoints.run(engine.network_endpoints),
-        "API for managers": ManagersApi(membership, server, config.host).run(),
+        "API for managers": ManagersApi(membership, server).run(),
         "image garbage collection": _garbage_collector(config, images, engine, builds).run(),
         **observe_host(config, engine, gateway, router, clock),
     }

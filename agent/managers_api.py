@@ -41,19 +41,16 @@ class Membership(Protocol):
 class ManagersApi:
     """Serves the Engine API with the node's certificate while the host is in a cluster."""
 
-    def __init__(
-        self, membership: Membership, server: EngineServer, config: HostConfig
-    ) -> None:
+    def __init__(self, membership: Membership, server: EngineServer) -> None:
         self._membership = membership
         self._server = server
-        self._config = config
 
     async def run(self) -> None:
         """Listen whenever the host is a node, until cancelled."""
         while True:
             current = await self._membership.wait_for_identity()
             host = "::" if ":" in self._membership.config.address else "0.0.0.0"  # noqa: S104 - mTLS
-            port, context = self._config.agent_port, server_context(current)
+            port, context = self._membership.config.agent_port, server_context(current)
             async with self._server.listening(host, port, context, self.guard):
                 await self._membership.wait_until_left(current)
 

@@ -167,12 +167,14 @@ class Manager:
             assert self._manager is not None  # noqa: S101 - it is made before it is ready
             return self._manager.memory
 
+        async def be_manager(identity: Identity) -> None:
+            self._config = with_advertised_addresses(self._config)  # now the backup's ports
+            await self._be_manager(identity, kv, entered=False)
+
         restorer = Restorer(
             self._config, self._host, kv, self._store, self._clock, self._ids, self._rng
         )
-        await restore_and_serve(
-            restorer, own, lambda identity: self._be_manager(identity, kv, entered=False), ready
-        )
+        await restore_and_serve(restorer, own, be_manager, ready)
 
     async def _be_manager(self, identity: Identity, kv: KV, *, entered: bool) -> None:
         """Be a manager until cancelled, or until the others have removed this etcd member.

@@ -157,6 +157,7 @@ class ActiveManager:
             ),
             self.current,
             self._clock,
+            agent_port=self._config.agent_port,
         )
 
     @property

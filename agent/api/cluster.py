@@ -20,6 +20,7 @@ from aiohttp import web
 
 from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.join_and_leave import JoinRequest
+from shoal.common.advertise import is_beside_swarm
 from shoal.common.data_key_files import LOCKED_MESSAGE
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
@@ -33,6 +34,7 @@ from shoal.common.engine_http.connection_pool import (
 from shoal.common.engine_http.error_responses import error_from_status
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Router
+from shoal.common.swarm_ports import describe_ports
 from shoal.model.assignment import Assignments
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.routes import RouteConflicts
@@ -265,7 +267,7 @@ class ClusterGateway:
     async def info(self) -> ClusterInfo:
         section = self._membership.swarm_section()
         if not section["ControlAvailable"]:
-            return ClusterInfo(section, self._subnet_warnings())
+            return ClusterInfo(section, [*self._subnet_warnings(), *self._other_ports()])
         try:
             status, answer = await self._request("GET", "/internal/info", b"", _INFO_SECONDS)
         except Unavailable as error:
@@ -274,7 +276,17 @@ class ClusterGateway:
             return ClusterInfo({**section, "Error": sentence})
         if status != _OK:
             return ClusterInfo({**section, "Error": str(answer.get("message", ""))})
-        return ClusterInfo({**section, **answer["Swarm"]}, answer["Warnings"])
+        return ClusterInfo(
+            {**section, **answer["Swarm"]}, [*answer["Warnings"], *self._other_ports()]
+        )
+
+    def _other_ports(self) -> list[str]:
+        config = self._membership.config
+        if not is_beside_swarm(config):
+            return []
+        mesh = self._membership.last_assignments().mesh
+        vxlan_port = mesh.port if mesh.subnet else config.vxlan_port
+        return [describe_ports(msgspec.structs.replace(config, vxlan_port=vxlan_port))]
 
     def _subnet_warnings(self) -> list[str]:
         """Return warnings about cluster subnets that overlap with routes of this host."""

@@ -292,7 +292,6 @@ class HostCluster:
                     "at least 1 RemoteAddr is required to join", field="RemoteAddrs"
                 )
             check_availability(request.availability or "active")
-            check_free(self._config, (AGENT_PORT,))
             wanted = advertise.RequestedAddresses(
                 listen=request.listen_addr,
                 advertise=request.advertise_addr,
@@ -308,7 +307,11 @@ class HostCluster:
             try:
                 async with asyncio.timeout(JOIN_SECONDS):
                     joined = await join(
-                        request.remote_addrs[0], request.join_token, newcomer, new_key_pem()
+                        request.remote_addrs[0],
+                        request.join_token,
+                        newcomer,
+                        new_key_pem(),
+                        self._take_ports,
                     )
             except TimeoutError as error:
                 advertise.forget_addresses(self._config)
@@ -326,6 +329,9 @@ class HostCluster:
         if joined.identity.role is Role.MANAGER:
             await self._manager.wait_until_joined(JOIN_SECONDS)
         await _first_assignments(event)
+
+    def _take_ports(self, agent_port: int) -> None:
+        check_free(advertise.follow_agent_port(self._config, agent_port), (AGENT_PORT,))
 
     async def leave(self, *, force: bool) -> None:
         """Remove this host's tasks, manager and identity."""

@@ -133,7 +133,9 @@ class JoiningListener:
         current: CurrentIdentity,
         clock: Clock,
         limits: Limits | None = None,
+        agent_port: int = 0,
     ) -> None:
+        self._agent_port = agent_port
         self._backend = backend
         self._clock = clock
         self._limits = limits if limits is not None else Limits()
@@ -265,7 +267,7 @@ class JoiningListener:
 
     async def _roots(self, _request: web.Request) -> web.StreamResponse:
         roots = await self._backend.roots_pem()
-        return _json(Roots(roots=roots.decode()))
+        return _json(Roots(roots=roots.decode(), agent_port=self._agent_port))
 
     async def _certificate(self, request: web.Request) -> web.StreamResponse:
         body = _decoded(await request.read(), CertificateRequest)

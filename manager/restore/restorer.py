@@ -8,6 +8,7 @@ from functools import partial
 
 import structlog
 from msgspec import Struct
+from msgspec.structs import replace
 
 from manager.backup.snapshot import Record, Snapshot, write_records
 from manager.backup.verification import checked_snapshot
@@ -26,6 +27,7 @@ from manager.store.keys import describe_key
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.view import View
+from shoal.common.advertise import follow_agent_port
 from shoal.common.background_loops import stoppable_group
 from shoal.common.certificates import Role, new_csr_pem, new_key_pem
 from shoal.common.clock import Clock
@@ -34,6 +36,7 @@ from shoal.common.force_new_cluster_request import clear_force_new_cluster_reque
 from shoal.common.identity import Identity, IdentityStore, identity_of
 from shoal.common.known_managers import save_managers
 from shoal.common.restore_request import unfinished_restore_path
+from shoal.common.swarm_ports import BESIDE_SWARM, USUAL
 from shoal.model.backup import HostState, RestoreReport
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import FailedPrecondition, Internal
@@ -105,6 +108,14 @@ class Restorer(Struct, frozen=True):
     ) -> Restored:
         """Restore a snapshot. A host that is a manager (`present`) keeps its node id."""
         snapshot = await checked_snapshot(self.config, chunks)
+        config = self.config
+        if present is None and _was_beside_swarm(snapshot):
+            config = follow_agent_port(config, BESIDE_SWARM.agent_port)
+        return await replace(self, config=config)._restore(snapshot, own, present, force=force)
+
+    async def _restore(
+        self, snapshot: Snapshot, own: HostState, present: Identity | None, *, force: bool
+    ) -> Restored:
         backup = snapshot.memory
         authorities = Authorities(backup, Sealer(snapshot.header.data_key))
         choice = NodeChoice(backup, self.config, partial(self._identity, authorities), own)
@@ -198,6 +209,14 @@ class Restorer(Struct, frozen=True):
                 await memory.wait_for(outcome.revision)
             group.stop()
         return memory
+
+
+def _was_beside_swarm(snapshot: Snapshot) -> bool:
+    """Its agents still listen on the other port, though the Swarm may be long gone."""
+    managers = [node.manager for node in snapshot.memory.nodes() if node.manager is not None]
+    return snapshot.cluster.data_path_port != USUAL.vxlan_port and any(
+        one.addr.endswith(f":{BESIDE_SWARM.port}") for one in managers
+    )
 
 
 def _check_same_cluster(present: Identity, authorities: Authorities) -> None:

@@ -21,7 +21,8 @@ import structlog
 
 from shoal.common.config import HostConfig
 from shoal.common.join_wire import DEFAULT_MANAGER_PORT, split_address
-from shoal.model.errors import InvalidArgument
+from shoal.common.swarm_ports import BESIDE_SWARM, USUAL, beside_swarm, is_swarm_here
+from shoal.model.errors import InvalidArgument, Unavailable
 
 _log = structlog.get_logger(__name__)
 
@@ -41,7 +42,7 @@ class Advertised(msgspec.Struct, frozen=True, kw_only=True):
     """The addresses chosen at init or join, as stored in `advertise.json`.
 
     An empty text or 0 means: use the host's configuration. `interface` is the network interface
-    that has `address`.
+    that has `address`. `beside_swarm`: the ports of `swarm_ports` replace the default ones.
     """
 
     address: str = ""
@@ -49,6 +50,7 @@ class Advertised(msgspec.Struct, frozen=True, kw_only=True):
     data_path_address: str = ""
     port: int = 0
     listen_address: str = ""
+    beside_swarm: bool = False
 
 
 class RequestedAddresses(msgspec.Struct, frozen=True, kw_only=True):
@@ -65,12 +67,38 @@ class RequestedAddresses(msgspec.Struct, frozen=True, kw_only=True):
 
 def with_advertised_addresses(config: HostConfig) -> HostConfig:
     """Return the host's configuration with the addresses chosen at init or join."""
+    chosen = load_choice(config)
+    return config if chosen is None else _merge(config, chosen)
+
+
+def is_beside_swarm(config: HostConfig) -> bool:
+    """Whether init or join has chosen other ports because of a Docker Swarm."""
+    chosen = load_choice(config)
+    return chosen is not None and chosen.beside_swarm
+
+
+def follow_agent_port(config: HostConfig, port: int) -> HostConfig:
+    """Take the ports of a cluster whose agents have this one (0: unknown), or refuse it."""
+    if config.agent_port == USUAL.agent_port:
+        if port == BESIDE_SWARM.agent_port:
+            chosen = load_choice(config) or Advertised()
+            _save(config, msgspec.structs.replace(chosen, beside_swarm=True))
+        elif is_beside_swarm(config):
+            raise Unavailable(
+                f"a Docker Swarm has port {USUAL.agent_port}/tcp here, and the cluster was not"
+                " founded beside one: run `docker swarm init` for Shoal on a host of the Swarm,"
+                " or join when this host has left the Swarm"
+            )
+    return with_advertised_addresses(config)
+
+
+def load_choice(config: HostConfig) -> Advertised | None:
     path = _file_path(config)
     try:
         file = path.stat()
-        return _merge(config, _read_cached(path, file.st_ino, file.st_mtime_ns))
+        return _read_cached(path, file.st_ino, file.st_mtime_ns)
     except FileNotFoundError:
-        return config
+        return None
 
 
 @lru_cache(maxsize=1)
@@ -80,6 +108,7 @@ def _read_cached(path: Path, _inode: int, _written: int) -> Advertised:
 
 
 def _merge(config: HostConfig, chosen: Advertised) -> HostConfig:
+    config = beside_swarm(config) if chosen.beside_swarm else config
     port = chosen.port or config.port
     return msgspec.structs.replace(
         config,
@@ -176,6 +205,8 @@ def _is_own_address(address: str) -> bool:
 
 
 def _check_request(config: HostConfig, wanted: RequestedAddresses) -> Advertised:
+    has_swarm = is_swarm_here()
+    config = beside_swarm(config) if has_swarm else config
     listen, port = _parse_listen_address(config, wanted.listen)
     advertise = wanted.advertise or listen
     if not advertise and config.address_guessed:
@@ -197,6 +228,7 @@ def _check_request(config: HostConfig, wanted: RequestedAddresses) -> Advertised
         data_path_address=_parse_own_address(wanted.data_path, "DataPathAddr", 0),
         port=port,
         listen_address=listen,
+        beside_swarm=has_swarm,
     )
 
 

@@ -9,6 +9,7 @@ retries.
 
 import asyncio
 import ssl
+from collections.abc import Callable
 from typing import TypeVar
 
 import aiohttp
@@ -64,11 +65,18 @@ class Joined(Struct, frozen=True, kw_only=True):
     managers: tuple[str, ...]
 
 
-async def join(manager: str, token: str, host_info: JoiningHost, key_pem: bytes) -> Joined:
+async def join(
+    manager: str,
+    token: str,
+    host_info: JoiningHost,
+    key_pem: bytes,
+    check_port: Callable[[int], None] | None = None,
+) -> Joined:
     """Join the cluster of the manager at `manager` (`host[:port]`, its gRPC address).
 
     Use the same key for every attempt (`certificates.new_key_pem`). If a response was lost, the
     manager recognizes the repeated request by its key and creates no second node.
+    `check_port` gets the port of the cluster's agents, and may raise before a node is created.
 
     Raises:
         InvalidArgument: the token is malformed.
@@ -77,12 +85,14 @@ async def join(manager: str, token: str, host_info: JoiningHost, key_pem: bytes)
         ClusterError: any other refusal, in the manager's words.
     """
     parsed = parse_token(token)
-    root = await fetch_root(manager, parsed)
+    root, agent_port = await _fetch_root(manager, parsed)
+    if check_port is not None:
+        check_port(agent_port)
     return await request_certificate(manager, root, parsed, host_info, key_pem)
 
 
-async def fetch_root(manager: str, token: JoinToken) -> x509.Certificate:
-    """Return the root certificate that has the token's digest; Unauthenticated if none has."""
+async def _fetch_root(manager: str, token: JoinToken) -> tuple[x509.Certificate, int]:
+    """Return the root certificate that has the token's digest, and the agents' port."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -93,7 +103,7 @@ async def fetch_root(manager: str, token: JoinToken) -> x509.Certificate:
         raise Internal(str(error)) from error
     for root in roots:
         if root_digest(root) == token.digest:
-            return root
+            return root, answer.agent_port
     raise Unauthenticated(
         f"remote CA does not match fingerprint. Expected: {token.digest}, "
         f"got {root_digest(roots[0])}"

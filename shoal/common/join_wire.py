@@ -22,9 +22,13 @@ MAX_ANSWER_BYTES = 256 * 1024
 
 
 class Roots(Struct, frozen=True, kw_only=True):
-    """Response of `ROOTS_PATH`: the root certificates in PEM."""
+    """Response of `ROOTS_PATH`: the root certificates in PEM.
+
+    `agent_port` is where managers look for agents; earlier versions do not say it.
+    """
 
     roots: str
+    agent_port: int = 0
 
 
 class CertificateRequest(Struct, frozen=True, kw_only=True):

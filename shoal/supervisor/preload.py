@@ -29,6 +29,7 @@ SHARED_MODULES = (
     "shoal.common.engine_http.server",
     "shoal.common.http_client",
     "shoal.common.ports",
+    "shoal.common.swarm_ports",
     "shoal.common.proxies",
     "shoal.common.random_values",
     "shoal.common.supervisor_client",

@@ -12,6 +12,7 @@ import msgspec
 
 from shoal.cli.doctor.checks import CHECKS, Check
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, problem
+from shoal.cli.doctor.ports import with_chosen_ports
 from shoal.common.config import DEFAULT_FILE, load_config
 
 _MARKS = {Level.OK: " ok ", Level.WARNING: "warn", Level.PROBLEM: "FAIL"}
@@ -31,7 +32,7 @@ def run(arguments: argparse.Namespace) -> int:
     flags = vars(arguments)
     json_output, quiet = flags.pop("json"), flags.pop("quiet")
     flags["address"] = flags["address"] or "127.0.0.1"  # works without a route too
-    host = CheckedHost(config=load_config(flags.pop("config"), flags))
+    host = CheckedHost(config=with_chosen_ports(load_config(flags.pop("config"), flags)))
     found = [(check.subject, each) for check in CHECKS for each in run_check(check, host)]
     has_problem = any(each.level is Level.PROBLEM for _, each in found)
     sys.stdout.write(as_json(found) if json_output else as_text(found, quiet=quiet))

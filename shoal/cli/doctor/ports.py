@@ -2,11 +2,13 @@
 
 import socket
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
+from shoal.common.advertise import load_choice
 from shoal.common.config import HostConfig
 from shoal.common.ports import (
     AGENT_PORT,
@@ -18,10 +20,25 @@ from shoal.common.ports import (
     port_owner,
 )
 from shoal.common.supervisor_messages import Pids
+from shoal.common.swarm_ports import beside_swarm, describe_ports, is_swarm_here
+
+
+def with_chosen_ports(config: HostConfig) -> HostConfig:
+    """Return the configuration with the ports that init or join has taken, or would take."""
+    return beside_swarm(config) if _avoids_swarm(config) else config
+
+
+def _avoids_swarm(config: HostConfig) -> bool:
+    with suppress(OSError, msgspec.MsgspecError):  # other checks judge the state directory
+        if chosen := load_choice(config):
+            return chosen.beside_swarm
+    return is_swarm_here()
 
 
 def ports(host: CheckedHost) -> Iterable[Finding]:
     """Try to open each port."""
+    if _avoids_swarm(host.config):
+        yield ok(describe_ports(host.config))
     ours = own_pids(host.config)
     for port in (*MANAGER_PORTS, AGENT_PORT, VXLAN_PORT):
         number = getattr(host.config, port.setting)

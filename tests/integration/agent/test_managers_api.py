@@ -102,7 +102,7 @@ async def test_each_cluster_meets_its_own_certificate(server: EngineServer) -> N
     config = HostConfig(address="127.0.0.1", agent_port=port)
     membership = Membership(config)
     async with asyncio.TaskGroup() as group:
-        running = group.create_task(ManagersApi(membership, server, config).run())
+        running = group.create_task(ManagersApi(membership, server).run())
         await membership.move(first, manager)
         assert await eventually(port, first, manager) == 200
         await membership.move(None)

@@ -33,7 +33,7 @@ def answers(monkeypatch: pytest.MonkeyPatch, route: str, node: str, **peer: Any)
         request=SimpleNamespace(transport=None, method=method), path=path
     )
     try:
-        ManagersApi(membership, unused, unused).guard(call)
+        ManagersApi(membership, unused).guard(call)
     except PermissionDenied:
         return False
     return True
