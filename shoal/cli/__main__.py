@@ -52,6 +52,8 @@ VERBS = (
         "make this host the manager of a backup's cluster",
     ),
     Verb("volume", "shoal.cli.backup.volume", "back up, restore or move a volume"),
+    Verb("import", "shoal.cli.migrate.import_command", "move in from a Docker Swarm, or back"),
+    Verb("export", "shoal.cli.migrate.export_command", "write stack files for a Docker Swarm"),
     Verb("sandbox", "shoal.cli.sandbox.command", "several hosts on this machine, to try it on"),
     Verb("completion", "shoal.cli.install.completion", "print a shell's completion script"),
     Verb("dial-stdio", "shoal.cli.client.dial_stdio", "this host's end of an ssh:// address"),

@@ -31,6 +31,8 @@ class SshEndpoint(Struct, frozen=True, kw_only=True):
     user: str
     port: int | None
     path: str
+    is_docker: bool = False
+    """It means the host's Docker Engine, not its Shoal."""
 
 
 class TlsEndpoint(Struct, frozen=True, kw_only=True):

@@ -41,8 +41,7 @@ async def ssh_dialer(endpoint: SshEndpoint, directory: Path) -> AsyncIterator[Di
     ssh = ["ssh", "-S", str(directory / "ssh"), *(f"-o{option}" for option in _OPTIONS)]
     ssh += ["-l", endpoint.user] if endpoint.user else []
     ssh += ["-p", str(endpoint.port)] if endpoint.port else []
-    remote = shlex.join(["shoal", "dial-stdio", *([endpoint.path] if endpoint.path else [])])
-    command = [*ssh, "--", endpoint.host, remote]
+    command = [*ssh, "--", endpoint.host, shlex.join(_remote_command(endpoint))]
     try:
         await _log_in(endpoint, command)
         yield partial(_dial, command)
@@ -50,6 +49,13 @@ async def ssh_dialer(endpoint: SshEndpoint, directory: Path) -> AsyncIterator[Di
         log_out = [*ssh, "-O", "exit", "--", endpoint.host]
         async with child_process(*log_out, stdin=DEVNULL, stderr=DEVNULL) as process:
             await process.wait()
+
+
+def _remote_command(endpoint: SshEndpoint) -> list[str]:
+    if endpoint.is_docker:  # the account's DOCKER_HOST may lead to Shoal by now
+        path = endpoint.path or "/var/run/docker.sock"
+        return ["docker", "-H", f"unix://{path}", "system", "dial-stdio"]
+    return ["shoal", "dial-stdio", *([endpoint.path] if endpoint.path else [])]
 
 
 async def _log_in(endpoint: SshEndpoint, command: Sequence[str]) -> None:
@@ -66,7 +72,8 @@ async def _log_in(endpoint: SshEndpoint, command: Sequence[str]) -> None:
                 await process.wait()
         errors.seek(0)
         reason = errors.read().decode(errors="replace").strip().removeprefix("shoal: ")
-    if process.returncode == _NO_SUCH_COMMAND or "invalid choice: 'dial-stdio'" in reason:
+    is_missing = process.returncode == _NO_SUCH_COMMAND and not endpoint.is_docker
+    if is_missing or "invalid choice: 'dial-stdio'" in reason:
         raise FailedPrecondition(
             f"{endpoint.host} has no shoal on its PATH, or an older one: run ./scripts/install"
             " of a current Shoal there"

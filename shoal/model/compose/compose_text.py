@@ -56,11 +56,20 @@ class _Dumper(yaml.SafeDumper):  # type: ignore[misc]  # PyYAML has no types
 
 def compose_text(specs: Iterable[ServiceSpec]) -> str:
     """Return the file for services of one app, or of none; their networks go by name."""
+    return document_text(compose_document(specs))
+
+
+def compose_document(specs: Iterable[ServiceSpec]) -> dict[str, dict[str, Any]]:
+    """Return all sections of that file, for a caller that changes them."""
     sections: dict[str, dict[str, Any]] = {
         key: {} for key in ("services", "networks", "volumes", "secrets", "configs")
     }
     for spec in sorted(specs, key=lambda spec: spec.name):
-        sections["services"][short_name(spec)] = _given(_Service(spec, sections).elements())
+        sections["services"][short_name(spec)] = given(_Service(spec, sections).elements())
+    return sections
+
+
+def document_text(sections: Mapping[str, object]) -> str:
     document = _escaped({key: section for key, section in sections.items() if section})
     text: str = yaml.dump(
         document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30
@@ -68,11 +77,11 @@ def compose_text(specs: Iterable[ServiceSpec]) -> str:
     return text
 
 
-def _given(elements: Mapping[str, Any]) -> dict[str, Any]:
+def given(elements: Mapping[str, Any]) -> dict[str, Any]:
     """Leave out what is empty or false; the number 0 stays."""
     found = {}
     for key, value in elements.items():
-        kept = _given(value) if isinstance(value, dict) and key not in _USERS_MAPS else value
+        kept = given(value) if isinstance(value, dict) and key not in _USERS_MAPS else value
         if kept or type(kept) is int:
             found[key] = kept
     return found
@@ -113,7 +122,7 @@ class _Service:
     def _declare(self, section: str, name: str, **settings: object) -> str:
         """Return the key of an object. The app's own go by their short names."""
         declared, key = self._sections[section], name.removeprefix(self._prefix) or name
-        entry = _given(settings)
+        entry = given(settings)
         if section in ("secrets", "configs") or not (entry or name.startswith(self._prefix)):
             entry["external"] = True
         while True:
@@ -130,7 +139,7 @@ class _Service:
         found = {}
         for one in attachments:
             aliases = [alias for alias in one.aliases if alias != own]
-            settings = _given({"aliases": aliases, "driver_opts": one.driver_opts})
+            settings = given({"aliases": aliases, "driver_opts": one.driver_opts})
             if (
                 len(attachments) == 1
                 and not settings
@@ -149,7 +158,7 @@ class _Service:
             "gid": file.gid != "0" and file.gid,
             "mode": file.mode != _READABLE and f"0{file.mode:o}",
         }
-        return _given({"source": key, **settings}) if any(settings.values()) else key
+        return given({"source": key, **settings}) if any(settings.values()) else key
 
     def _mount(self, mount: Mount) -> object:
         kind, source = mount.type or "bind", mount.source
@@ -177,11 +186,11 @@ class _Service:
                 "mode": tmpfs.mode > 0 and f"0{tmpfs.mode:o}",
             },
         }
-        is_plain = len(source) > 1 and ":" not in source + mount.target and not _given(options)
+        is_plain = len(source) > 1 and ":" not in source + mount.target and not given(options)
         if is_plain and kind in ("volume", "bind"):
             return f"{source}:{mount.target}{':ro' if mount.read_only else ''}"
         place = {"type": kind, "source": source, "target": mount.target}
-        return _given({**place, "read_only": mount.read_only, **options})
+        return given({**place, "read_only": mount.read_only, **options})
 
 
 def _port(port: PortConfig) -> object:
@@ -189,7 +198,7 @@ def _port(port: PortConfig) -> object:
     if not port.name and not is_host_port(port) and port.target_port:
         text = f"{port.published_port}:{port.target_port}/{protocol}"
         return text.removeprefix("0:").removesuffix("/tcp")
-    return _given(
+    return given(
         {
             "name": port.name,
             "target": port.target_port,

@@ -1,0 +1,75 @@
+"""`shoal export`: writes the cluster as stack files for Docker Swarm."""
+
+import argparse
+import shlex
+from pathlib import Path
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.migrate.inventory import read_inventory
+from shoal.cli.migrate.stack_files import Export, export
+from shoal.common.error_text import printable
+from shoal.model.errors import FailedPrecondition
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add_connection_arguments(parser)
+    add = parser.add_argument
+    add(
+        "directory",
+        nargs="?",
+        type=Path,
+        default=Path("shoal-export"),
+        metavar="DIRECTORY",
+        help="where the files go (%(default)s)",
+    )
+    add("--stack", action="append", default=[], metavar="NAME", help="only this stack or app")
+    add("--force", action="store_true", help="replace files that are there")
+
+
+def run(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, _export)
+
+
+async def _export(client: Client, arguments: argparse.Namespace) -> int:
+    result, directory = (
+        export(await read_inventory(client), arguments.stack),
+        arguments.directory,
+    )
+    if not result.stacks:
+        print("The cluster has no services to export.")
+        return 0
+    try:
+        _write(result, directory, force=arguments.force)
+    except OSError as error:
+        raise FailedPrecondition(
+            f"cannot write {error.filename or directory}: {error.strerror}"
+        ) from error
+    for note in result.notes:
+        print(f"note: {printable(note)}")
+    if result.secrets:
+        print("No API tells a secret. Write these files:")
+        print(*(f"  {directory / path}" for path in sorted(result.secrets)), sep="\n")
+    print("Push or load the images that no registry has. On the Swarm, in this order:")
+    for stack, file in result.stacks.items():
+        print(
+            " ",
+            printable(
+                shlex.join(["docker", "stack", "deploy", "-c", str(directory / file), stack])
+            ),
+        )
+    return 0
+
+
+def _write(result: Export, directory: Path, *, force: bool) -> None:
+    """For the user alone: environments and configs hold passwords."""
+    for name in result.files:
+        if not force and (directory / name).exists():
+            raise FailedPrecondition(f"{directory / name} exists: add --force to replace it")
+    for folder in sorted(
+        {(directory / one).parent for one in (*result.files, *result.secrets)}
+    ):
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for name, content in result.files.items():
+        (directory / name).touch(mode=0o600)
+        (directory / name).write_bytes(content)

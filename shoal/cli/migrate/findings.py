@@ -1,0 +1,173 @@
+"""What keeps a group from moving, and what its owner should know before it does. Pure."""
+
+from collections.abc import Iterator, Set
+
+from shoal.cli.client import DEFAULT_SOCKET
+from shoal.cli.migrate.groups import Group, Member, Needs, is_stopped
+from shoal.cli.migrate.inventory import Node, container_of
+from shoal.cli.migrate.progress import VolumeCopy
+from shoal.cli.migrate.survey import Survey
+from shoal.cli.migrate.translation import (
+    DOCKER_SOCKETS,
+    last_hosts,
+    named_volumes,
+    new_labels,
+    new_network,
+    unmet_constraint,
+)
+from shoal.model.defaults import ingress_ports, is_host_port, protocol_of
+from shoal.model.errors import ClusterError
+from shoal.model.local_volumes import volume_warnings
+from shoal.model.validate.network import check_network
+from shoal.model.validate.service import check_service
+
+
+def title_of(survey: Survey, copy: VolumeCopy) -> str:
+    node = survey.swarm.nodes.get(copy.node)
+    return f"volume {copy.name} on {node.name if node else copy.node}"
+
+
+def obstacles(survey: Survey, group: Group) -> Iterator[str]:
+    for member in group.begun:
+        if not is_stopped(member.old):
+            yield (
+                f"{member.name} was started again in the Swarm: stop it there, or finish that"
+                " with --back --discard"
+            )
+    for member in group.pending:
+        yield from (f"{member.name}: {one}" for one in _of_service(survey, member))
+        yield from (f"{member.name}: {one}" for one in _of_placement(survey, member))
+    yield from object_obstacles(survey, group.needs)
+    targets: dict[tuple[str, str], VolumeCopy] = {}
+    for copy in group.uncopied:
+        title = title_of(survey, copy)
+        yield from access_obstacles(survey, group, copy)
+        if copy.new_node not in survey.shoal.nodes:
+            yield f"{title} has no host in Shoal: join that host, or add --node OLD=NEW"
+        elif (other := targets.setdefault((copy.new_name, copy.new_node), copy)) != copy:
+            yield f"{title} and {title_of(survey, other)} would go to one host: change --node"
+
+
+def access_obstacles(survey: Survey, group: Group, copy: VolumeCopy) -> Iterator[str]:
+    """Say why the Swarm's volume cannot be read or written when the group has stopped."""
+    title, engine = title_of(survey, copy), survey.engines.get(copy.node)
+    if copy.node not in survey.swarm.nodes:
+        yield f"{title}: that host has left the Swarm"
+    elif engine is None:
+        address = survey.swarm.nodes[copy.node].status.addr
+        yield f"{title} needs that host's Docker: add --from ssh://root@{address}"
+    for one in engine.containers if engine else ():
+        if one.is_live and one.uses(copy.name) and one.service not in group.names:
+            yield f"container {one.name} uses {title}: stop it"
+
+
+def object_obstacles(survey: Survey, needs: Needs) -> Iterator[str]:
+    for name in needs.networks:
+        try:
+            if name not in survey.shoal.networks:
+                check_network(new_network(survey.swarm.networks[name]))
+        except ClusterError as error:
+            yield f"network {name}: {error}. Create one of that name in Shoal"
+    for name in needs.configs:
+        there = survey.shoal.configs.get(name)
+        if there and there.spec.data != survey.swarm.configs[name].spec.data:
+            yield f"Shoal has a config {name} with other content: remove it"
+
+
+def _of_service(survey: Survey, member: Member) -> Iterator[str]:
+    try:
+        check_service(member.spec)
+    except ClusterError as error:
+        yield str(error)
+    if member.name in survey.shoal.services and not member.is_copied:
+        yield "Shoal has a service of that name: remove one of the two"
+    for other in survey.shoal.services.values():
+        for port in member.progress.ports if other.name != member.name else ():
+            theirs = other.endpoint.ports
+            theirs = ingress_ports(theirs) if is_host_port(port) else theirs
+            number, protocol = port.published_port, protocol_of(port)
+            if number and (number, protocol) in {
+                (p.published_port, protocol_of(p)) for p in theirs
+            }:
+                yield f"Shoal's service {other.name} has port {number}/{protocol}: free it"
+
+
+def _of_placement(survey: Survey, member: Member) -> Iterator[str]:
+    """A task that its volume's host does not suit would start elsewhere, without its data."""
+    refusals = {key: _refusal(survey, member, node) for key, node in survey.shoal.nodes.items()}
+    hosts = sorted({one.new_node for one in member.progress.volumes} & refusals.keys())
+    if member.progress.running:
+        yield from (f"its volumes go to {refusals[one]}" for one in hosts if refusals[one])
+        if not hosts and all(refusals.values()):
+            yield f"no host of Shoal suits it, for example {min(refusals.values())}"
+    if member.phase is None and any(
+        ".Task.Slot" in m.source for m in named_volumes(member.spec)
+    ):
+        running = [t.slot for t in survey.swarm.tasks.get(member.old.id, ()) if t.runs]
+        if (last := max(running, default=0)) > member.progress.replicas:
+            yield f"Shoal would have no slot {last} for that slot's volume: scale it to {last}"
+
+
+def _refusal(survey: Survey, member: Member, node: Node) -> str:
+    if not node.is_ready or node.spec.availability != "active":
+        return f"{node.name}, which takes no tasks"
+    unmet = unmet_constraint(member.spec, node, new_labels(survey, node))
+    return unmet and f"{node.name}, which does not meet {unmet} in Shoal"
+
+
+def notes(survey: Survey, group: Group) -> Iterator[str]:
+    for member in group.pending:
+        yield from (f"{member.name}: {one}" for one in _notes_of_service(survey, member))
+    networks = group.needs.networks
+    for engine in survey.engines.values():
+        for one in engine.containers:
+            shared = one.network_settings.networks.keys() & networks
+            if shared and one.is_live and not one.service:
+                yield f"container {one.name} stays, and loses its peers on {min(shared)}"
+
+
+def _notes_of_service(survey: Survey, member: Member) -> Iterator[str]:
+    yield from volume_warnings(member.spec)
+    for path in _unnamed_volumes(survey, member):
+        yield f"LOSES {path}, a volume without a name, as at any update"
+    names = [one.name for one in member.progress.volumes]
+    if len(set(names)) < len(names) and not member.phase and not last_hosts(survey, member.old):
+        yield "has no task, and several hosts may have its volume: remove the stale ones"
+    for mount in container_of(member.old.spec).mounts:
+        if mount.source in DOCKER_SOCKETS:
+            yield f"gets {DEFAULT_SOCKET} in the place of Docker's socket"
+        elif mount.type == "bind":
+            yield f"{mount.source} is not copied: its hosts in Shoal need that path"
+    for mount in named_volumes(member.spec):
+        driver = mount.volume_options and mount.volume_options.driver_config
+        if driver and (driver.options or driver.name not in ("", "local")):
+            source = driver.options.get("device", driver.name)
+            yield f"volume {mount.source} is not copied: Shoal mounts {source} too"
+
+
+def _unnamed_volumes(survey: Survey, member: Member) -> Iterator[str]:
+    kept = {one.target.rstrip("/") for one in named_volumes(member.spec)}
+    for engine in survey.engines.values():
+        for container in engine.containers:
+            for point in container.mounts if container.service == member.name else ():
+                if container.is_live and point.name and point.destination not in kept:
+                    yield point.destination
+
+
+def spare_objects(survey: Survey, needs: Needs, unfilled: Set[str]) -> tuple[Needs, list[str]]:
+    """Return what else Shoal lacks and can have, and why it cannot have the rest."""
+    swarm, shoal = survey.swarm, survey.shoal
+    networks = {
+        name: list(object_obstacles(survey, Needs(networks=[name])))
+        for name in sorted(swarm.networks.keys() - shoal.networks - {*needs.networks})
+    }
+    secrets = swarm.secrets.keys() - shoal.secrets - {*needs.secrets}
+    spare = Needs(
+        networks=[name for name, refusals in networks.items() if not refusals],
+        configs=sorted(swarm.configs.keys() - shoal.configs - {*needs.configs}),
+        secrets=sorted(secrets - unfilled),
+    )
+    return spare, [
+        *(one for refusals in networks.values() for one in refusals),
+        *(f"secret {name}: not filled in" for name in sorted(secrets & unfilled)),
+    ]

@@ -1,0 +1,208 @@
+"""`shoal import swarm`: shows the plan, and carries it out once the user agrees."""
+
+import argparse
+import asyncio
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.migrate import plan_text
+from shoal.cli.migrate.connections import connect_clusters
+from shoal.cli.migrate.findings import spare_objects
+from shoal.cli.migrate.groups import Group, Needs, groups_of
+from shoal.cli.migrate.move import Mover, WentBack
+from shoal.cli.migrate.plan_text import section
+from shoal.cli.migrate.secrets_file import ask_secrets
+from shoal.cli.migrate.services import wait_until_running
+from shoal.cli.migrate.survey import Clusters, Survey
+from shoal.cli.migrate.way_back import go_back, plan_return
+from shoal.common.error_text import printable
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.units import parse_duration
+
+_DOCKER = "unix:///var/run/docker.sock"
+_SWITCHES = {
+    ("-y", "--yes"): "carry the plan out without asking",
+    ("--dry-run",): "only show the plan",
+    ("--force",): "replace the files of volumes that Shoal has already",
+    ("--stay",): "do not go back to the Swarm if services fail to run",
+    ("--back",): "return services to the Swarm, with the files that they have now",
+    ("--discard",): "with --back: with the files that they had in the Swarm",
+}
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add_connection_arguments(parser)
+    text = "move the services of a Docker Swarm here, with networks, configs and volumes"
+    sources = parser.add_subparsers(metavar="SOURCE", required=True)
+    swarm = sources.add_parser("swarm", help=text, description=text)
+    add_connection_arguments(swarm)
+    add = swarm.add_argument
+    add("names", nargs="*", metavar="NAME", help="stacks or services (default: all)")
+    add(
+        "--from",
+        dest="urls",
+        action="append",
+        metavar="ADDRESS",
+        help=f"Docker on a manager ({_DOCKER}); again for each other host with volumes",
+    )
+    add(
+        "--node",
+        action="append",
+        type=_host_pair,
+        default=[],
+        metavar="OLD=NEW",
+        help="Shoal's host for one of the Swarm (default: that of its name or address)",
+    )
+    add(
+        "--secrets",
+        type=Path,
+        default=Path("swarm-secrets.env"),
+        metavar="FILE",
+        help="the file of secrets to fill in (%(default)s)",
+    )
+    add(
+        "--timeout",
+        type=_seconds,
+        default="5m",
+        metavar="TIME",
+        help="how long services may take to run (%(default)s)",
+    )
+    for flags, meaning in _SWITCHES.items():
+        add(*flags, action="store_true", help=meaning)
+
+
+def _host_pair(text: str) -> tuple[str, str]:
+    old, _, new = text.partition("=")
+    if not old or not new:
+        raise argparse.ArgumentTypeError(f"{text!r} is not OLD=NEW, the names of two hosts")
+    return old, new
+
+
+def _seconds(text: str) -> float:
+    with suppress(ValueError):
+        if (nanoseconds := parse_duration(f"{text}s" if text.isdecimal() else text)) > 0:
+            return nanoseconds / 1e9
+    raise argparse.ArgumentTypeError(f"{text!r} is no length of time, such as 90s or 10m")
+
+
+def run(arguments: argparse.Namespace) -> int:
+    if arguments.discard and not arguments.back:
+        raise InvalidArgument("--discard is for --back")
+    if arguments.back and (arguments.force or arguments.stay):
+        raise InvalidArgument("--force and --stay are not for --back")
+    return run_with_client(arguments, _run)
+
+
+async def _run(shoal: Client, arguments: argparse.Namespace) -> int:
+    async with connect_clusters(
+        shoal, arguments.urls or [_DOCKER], dict(arguments.node)
+    ) as clusters:
+        survey = await clusters.survey()
+        direction = _move_back if arguments.back else _move_in
+        await direction(clusters, survey, groups_of(survey, arguments.names), arguments)
+    return 0
+
+
+async def _move_in(
+    clusters: Clusters, survey: Survey, groups: Sequence[Group], arguments: argparse.Namespace
+) -> None:
+    needs = Group([one for group in groups for one in group.members]).needs
+    unknown = {
+        name
+        for name in (needs.secrets if arguments.names else survey.swarm.secrets)
+        if name not in survey.shoal.secrets and not survey.swarm.secrets[name].spec.driver
+    }
+    secrets = ask_secrets(arguments.secrets, unknown)
+    unfilled = unknown - secrets.keys()
+    spare, left = (Needs(), []) if arguments.names else spare_objects(survey, needs, unfilled)
+    mover = Mover(
+        clusters=clusters,
+        secrets=secrets,
+        seconds=arguments.timeout,
+        force=arguments.force,
+        stay=arguments.stay,
+    )
+    plans = [await mover.plan(survey, group) for group in groups]
+    text = section("Hosts", plan_text.host_rows(survey))
+    for number, plan in enumerate(plans, 1):
+        for name in sorted(unfilled.intersection(plan.group.needs.secrets)):
+            plan.obstacles.append(f"secret {name} cannot be read: fill in {arguments.secrets}")
+        state = "stops and moves together" if plan.group.pending else "has moved"
+        text += section(f"Group {number} {state}", plan_text.move_rows(survey, plan))
+    text += section("Also copied", plan_text.object_rows(survey, spare))
+    text += section(
+        "Left in the Swarm", [*plan_text.job_rows(survey), *(("unused", one) for one in left)]
+    )
+    print(text, end="", flush=True)
+    plans = [plan for plan in plans if plan.group.pending or plan.obstacles]
+    if not plans and spare == Needs():
+        print("Nothing is left to move.")
+    elif await _agreed(arguments, [one for plan in plans for one in plan.obstacles]):
+        await mover.create_objects(needs)
+        await mover.create_objects(spare)
+        with _advising("Repeat the command to go on, or add --back to return to the Swarm."):
+            for plan in plans:
+                await mover.move(plan)
+        print("The Swarm keeps its stopped services and their volumes. To return, add --back.")
+
+
+async def _move_back(
+    clusters: Clusters, survey: Survey, groups: Sequence[Group], arguments: argparse.Namespace
+) -> None:
+    plans = [
+        await plan_return(clusters, survey, group, discard=arguments.discard)
+        for group in groups
+        if group.begun
+    ]
+    for number, plan in enumerate(plans, 1):
+        title = f"Group {number} is removed from Shoal and starts in the Swarm"
+        print(section(title, plan_text.return_rows(plan)), end="", flush=True)
+    if not plans:
+        print("Nothing has moved, so nothing goes back.")
+    elif await _agreed(arguments, [one for plan in plans for one in plan.obstacles]):
+        with _advising("Repeat the command to go on."):
+            for plan in plans:
+                await go_back(clusters, plan, arguments.timeout)
+        members = [one for plan in plans for one in plan.group.begun]
+        await wait_until_running(clusters.swarm, members, arguments.timeout)
+        print(f"Back in the Swarm: {', '.join(one.name for one in members)}")
+
+
+async def _agreed(arguments: argparse.Namespace, obstacles: Sequence[str]) -> bool:
+    is_wanted = arguments.yes and not arguments.dry_run
+    if obstacles:
+        if is_wanted:
+            raise FailedPrecondition(f"nothing was changed: {printable(obstacles[0])}")
+        print("Nothing was changed. Solve each PROBLEM, then repeat the command.")
+        return False
+    if is_wanted or (not arguments.dry_run and sys.stdin.isatty() and await _asked()):
+        return True
+    print("Nothing was changed. --yes carries the plan out.")
+    return False
+
+
+async def _asked() -> bool:
+    """`input` would hold the event loop, and with it Ctrl-C."""
+    print("Go on? [y/N] ", end="", flush=True)
+    loop, typed = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(sys.stdin, typed.set)
+    try:
+        await typed.wait()
+    finally:
+        loop.remove_reader(sys.stdin)
+    return sys.stdin.buffer.readline().strip().lower() in (b"y", b"yes")
+
+
+@contextmanager
+def _advising(advice: str) -> Iterator[None]:
+    try:
+        yield
+    except WentBack:
+        raise
+    except BaseException:
+        print(f"Services may be stopped now. {advice}", file=sys.stderr)
+        raise

@@ -1,0 +1,84 @@
+"""The plans of `shoal import` as its user reads them. Pure."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from shoal.cli.migrate.findings import notes, title_of
+from shoal.cli.migrate.groups import Member, Needs
+from shoal.cli.migrate.move import Move
+from shoal.cli.migrate.survey import Survey
+from shoal.cli.migrate.translation import new_labels
+from shoal.cli.migrate.way_back import Return, data_constraints
+from shoal.common.error_text import printable
+from shoal.model.defaults import Mode, is_job, mode_of, protocol_of
+
+Row = tuple[str, str]
+
+
+def section(title: str, rows: Iterable[Row]) -> str:
+    lines = [f"  {kind:<8} {printable(text)}\n" for kind, text in dict.fromkeys(rows)]
+    return "".join([f"{title}\n", *lines, "\n"]) if lines else ""
+
+
+def host_rows(survey: Survey) -> Iterator[Row]:
+    for old in sorted(survey.swarm.nodes.values(), key=lambda node: node.name):
+        if new := survey.successors.get(old.id):
+            labels = "".join(f", label {k}={v}" for k, v in new_labels(survey, new).items())
+            yield "host", f"{old.name} -> {new.name}{labels}"
+        else:
+            yield "host", f"{old.name} is not in Shoal: published ports will be closed there"
+
+
+def move_rows(survey: Survey, plan: Move) -> Iterator[Row]:
+    yield from (("service", _service(one)) for one in plan.group.members)
+    yield from object_rows(survey, plan.group.needs)
+    for image in plan.images.values():
+        way = f"copied from {survey.swarm.nodes[image.node].name}" if image.node else "pulled"
+        yield "image", f"{image.name.familiar}, {way}"
+    for copy in plan.group.uncopied:
+        new = survey.shoal.nodes.get(copy.new_node)
+        title = title_of(survey, copy).removeprefix("volume ")
+        yield "volume", f"{title} -> {new.name if new else '?'}, copied while stopped"
+    yield from (("note", one) for one in notes(survey, plan.group))
+    yield from (("PROBLEM", one) for one in plan.obstacles)
+
+
+def _service(member: Member) -> str:
+    is_global = mode_of(member.spec) is Mode.GLOBAL
+    facts = [
+        "global"
+        if is_global
+        else f"{member.progress.running}/{member.progress.replicas} running",
+        *(
+            f"port {p.published_port}/{protocol_of(p)}"
+            for p in member.progress.ports
+            if p.published_port
+        ),
+    ]
+    return f"{member.name} ({member.phase or ', '.join(facts)})"
+
+
+def object_rows(survey: Survey, needs: Needs) -> Iterator[Row]:
+    kinds: list[tuple[str, Sequence[str], Mapping[str, object]]] = [
+        ("network", needs.networks, survey.shoal.networks),
+        ("config", needs.configs, survey.shoal.configs),
+        ("secret", needs.secrets, survey.shoal.secrets),
+    ]
+    for kind, names, there in kinds:
+        for name in names:
+            yield kind, f"{name}, as Shoal has it already" if name in there else name
+
+
+def job_rows(survey: Survey) -> Iterator[Row]:
+    for service in survey.swarm.services.values():
+        if is_job(service.spec):
+            yield "job", f"{service.name}: creating it would run it again"
+
+
+def return_rows(plan: Return) -> Iterator[Row]:
+    for member in plan.group.begun:
+        rules = "".join(f", constraint {one}" for one in data_constraints(plan.survey, member))
+        yield "service", f"{member.name}, with the spec that it had in the Swarm{rules}"
+    for copy in plan.group.copied:
+        files = "replaced by Shoal's" if copy in plan.sources else "WITHOUT what Shoal wrote"
+        yield "volume", f"{title_of(plan.survey, copy).removeprefix('volume ')}, {files}"
+    yield from (("PROBLEM", one) for one in plan.obstacles)

@@ -1,0 +1,101 @@
+"""How far a service has moved: a label of the Swarm's service, set by the update that stops it.
+
+So no file can be lost, and the command can be repeated from any machine. Pure. Specs are
+changed as plain JSON, since a newer Docker has fields that Shoal's types would drop.
+"""
+
+from collections.abc import Sequence
+from copy import deepcopy
+from enum import StrEnum
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from shoal.cli.migrate.inventory import Service
+from shoal.model.errors import FailedPrecondition
+from shoal.model.spec.service import PortConfig
+
+LABEL = "moved-to-shoal"
+NOWHERE = f"node.id=={LABEL}"
+"""The constraint that stops a global service."""
+
+RawSpec = dict[str, Any]
+
+
+class Phase(StrEnum):
+    """In all but the first, Shoal's volumes have the data that counts."""
+
+    STOPPED = "stopped"
+    COPIED = "copied"
+    MOVED = "moved"
+    RETURNING = "returning"
+
+
+class VolumeCopy(Struct, frozen=True, kw_only=True, order=True):
+    """A volume on a node of the Swarm, and its name and node in Shoal."""
+
+    name: str
+    node: str
+    new_name: str
+    new_node: str
+
+
+class Progress(Struct, frozen=True, kw_only=True):
+    """With what stopping takes from a service, and how many of its tasks ran.
+
+    `is_overwritten`: a way back has begun to replace the Swarm's files, and has not finished.
+    """
+
+    phase: Phase = Phase.STOPPED
+    replicas: int = 0
+    running: int = 0
+    ports: tuple[PortConfig, ...] = ()
+    volumes: tuple[VolumeCopy, ...] = ()
+    is_overwritten: bool = False
+
+    def at(self, phase: Phase) -> "Progress":
+        stays = self.is_overwritten and phase is not Phase.STOPPED
+        return replace(self, phase=phase, is_overwritten=stays or phase is Phase.RETURNING)
+
+
+def progress_of(service: Service) -> Progress | None:
+    if LABEL not in service.spec.labels:
+        return None
+    try:
+        return msgspec.json.decode(service.spec.labels[LABEL], type=Progress)
+    except msgspec.MsgspecError as error:
+        raise FailedPrecondition(
+            f"the label {LABEL} of the Swarm's service {service.name} is damaged: {error}"
+        ) from error
+
+
+def stopped(spec: RawSpec, progress: Progress) -> RawSpec:
+    """Return the spec without tasks, and without ports, which Swarm would keep open."""
+    changed = _with_size(spec, 0, (), [] if "Replicated" in spec["Mode"] else [NOWHERE])
+    changed["Labels"][LABEL] = msgspec.json.encode(progress).decode()
+    return changed
+
+
+def started(spec: RawSpec, progress: Progress, constraints: Sequence[str]) -> RawSpec:
+    """Undo `stopped`, and add constraints."""
+    changed = _with_size(spec, progress.replicas, progress.ports, constraints)
+    changed["Labels"].pop(LABEL, None)
+    return changed
+
+
+def _with_size(
+    spec: RawSpec, replicas: int, ports: Sequence[PortConfig], constraints: Sequence[str]
+) -> RawSpec:
+    spec = deepcopy(spec)
+    spec["Labels"] = spec.get("Labels") or {}
+    if "Replicated" in spec["Mode"]:
+        spec["Mode"]["Replicated"]["Replicas"] = replicas
+    spec.setdefault("EndpointSpec", {})["Ports"] = msgspec.to_builtins(list(ports))
+    placement = spec["TaskTemplate"].setdefault("Placement", {})
+    kept = [
+        one for one in placement.get("Constraints", ()) if one not in (NOWHERE, *constraints)
+    ]
+    placement["Constraints"] = [*kept, *constraints]
+    return spec

@@ -1,0 +1,61 @@
+"""The file in which the user gives the Swarm's secrets, which no API tells.
+
+Values are taken as they stand: passwords are full of what YAML and dotenv would interpret.
+"""
+
+import os
+from collections.abc import Collection
+from pathlib import Path
+
+from shoal.cli.compose.dotenv import parse_raw
+from shoal.model.errors import InvalidArgument
+from shoal.model.text_encoding import decode_text
+
+_FROM_FILE = ":file"
+_MAX_BYTES = 16 << 20
+_HEADER = """\
+# Docker Swarm does not tell its secrets. Fill them in, and delete this file after the import.
+#   NAME=value       the rest of the line as it stands: no quotes, no line break at its end
+#   NAME:file=path   the bytes of a file; the path starts at this file's folder
+# A running task has its own: docker exec CONTAINER cat /run/secrets/TARGET > path
+"""
+
+
+def ask_secrets(file: Path, names: Collection[str]) -> dict[str, bytes]:
+    """Return the file's values for these names; add a line for each that it lacks."""
+    if not names:
+        return {}
+    try:
+        text = decode_text(_read(file), str(file)) if file.exists() else _HEADER
+        given = parse_raw(text, str(file), {})
+        if absent := [
+            n for n in sorted(names) if n not in given and n + _FROM_FILE not in given
+        ]:
+            lines = [text.removesuffix("\n"), *(f"{name}=" for name in absent), ""]
+            _write(file, "\n".join(lines))
+        values = {name: given.get(name, "").encode() for name in names}
+        for name in names:
+            if path := given.get(name + _FROM_FILE, "").strip():
+                if values[name]:
+                    raise InvalidArgument(f"{file}: {name} has a value and a file: keep one")
+                values[name] = _read(file.parent / os.path.expanduser(path))
+    except OSError as error:
+        raise InvalidArgument(
+            f"{file}: cannot use {error.filename}: {error.strerror}"
+        ) from error
+    return {name: value for name, value in values.items() if value}
+
+
+def _read(file: Path) -> bytes:
+    with file.open("rb") as opened:
+        content = opened.read(_MAX_BYTES + 1)
+    if len(content) > _MAX_BYTES:
+        raise InvalidArgument(f"{file} has more than {_MAX_BYTES >> 20} MB")
+    return content
+
+
+def _write(file: Path, text: str) -> None:
+    if file.exists() and not file.is_file():  # a pipe from a password manager
+        return
+    file.touch(mode=0o600)
+    file.write_bytes(text.encode())

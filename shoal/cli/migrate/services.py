@@ -1,0 +1,107 @@
+"""Changes the Swarm's services, and waits for the tasks of either cluster."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any
+
+from shoal.cli.client.api import Client
+from shoal.cli.migrate.groups import Member
+from shoal.cli.migrate.inventory import Node, Service, Task, read, read_tasks
+from shoal.cli.migrate.progress import Phase, RawSpec, stopped
+from shoal.common.error_text import printable
+from shoal.model.defaults import Mode, longest_stop_time, mode_of
+from shoal.model.errors import ClusterError, Unavailable
+
+_LIVE = ("assigned", "accepted", "preparing", "ready", "starting", "running")
+_POLL_SECONDS = 0.3
+_QUIET_SECONDS = 10
+_STEADY_SECONDS = 2
+"""A program that dislikes its secret or its files runs for a moment, too."""
+
+
+async def update(swarm: Client, member: Member, change: Callable[[RawSpec], RawSpec]) -> None:
+    path = f"/services/{member.old.id}"
+    while True:
+        now = await swarm.get(path, dict[str, Any])
+        query = {"version": str(now["Version"]["Index"])}
+        try:
+            await swarm.send("POST", f"{path}/update", body=change(now["Spec"]), query=query)
+        except ClusterError as error:
+            if "out of sequence" not in str(error):  # Swarm itself writes to its services
+                raise
+            await asyncio.sleep(_POLL_SECONDS)
+        else:
+            return
+
+
+async def set_phase(swarm: Client, members: Sequence[Member], phase: Phase) -> None:
+    """Stop services in the Swarm, or keep them so."""
+    for one in members:
+        await update(swarm, one, partial(stopped, progress=one.progress.at(phase)))
+
+
+async def wait(missing: Callable[[], Awaitable[str]], seconds: float) -> None:
+    """Return once `missing` names nothing any more."""
+    loop = asyncio.get_running_loop()
+    begun, said = loop.time(), {""}
+    while True:
+        try:
+            what = await missing()
+        except Unavailable as error:  # a change of the leader must not undo a move
+            what = f"an answer: {error}"
+        if not what:
+            return
+        if loop.time() - begun > seconds:
+            raise Unavailable(f"gave up waiting for {printable(what)}")
+        if loop.time() - begun > _QUIET_SECONDS and what not in said:
+            print(f"Waiting for {printable(what)}", flush=True)
+            said.add(what)
+        await asyncio.sleep(_POLL_SECONDS)
+
+
+async def wait_until_running(client: Client, members: Sequence[Member], seconds: float) -> None:
+    """Wait for as many tasks as ran before; a task runs only once it is healthy."""
+    ids = {one.name: one.id for one in await read(client, "/services", list[Service])}
+    loop, since = asyncio.get_running_loop(), dict[str, float]()
+
+    def is_steady(task: Task) -> bool:
+        return (
+            task.runs and loop.time() - since.setdefault(task.id, loop.time()) > _STEADY_SECONDS
+        )
+
+    async def missing() -> str:
+        by_service, late = await read_tasks(client), []
+        for member in members:
+            tasks = by_service.get(ids.get(member.name, ""), [])
+            wanted = member.progress.replicas
+            if mode_of(member.spec) is Mode.GLOBAL:
+                wanted = (
+                    len({t.node_id for t in tasks if t.desired_state in ("running", "ready")})
+                    or 1
+                )
+            if sum(map(is_steady, tasks)) < min(wanted, member.progress.running):
+                errors = [f": {task.status.err}" for task in tasks if task.status.err]
+                late.append(f"{member.name} to run{''.join(errors[-1:])}")
+        return "; ".join(late)
+
+    await wait(missing, seconds + _STEADY_SECONDS)
+
+
+async def wait_until_stopped(
+    client: Client, services: Sequence[Service], seconds: float
+) -> None:
+    """Tasks of hosts that are down do not count: nobody will report their end."""
+
+    async def missing() -> str:
+        ready = {one.id for one in await read(client, "/nodes", list[Node]) if one.is_ready}
+        tasks = await read_tasks(client)
+        for service in services:
+            for task in tasks.get(service.id, ()):
+                if task.node_id in ready and task.status.state in _LIVE:
+                    return f"{service.name} to stop"
+        return ""
+
+    if services:
+        grace = max(longest_stop_time(one.spec) for one in services)
+        await wait(missing, seconds + grace.total_seconds())

@@ -1,0 +1,238 @@
+"""Writes a cluster as files for `docker stack deploy`. Pure.
+
+That command reads version 3.9 of the old Compose format, which refuses newer keys and wants
+other types for some values. Whatever it cannot say gets a note.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+from urllib.parse import quote
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from shoal.cli.client import DEFAULT_SOCKET
+from shoal.cli.migrate.inventory import Inventory, container_of, placement_of
+from shoal.cli.migrate.translation import DOCKER_SOCKETS, new_network
+from shoal.model import constraints, shoal_labels
+from shoal.model.apps import app_of, short_name
+from shoal.model.compose.compose_settings import own_labels
+from shoal.model.compose.compose_text import compose_document, document_text, given
+from shoal.model.defaults import is_job
+from shoal.model.errors import NotFound
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
+from shoal.model.local_volumes import local_volumes
+from shoal.model.spec.secrets_and_configs import templating_of
+from shoal.model.spec.service import ServiceSpec
+
+_UNKNOWN_KEYS = (
+    *("group_add", "dns_opt", "oom_score_adj", "security_opt", "healthcheck.start_interval"),
+    *("ports.*.name", "networks.*.driver_opts", "volumes.*.volume.subpath"),
+    *("volumes.*.bind.create_host_path", "volumes.*.tmpfs.mode"),
+)
+_MOUNT_TYPES = ("volume", "bind", "tmpfs")
+
+
+class Export(Struct, frozen=True):
+    """`stacks` name their files, in the order of deploying; the user writes `secrets`."""
+
+    files: dict[str, bytes] = {}
+    stacks: dict[str, str] = {}
+    secrets: set[str] = set()
+    notes: list[str] = []
+
+
+def export(cluster: Inventory, names: Sequence[str]) -> Export:
+    """Write these stacks, or all."""
+    stacks: dict[str, list[ServiceSpec]] = {}
+    for service in cluster.services.values():
+        if service.name != PROXY_SERVICE:
+            stacks.setdefault(app_of(service.spec.labels), []).append(service.spec)
+    if "" in stacks:
+        name = "services"
+        while name in stacks:
+            name += "-alone"
+        stacks[name] = stacks.pop("")
+    if unknown := set(names) - stacks.keys():
+        raise NotFound(
+            f"there is no stack {min(unknown)}; there are: {', '.join(stacks) or 'none'}"
+        )
+    writer = _Writer(cluster)
+    for name, specs in stacks.items():
+        if name in names or not names:
+            writer.add_stack(name, specs)
+    if PROXY_SERVICE in cluster.services:
+        writer.result.notes.append("Shoal's ingress is left out: the Swarm needs its own proxy")
+    return writer.result
+
+
+class _Writer:
+    """The first stack that uses a network creates it; for later ones it is external."""
+
+    def __init__(self, cluster: Inventory) -> None:
+        self.result = Export()
+        self._cluster = cluster
+        self._uncreated = dict(cluster.networks)
+
+    def add_stack(self, stack: str, specs: Sequence[ServiceSpec]) -> None:
+        document = compose_document(map(self._portable, specs))
+        prefix = f"{stack}_" if app_of(specs[0].labels) else ""
+        notes = (
+            [] if prefix else [f"services without a stack are named {stack}_NAME in the Swarm"]
+        )
+        for spec in specs:
+            service = document["services"][short_name(spec)]
+            _declare_implied_networks(service, spec, document["networks"])
+            notes += [
+                f"{spec.name}: {one}" for one in (*_to_old_format(service), *_notes(spec))
+            ]
+        for section in ("networks", "volumes", "configs", "secrets"):
+            for key, declared in document[section].items():
+                entry = dict(declared or {})
+                implied = key if entry.pop("external", False) else prefix + key
+                name = entry.pop("name", implied)
+                document[section][key] = {
+                    "name": name,
+                    **entry,
+                    **self._definition(section, name),
+                }
+        text = document_text({"version": "3.9", **document})
+        file = self.result.stacks[stack] = f"{quote(stack, safe='')}.yaml"  # any label's value
+        self.result.files[file] = text.encode()
+        self.result.notes.extend(dict.fromkeys(notes))
+
+    def _portable(self, spec: ServiceSpec) -> ServiceSpec:
+        """Replace what only means something in this cluster."""
+        container, placement, more = (
+            container_of(spec),
+            placement_of(spec),
+            shoal_labels.aliases(spec.labels),
+        )
+        mounts = (
+            replace(one, source=DOCKER_SOCKETS[0]) if one.source == DEFAULT_SOCKET else one
+            for one in container.mounts
+            if (one.type or "bind") in _MOUNT_TYPES
+        )
+        template = replace(
+            spec.task_template,
+            container_spec=replace(container, mounts=tuple(mounts)),
+            placement=replace(
+                placement, constraints=tuple(map(self._by_hostname, placement.constraints))
+            ),
+            networks=tuple(
+                replace(one, aliases=(*one.aliases, *more))
+                for one in spec.task_template.networks
+            ),
+        )
+        return replace(spec, task_template=template)
+
+    def _by_hostname(self, text: str) -> str:
+        rule = constraints.parse(text)
+        if rule.key.lower() == "node.id" and (node := self._cluster.nodes.get(rule.value)):
+            return f"node.hostname{'==' if rule.equal else '!='}{node.name}"
+        return text
+
+    def _definition(self, section: str, name: str) -> dict[str, Any]:
+        if section == "volumes":
+            return {}
+        if section == "networks":
+            return self._network(name)
+        path = f"{section}/{name}"
+        spec = (self._cluster.configs if section == "configs" else self._cluster.secrets)[
+            name
+        ].spec
+        source: dict[str, object] = {"file": f"./{path}"}
+        if spec.driver and spec.driver.name:
+            source = {"driver": spec.driver.name, "driver_opts": spec.driver.options}
+        elif section == "configs":
+            self.result.files[path] = spec.data
+        else:
+            self.result.secrets.add(path)
+        return given(
+            {
+                **source,
+                "labels": own_labels(spec.labels),
+                "template_driver": templating_of(spec),
+            }
+        )
+
+    def _network(self, name: str) -> dict[str, Any]:
+        if name not in self._uncreated:
+            return {"external": True}
+        network = new_network(self._uncreated.pop(name))
+        if network.driver != "overlay":
+            self.result.notes.append(f"create the {network.driver} network {name} in the Swarm")
+            return {"external": True}
+        if network.enable_ipv6:
+            self.result.notes.append(f"network {name}: IPv6 is left out")
+        subnets = [one.subnet for one in network.ipam.config if _looks_chosen(one.subnet)]
+        return given(
+            {
+                "driver": network.driver,
+                "driver_opts": network.options,
+                "attachable": network.attachable,
+                "internal": network.internal,
+                "ipam": {"config": [{"subnet": one} for one in subnets]},
+                "labels": own_labels(network.labels),
+            }
+        )
+
+
+def _looks_chosen(subnet: str) -> bool:
+    """Both clusters hand out 10.0.N.0/24 by themselves, so the Swarm may have used those up."""
+    return ":" not in subnet and not (subnet.startswith("10.0.") and subnet.endswith("/24"))
+
+
+def _declare_implied_networks(
+    service: dict[str, Any], spec: ServiceSpec, networks: dict[str, Any]
+) -> None:
+    attachments = spec.task_template.networks
+    if "networks" in service or not attachments:
+        return
+    key = service.pop("network_mode", "default")
+    if key != "default":
+        service["networks"] = [key]
+    networks[key] = {"name": attachments[0].target}
+
+
+def _to_old_format(service: dict[str, Any]) -> list[str]:
+    for amounts in service.get("deploy", {}).get("resources", {}).values():
+        if "cpus" in amounts:
+            amounts["cpus"] = f"{amounts['cpus']:.9f}".rstrip("0").rstrip(".")
+    for file in (*service.get("secrets", ()), *service.get("configs", ())):
+        if isinstance(file, dict) and "mode" in file:
+            file["mode"] = int(file["mode"], 8)
+    if "extra_hosts" in service:
+        service["extra_hosts"] = [one.replace("=", ":", 1) for one in service["extra_hosts"]]
+    return [
+        f"{path.replace('.*', '')} is left out: not every `docker stack deploy` takes it"
+        for path in _UNKNOWN_KEYS
+        if _remove(service, path.split("."))
+    ]
+
+
+def _remove(value: object, path: Sequence[str]) -> int:
+    """Remove the keys at a path, in which `*` is every entry; return their number."""
+    if path[0] == "*" and isinstance(value, dict | list):
+        entries = value.values() if isinstance(value, dict) else value
+        return sum(_remove(one, path[1:]) for one in entries)
+    if not isinstance(value, dict) or path[0] not in value:
+        return 0
+    if path[1:]:
+        return _remove(value[path[0]], path[1:])
+    del value[path[0]]
+    return 1
+
+
+def _notes(spec: ServiceSpec) -> Iterator[str]:
+    container = container_of(spec)
+    for label in sorted({*spec.labels, *container.labels} - {shoal_labels.ALIASES}):
+        if label.startswith(shoal_labels.PREFIX):
+            yield f"the label {label} has no effect in the Swarm"
+    for mount in container.mounts:
+        if (mount.type or "bind") not in _MOUNT_TYPES:
+            yield f"the {mount.type} mount at {mount.target} is left out"
+    for volume in local_volumes(spec):
+        yield f"the files of volume {volume} are not in the export"
+    if is_job(spec):
+        yield "a job runs when it is deployed, and the docker CLI 20.10 deploys none"

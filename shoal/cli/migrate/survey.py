@@ -1,0 +1,128 @@
+"""The connections of an import, and all that it reads before it decides."""
+
+from collections.abc import Mapping, Sequence
+
+from msgspec import Struct, field
+
+from shoal.cli.client.api import Client
+from shoal.cli.migrate.inventory import Inventory, Labelled, Node, read, read_inventory
+from shoal.model.errors import InvalidArgument
+from shoal.model.json_names import SwarmJSON
+
+
+class Volume(Labelled, frozen=True, kw_only=True):
+    """A volume of a Docker Engine."""
+
+    name: str
+    driver: str = "local"
+    options: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def is_directory(self) -> bool:
+        """Whether Docker itself keeps its files; other volumes only mount something."""
+        return self.driver == "local" and not self.options.get("device")
+
+
+class _Volumes(SwarmJSON, frozen=True, kw_only=True):
+    volumes: tuple[Volume, ...] = ()
+
+
+class MountPoint(SwarmJSON, frozen=True, kw_only=True):
+    """Only that of a volume has a name."""
+
+    name: str = ""
+    destination: str = ""
+
+
+class _NetworkSettings(SwarmJSON, frozen=True, kw_only=True):
+    networks: Mapping[str, object] = field(default_factory=dict)
+
+
+class Container(Labelled, frozen=True, kw_only=True):
+    """A container of a Docker Engine."""
+
+    id: str
+    names: tuple[str, ...] = ()
+    image_id: str = ""
+    state: str = ""
+    mounts: tuple[MountPoint, ...] = ()
+    network_settings: _NetworkSettings = _NetworkSettings()
+
+    @property
+    def name(self) -> str:
+        return self.names[0].lstrip("/") if self.names else self.id
+
+    @property
+    def service(self) -> str:
+        return self.labels.get("com.docker.swarm.service.name", "")
+
+    @property
+    def is_live(self) -> bool:
+        return self.state in ("running", "paused", "restarting")
+
+    def uses(self, volume: str) -> bool:
+        return any(one.name == volume for one in self.mounts)
+
+
+class Engine(Struct, frozen=True, kw_only=True):
+    """What only the Docker Engine of a host knows."""
+
+    volumes: Mapping[str, Volume] = {}
+    containers: Sequence[Container] = ()
+
+
+class Survey(Struct, frozen=True, kw_only=True):
+    """`engines` and `successors`, which are Shoal's nodes, go by the Swarm's node ids."""
+
+    swarm: Inventory
+    shoal: Inventory
+    engines: Mapping[str, Engine]
+    successors: Mapping[str, Node]
+
+
+class Clusters(Struct, frozen=True, kw_only=True):
+    """A manager of each cluster, the Swarm's hosts by node id, and the user's `--node`."""
+
+    swarm: Client
+    shoal: Client
+    engines: Mapping[str, Client]
+    renamed: Mapping[str, str]
+
+    async def survey(self) -> Survey:
+        swarm, shoal = await read_inventory(self.swarm), await read_inventory(self.shoal)
+        return Survey(
+            swarm=swarm,
+            shoal=shoal,
+            engines={node: await read_engine(one) for node, one in self.engines.items()},
+            successors=successors(swarm, shoal, self.renamed),
+        )
+
+
+async def read_engine(client: Client) -> Engine:
+    return Engine(
+        volumes={one.name: one for one in (await read(client, "/volumes", _Volumes)).volumes},
+        containers=await read(client, "/containers/json", list[Container], {"all": "1"}),
+    )
+
+
+def successors(
+    swarm: Inventory, shoal: Inventory, renamed: Mapping[str, str]
+) -> dict[str, Node]:
+    """Pair hosts: as the user says, by name, by address, or the only one with the only one."""
+    new = sorted(shoal.nodes.values(), key=lambda node: node.is_ready)
+    by_name, by_address = {one.name: one for one in new}, {one.status.addr: one for one in new}
+    for cluster, known, given in (
+        ("the Swarm", {one.name for one in swarm.nodes.values()}, set(renamed)),
+        ("Shoal", set(by_name), set(renamed.values())),
+    ):
+        if unknown := given - known:
+            raise InvalidArgument(
+                f"--node: {cluster} has no host {min(unknown)}, only {', '.join(sorted(known))}"
+            )
+    only = new[0] if len(new) == len(swarm.nodes) == 1 else None
+    found = {
+        old.id: by_name.get(renamed.get(old.name, old.name))
+        or by_address.get(old.status.addr, only)
+        for old in swarm.nodes.values()
+    }
+    return {old: node for old, node in found.items() if node is not None}

@@ -1,0 +1,202 @@
+"""Turns the Swarm's specs into Shoal's, and finds the hosts that have their volumes. Pure."""
+
+import re
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from shoal.cli.client import DEFAULT_SOCKET
+from shoal.cli.migrate.inventory import Network, Node, Service, container_of, placement_of
+from shoal.cli.migrate.progress import LABEL, NOWHERE, Progress, VolumeCopy
+from shoal.cli.migrate.survey import Survey, Volume
+from shoal.model import constraints, objects
+from shoal.model.container import DriverConfig, Mount, VolumeOptions
+from shoal.model.defaults import Mode, endpoint_of, is_host_port, mode_of, replicas_of
+from shoal.model.ids import NodeID
+from shoal.model.spec.network import VXLAN_IDS
+from shoal.model.spec.service import Replicated, ServiceMode, ServiceSpec
+from shoal.model.states import NodeRole
+from shoal.model.template import Context, expand
+
+DOCKER_SOCKETS = ("/var/run/docker.sock", "/run/docker.sock")
+_SERVICE_ID = re.compile(r"\{\{\s*\.Service\.ID\s*\}\}")
+_OF_ONE_TASK = re.compile(r"\{\{.*\.Task\.(ID|Name)")
+
+
+def first_progress(survey: Survey, service: Service) -> Progress:
+    """Return what has to be remembered of a service that is about to stop."""
+    chosen = {
+        (one.protocol, one.target_port): one
+        for one in service.endpoint.ports
+        if one not in endpoint_of(service.spec).ports
+    }
+    return Progress(
+        replicas=replicas_of(service.spec),
+        running=sum(task.runs for task in survey.swarm.tasks.get(service.id, ())),
+        ports=tuple(
+            one
+            if one.published_port or is_host_port(one)
+            else chosen.pop((one.protocol, one.target_port), one)
+            for one in endpoint_of(service.spec).ports
+        ),
+        volumes=tuple(sorted(set(_copies(survey, service)))),
+    )
+
+
+def named_volumes(spec: ServiceSpec) -> list[Mount]:
+    """Return the mounts of volumes that outlive a task."""
+    return [
+        one
+        for one in container_of(spec).mounts
+        if one.type == "volume" and one.source and not _OF_ONE_TASK.search(one.source)
+    ]
+
+
+def last_hosts(survey: Survey, service: Service) -> list[tuple[str, str]]:
+    """Return slots with the node on which each last had a container; older copies are stale."""
+    tasks = survey.swarm.tasks.get(service.id, [])
+    wanted = {t.slot or t.node_id for t in tasks if t.desired_state in ("running", "ready")}
+    found = {
+        str(task.slot or task.node_id): task.node_id
+        for task in sorted(tasks, key=lambda task: task.runs)
+        if task.status.container_status.container_id
+        and task.node_id in survey.swarm.nodes
+        and (not wanted or task.slot or task.node_id in wanted)
+        and task.desired_state != "remove"
+    }
+    return sorted(found.items())
+
+
+def _copies(survey: Survey, service: Service) -> Iterator[VolumeCopy]:
+    """Without tasks, every host that is ready may have the volumes."""
+    places = last_hosts(survey, service) or [
+        ("1", node.id) for node in survey.swarm.nodes.values() if node.is_ready
+    ]
+    for mount in named_volumes(service.spec):
+        driver = (mount.volume_options or VolumeOptions()).driver_config or DriverConfig()
+        assumed = Volume(name="", driver=driver.name or "local", options=driver.options)
+        for slot, node in places:
+            name = _volume_name(mount, service, slot, survey.swarm.nodes[node])
+            engine, new = survey.engines.get(node), survey.successors.get(node)
+            volume = engine.volumes.get(name) if engine else assumed
+            if volume and volume.is_directory:
+                yield VolumeCopy(
+                    name=name,
+                    node=node,
+                    new_name=_volume_name(mount, service, slot, new) if new else name,
+                    new_node=new.id if new else "",
+                )
+
+
+def _volume_name(mount: Mount, service: Service, slot: str, node: Node) -> str:
+    context = Context(
+        service_id=service.id,
+        service_name=service.name,
+        service_labels=service.spec.labels,
+        node_id=node.id,
+        node_hostname=node.name,
+        node_architecture=node.description.platform.architecture,
+        task_slot=slot if slot.isdecimal() else node.id,
+    )
+    return expand(mount.source, context)
+
+
+def new_spec(survey: Survey, service: Service, progress: Progress) -> ServiceSpec:
+    """Return the spec for Shoal. Secrets and configs that it has by now get its ids."""
+    spec, container, placement = (
+        service.spec,
+        container_of(service.spec),
+        placement_of(service.spec),
+    )
+    secrets = {name: one.id for name, one in survey.shoal.secrets.items()}
+    configs = {name: one.id for name, one in survey.shoal.configs.items()}
+    container = replace(
+        container,
+        mounts=tuple(_new_mount(survey, service, one) for one in container.mounts),
+        secrets=tuple(
+            replace(one, secret_id=secrets.get(one.secret_name, one.secret_id))
+            for one in container.secrets
+        ),
+        configs=tuple(
+            replace(one, config_id=configs.get(one.config_name, one.config_id))
+            for one in container.configs
+        ),
+    )
+    rules = (_new_constraint(survey, one) for one in placement.constraints if one != NOWHERE)
+    placement = replace(placement, constraints=tuple(rules))
+    scaled = ServiceMode(replicated=Replicated(replicas=progress.replicas))
+    return replace(
+        spec,
+        labels={key: value for key, value in spec.labels.items() if key != LABEL},
+        mode=scaled if mode_of(spec) is Mode.REPLICATED else spec.mode,
+        task_template=replace(
+            spec.task_template, container_spec=container, placement=placement
+        ),
+        endpoint_spec=replace(endpoint_of(spec), ports=progress.ports),
+    )
+
+
+def _new_mount(survey: Survey, service: Service, mount: Mount) -> Mount:
+    if mount.type != "volume":
+        return (
+            replace(mount, source=DEFAULT_SOCKET) if mount.source in DOCKER_SOCKETS else mount
+        )
+    # Docker ignores a spec's driver where the volume exists, as after `docker volume create`.
+    found = [
+        e.volumes[mount.source] for e in survey.engines.values() if mount.source in e.volumes
+    ]
+    options = mount.volume_options or VolumeOptions()
+    if found and not any(one.is_directory for one in found):
+        driver = DriverConfig(name=found[0].driver, options=found[0].options)
+        return replace(mount, volume_options=replace(options, driver_config=driver))
+    return replace(mount, source=_SERVICE_ID.sub(service.id, mount.source))
+
+
+def _new_constraint(survey: Survey, text: str) -> str:
+    rule = constraints.parse(text)
+    for node, new in survey.successors.items():
+        old = survey.swarm.nodes[node]
+        before, after = {
+            "node.id": (old.id, new.id),
+            "node.hostname": (old.name, new.name),
+            "node.ip": (old.status.addr, new.status.addr),
+        }.get(rule.key.lower(), ("", ""))
+        if before != after and before.lower() == rule.value.lower():
+            return f"{rule.key}{'==' if rule.equal else '!='}{after}"
+    return text
+
+
+def new_network(network: Network) -> Network:
+    options = {key: value for key, value in network.options.items() if key != VXLAN_IDS}
+    return replace(network, id="", options=options)
+
+
+def new_labels(survey: Survey, node: Node) -> dict[str, str]:
+    """Return the labels that a node of Shoal takes over from the Swarm's."""
+    return {
+        key: value
+        for old, new in survey.successors.items()
+        if new.id == node.id
+        for key, value in survey.swarm.nodes[old].spec.labels.items()
+        if key not in node.spec.labels
+    }
+
+
+def unmet_constraint(spec: ServiceSpec, node: Node, more_labels: dict[str, str]) -> str:
+    """Return a constraint that rules a node out, or ""."""
+    described = objects.Node(
+        id=NodeID(node.id),
+        spec=replace(node.spec, labels={**more_labels, **node.spec.labels}),
+        role=NodeRole(node.spec.role),
+        addr=node.status.addr,
+        description=objects.NodeDescription(
+            hostname=node.name,
+            platform=node.description.platform,
+            engine=objects.EngineDescription(labels=node.description.engine.labels),
+        ),
+    )
+    rules = constraints.parse_all(
+        one for one in placement_of(spec).constraints if one != NOWHERE
+    )
+    unmet = constraints.first_unmet(rules, described)
+    return unmet.text if unmet else ""

@@ -1,0 +1,160 @@
+"""Copies volumes between a Docker Engine and a host of Shoal.
+
+Docker reads and writes a volume only through a container. One of an empty image is enough, as
+it never starts: nothing is pulled, and nothing runs on the Swarm's hosts.
+"""
+
+import asyncio
+import io
+import tarfile
+import zlib
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+from multidict import MultiDict
+
+from shoal.cli.backup.host_volume import HostVolume, places_of
+from shoal.cli.client.api import Client
+from shoal.cli.migrate.groups import Group
+from shoal.cli.migrate.images import check_progress
+from shoal.cli.migrate.progress import VolumeCopy
+from shoal.cli.migrate.survey import Clusters, Survey, Volume, read_engine
+from shoal.model.errors import ClusterError, NotFound
+from shoal.model.volume_transfer import ARCHIVE_PATH
+
+_HELPER = "shoal-import"
+_DIRECTORY = "volume"
+_ARCHIVE = f"/containers/{_HELPER}/archive"
+_GZIP = 16 + zlib.MAX_WBITS
+_HEAD_BYTES = 1 << 18
+
+
+def in_shoal(clusters: Clusters, survey: Survey, name: str, node: str) -> HostVolume:
+    return HostVolume(clusters.shoal, name, node, survey.shoal.nodes[node].name)
+
+
+async def target_obstacles(
+    clusters: Clusters, survey: Survey, group: Group, *, force: bool
+) -> AsyncIterator[str]:
+    """Say which of Shoal's volumes would be overwritten, or be used in the place of a copy."""
+    agreed = {one for member in group.begun for one in member.progress.volumes}
+    targets = {(one.new_name, one.new_node) for one in (*group.uncopied, *group.copied)}
+    for copy in group.uncopied:
+        if copy.new_node not in survey.shoal.nodes:
+            continue
+        volume = in_shoal(clusters, survey, copy.new_name, copy.new_node)
+        try:
+            use = await volume.use()
+        except ClusterError as error:
+            yield f"Shoal's {volume.title}: {error}"
+            continue
+        if use.users:
+            yield f"Shoal's container {use.users[0].name} uses {volume.title}: stop it"
+        elif use.has_files and not force and copy not in agreed:
+            yield f"Shoal's {volume.title} has files: add --force to replace them"
+        for place in await places_of(clusters.shoal, volume.name):
+            if (volume.name, place.node_id) not in targets:
+                yield (
+                    f"Shoal would use its volume {volume.name} on {place.hostname}: remove it,"
+                    f" or run `shoal volume move {volume.name} --to {volume.hostname}`"
+                )
+
+
+async def copy_to_shoal(docker: Client, volume: Volume, target: HostVolume) -> None:
+    """Shoal takes all of the files or none."""
+    query = MultiDict(target.query | {"force": "1"})
+    query.extend([("label", f"{key}={value}") for key, value in volume.labels.items()])
+    async with (
+        _mounted(docker, volume.name),
+        docker.stream("GET", _ARCHIVE, query={"path": f"/{_DIRECTORY}/."}) as tar,
+    ):
+        await target.client.send("POST", ARCHIVE_PATH, body=_gzipped(tar), query=query)
+
+
+async def _gzipped(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    compressor = zlib.compressobj(1, wbits=_GZIP)
+    async for chunk in chunks:
+        if packed := await asyncio.to_thread(compressor.compress, chunk):
+            yield packed
+    yield compressor.flush()
+
+
+async def copy_to_docker(source: HostVolume, docker: Client, name: str) -> None:
+    """Docker only adds files to a volume, so it is made anew first."""
+    labels, engine = (await source.use()).labels, await read_engine(docker)
+    for container in engine.containers:
+        if container.uses(name) and (container.service or container.name == _HELPER):
+            with suppress(NotFound):
+                await docker.send("DELETE", f"/containers/{container.id}")
+    with suppress(NotFound):
+        await docker.send("DELETE", f"/volumes/{name}")
+    volume = engine.volumes.get(name) or Volume(name=name, labels=labels)
+    settings = {"Name": name, "Labels": volume.labels, "DriverOpts": volume.options}
+    await docker.send("POST", "/volumes/create", body=settings)
+    head = bytearray()
+
+    async def remembering_head(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        async for chunk in chunks:
+            head.extend(chunk[: _HEAD_BYTES - len(head)])
+            yield chunk
+
+    async with (
+        _mounted(docker, name),
+        source.client.stream("GET", ARCHIVE_PATH, query=source.query) as archive,
+    ):
+        await docker.send(
+            "PUT", _ARCHIVE, body=remembering_head(archive), query={"path": f"/{_DIRECTORY}"}
+        )
+        await docker.send(
+            "PUT", _ARCHIVE, body=_directory_entry(bytes(head)), query={"path": "/"}
+        )
+
+
+def kept_by(survey: Survey, copy: VolumeCopy) -> list[str]:
+    """Return the user's stopped containers that keep Docker from making a volume anew."""
+    engine = survey.engines.get(copy.node)
+    return [
+        one.name
+        for one in (engine.containers if engine else ())
+        if one.uses(copy.name) and not one.service and one.name != _HELPER
+    ]
+
+
+def _directory_entry(head: bytes) -> bytes:
+    """Return a tar with owner and mode of the volume itself: Docker skips the entry `.`."""
+    plain, written = zlib.decompressobj(_GZIP).decompress(head, _HEAD_BYTES), io.BytesIO()
+    with tarfile.open(fileobj=io.BytesIO(plain), mode="r:") as archive:
+        entry = next(iter(archive))
+    entry.name = _DIRECTORY
+    with tarfile.open(fileobj=written, mode="w") as archive:
+        archive.addfile(entry)
+    return written.getvalue()
+
+
+@asynccontextmanager
+async def _mounted(docker: Client, volume: str) -> AsyncIterator[None]:
+    mount = {
+        "Type": "volume",
+        "Source": volume,
+        "Target": f"/{_DIRECTORY}",
+        "VolumeOptions": {"NoCopy": True},
+    }
+    container = {
+        "Image": _HELPER,
+        "Cmd": ["none"],
+        "HostConfig": {"Mounts": [mount], "NetworkMode": "none"},
+    }
+    await _remove_helper(docker)  # of a command that was killed
+    try:
+        empty, query = bytes(tarfile.RECORDSIZE), {"fromSrc": "-", "repo": _HELPER}
+        check_progress(await docker.send("POST", "/images/create", body=empty, query=query))
+        await docker.send("POST", "/containers/create", body=container, query={"name": _HELPER})
+        yield
+    finally:
+        await _remove_helper(docker)
+
+
+async def _remove_helper(docker: Client) -> None:
+    for kind in ("containers", "images"):
+        with suppress(NotFound):
+            await docker.send("DELETE", f"/{kind}/{_HELPER}")

@@ -1,0 +1,128 @@
+"""Returns a group to the Swarm, with what Shoal has written to its volumes or without."""
+
+from contextlib import suppress
+from functools import partial
+
+from msgspec import Struct
+
+from shoal.cli.backup.host_volume import HostVolume, places_of
+from shoal.cli.migrate import services, volumes
+from shoal.cli.migrate.findings import access_obstacles, title_of
+from shoal.cli.migrate.groups import Group, Member, is_stopped
+from shoal.cli.migrate.progress import Phase, VolumeCopy, started
+from shoal.cli.migrate.survey import Clusters, Survey
+from shoal.cli.migrate.translation import unmet_constraint
+from shoal.model.defaults import Mode, mode_of
+from shoal.model.errors import ClusterError, NotFound
+
+
+class Return(Struct, frozen=True):
+    """The plan of a group's way back."""
+
+    survey: Survey
+    group: Group
+    sources: dict[VolumeCopy, HostVolume]
+    obstacles: list[str]
+
+
+async def plan_return(
+    clusters: Clusters, survey: Survey, group: Group, *, discard: bool
+) -> Return:
+    plan = Return(survey, group, {}, [])
+    if discard:
+        if any(one.progress.is_overwritten for one in group.members):
+            plan.obstacles.append(
+                "the Swarm's volumes are half overwritten: leave out --discard"
+            )
+        return plan
+    for one in group.members:
+        if not is_stopped(one.old) and {*one.progress.volumes} & {*group.copied}:
+            plan.obstacles.append(
+                f"{one.name} runs in the Swarm: stop it there, or keep its files with --discard"
+            )
+    for copy in group.copied:
+        plan.obstacles.extend(access_obstacles(survey, group, copy))
+        for name in volumes.kept_by(survey, copy):
+            plan.obstacles.append(f"container {name} has {title_of(survey, copy)}: remove it")
+        try:
+            source = plan.sources[copy] = await _source(clusters, survey, group, copy)
+            for user in (await source.use()).users:
+                if user.service not in group.names:
+                    plan.obstacles.append(
+                        f"Shoal's container {user.name} uses {source.title}: stop it"
+                    )
+        except ClusterError as error:
+            plan.obstacles.append(f"{error}; --discard goes back to the Swarm's own files")
+    return plan
+
+
+async def _source(
+    clusters: Clusters, survey: Survey, group: Group, copy: VolumeCopy
+) -> HostVolume:
+    """Find a volume, also after `shoal volume move`."""
+    used = {p.node_id for p in await places_of(clusters.shoal, copy.new_name) if p.is_claimed}
+    other = used - {one.new_node for one in group.copied if one.new_name == copy.new_name}
+    node = other.pop() if len(other) == 1 and copy.new_node not in used else copy.new_node
+    if node not in survey.shoal.nodes:
+        raise NotFound(f"the host of volume {copy.new_name} has left Shoal")
+    volume = volumes.in_shoal(clusters, survey, copy.new_name, node)
+    await volume.check_exists()
+    return volume
+
+
+def data_constraints(survey: Survey, member: Member) -> list[str]:
+    """Swarm would start a task on any host, with an empty volume, unless it is told not to."""
+    hosts = {one.node for one in member.progress.volumes} & survey.swarm.nodes.keys()
+    others = [
+        node.id
+        for node in survey.swarm.nodes.values()
+        if node.id not in hosts and not unmet_constraint(member.old.spec, node, {})
+    ]
+    if not hosts or not others or mode_of(member.spec) is Mode.GLOBAL:
+        return []
+    return (
+        [f"node.id=={min(hosts)}"] if len(hosts) == 1 else [f"node.id!={one}" for one in others]
+    )
+
+
+async def go_back(clusters: Clusters, plan: Return, seconds: float) -> None:
+    """The Swarm starts the tasks afterwards. Shoal keeps its volumes, networks and secrets."""
+    members = plan.group.begun
+    copied = [one for one in members if one.is_copied]
+    # From here on an import creates them again, should this command not get to its end.
+    moved = [one for one in copied if one.phase is Phase.MOVED and is_stopped(one.old)]
+    await services.set_phase(clusters.swarm, moved, Phase.COPIED)
+    await _remove_from_shoal(clusters, plan, copied, seconds)
+    if plan.sources:
+        await services.set_phase(clusters.swarm, copied, Phase.RETURNING)
+    for copy, source in plan.sources.items():
+        print(f"Copying {source.title} back", flush=True)
+        await volumes.copy_to_docker(source, clusters.engines[copy.node], copy.name)
+    # Before any of them runs: else a repetition would copy over what that one writes.
+    await services.set_phase(
+        clusters.swarm, [m for m in copied if is_stopped(m.old)], Phase.STOPPED
+    )
+    for one in members:
+        rules = data_constraints(plan.survey, one)
+        where = f", kept at its volumes by {' '.join(rules)}" if rules else ""
+        await services.update(
+            clusters.swarm, one, partial(started, progress=one.progress, constraints=rules)
+        )
+        print(f"Starting {one.name} in the Swarm{where}", flush=True)
+
+
+async def _remove_from_shoal(
+    clusters: Clusters, plan: Return, members: list[Member], seconds: float
+) -> None:
+    there = [s for one in members if (s := plan.survey.shoal.services.get(one.name))]
+    for service in there:
+        print(f"Removing {service.name} from Shoal", flush=True)
+        with suppress(NotFound):
+            await clusters.shoal.send("DELETE", f"/services/{service.id}")
+    await services.wait_until_stopped(clusters.shoal, there, seconds)
+
+    async def users() -> str:
+        found = [user for one in plan.sources.values() for user in (await one.use()).users]
+        return f"{found[0].name} to stop" if found else ""
+
+    await services.wait(users, seconds)

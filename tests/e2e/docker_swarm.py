@@ -1,0 +1,71 @@
+"""A real Docker Swarm on the hosts of a sandbox (Debian's dockerd: unpacked, not installed)."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from shoal.cli.sandbox import cgroups
+from tests.e2e.cluster import ROOT, Cluster, eventually
+
+UNPACKED = ROOT / ".venv" / "dockerd"
+# containerd writes to /run and /opt whatever its settings are. The programs are reached through
+# the working directory, since the checkout may be below /opt.
+_START = """
+mount -t tmpfs tmpfs /run && mkdir /run/programs && mount -c --bind . /run/programs &&
+mount -t tmpfs tmpfs /opt && hostname "$1" &&
+PATH=/run/programs/sbin:/run/programs/bin:$PATH exec tini -- dockerd --config-file "$2"
+"""
+
+
+@contextmanager
+def docker_swarm(sandbox: Cluster) -> Iterator[Cluster]:
+    """Yield hosts of the same names and addresses, whose sockets are Docker's; m1 manages."""
+    swarm = Cluster(sandbox.name)
+    with ExitStack() as stack:
+        for name, host in sandbox.hosts.items():
+            socket = stack.enter_context(_dockerd(sandbox.name, name))
+            swarm.hosts[name] = {**host, "docker_host": socket}
+        eventually(lambda: [swarm.call(name, "/../version") for name in swarm.hosts], all)
+        address = swarm.hosts["m1"]["address"]
+        swarm.docker("m1", "swarm", "init", "--advertise-addr", address)
+        token = swarm.docker("m1", "swarm", "join-token", "-q", "worker")
+        for name in swarm.hosts.keys() - {"m1"}:
+            swarm.docker(name, "swarm", "join", "--token", token, address)
+        yield swarm
+
+
+@contextmanager
+def _dockerd(sandbox: str, host: str) -> Iterator[str]:
+    group = f"dockerd-{sandbox}-{host}"
+    with TemporaryDirectory(prefix="dockerd-", dir="/tmp") as directory:
+        socket, file = f"unix://{directory}/docker.sock", Path(directory, "daemon.json")
+        settings = {
+            "hosts": [socket],
+            "data-root": f"{directory}/data",
+            "deprecated-key-path": f"{directory}/key.json",
+            "cgroup-parent": f"/{group}",
+            "exec-opts": ["native.cgroupdriver=cgroupfs"],
+            "init-path": shutil.which("tini-static"),
+            "log-level": "error",
+        }
+        file.write_text(json.dumps(settings))
+        command = [
+            *("nsenter", f"--net=/run/netns/shoal-{sandbox}-{host}"),
+            *("unshare", "-mpuf", "--kill-child", "--mount-proc"),
+            *("sh", "-c", _START, "sh", host, str(file)),
+        ]
+        with subprocess.Popen(command, cwd=UNPACKED / "usr") as unshare:
+            try:
+                yield socket
+            finally:
+                # The first process takes all others of its namespace along; then unshare ends.
+                children = Path(f"/proc/{unshare.pid}/task/{unshare.pid}/children").read_text()
+                os.kill(int(children or unshare.pid), signal.SIGKILL)
+                unshare.wait()
+                cgroups.remove_when_empty(group)
