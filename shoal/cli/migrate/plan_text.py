@@ -2,12 +2,14 @@
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from shoal.cli.migrate.findings import notes, title_of
 from shoal.cli.migrate.groups import Member, Needs
 from shoal.cli.migrate.move import Move
 from shoal.cli.migrate.survey import Survey
 from shoal.cli.migrate.translation import new_labels
-from shoal.cli.migrate.way_back import Return, data_constraints
+from shoal.cli.migrate.way_back import Return, data_constraints, extra_copies
 from shoal.common.error_text import printable
 from shoal.model.defaults import Mode, is_job, mode_of, protocol_of
 
@@ -81,4 +83,7 @@ def return_rows(plan: Return) -> Iterator[Row]:
     for copy in plan.group.copied:
         files = "replaced by Shoal's" if copy in plan.sources else "WITHOUT what Shoal wrote"
         yield "volume", f"{title_of(plan.survey, copy).removeprefix('volume ')}, {files}"
+    for copy, host in extra_copies(plan.group):
+        title = title_of(plan.survey, replace(copy, node=host)).removeprefix("volume ")
+        yield "volume", f"{title}, replaced by a copy, since its slot may start there"
     yield from (("PROBLEM", one) for one in plan.obstacles)

@@ -64,11 +64,28 @@ async def copy_to_shoal(docker: Client, volume: Volume, target: HostVolume) -> N
     """Shoal takes all of the files or none."""
     query = MultiDict(target.query | {"force": "1"})
     query.extend([("label", f"{key}={value}") for key, value in volume.labels.items()])
+    async with _read(docker, volume.name) as archive:
+        await target.client.send("POST", ARCHIVE_PATH, body=archive, query=query)
+
+
+async def copy_to_docker(source: HostVolume, docker: Client, name: str) -> None:
+    async with source.client.stream("GET", ARCHIVE_PATH, query=source.query) as archive:
+        await _write(docker, name, archive)
+
+
+async def copy_within_swarm(source: Client, target: Client, name: str) -> None:
+    async with _read(source, name) as archive:
+        await _write(target, name, archive)
+
+
+@asynccontextmanager
+async def _read(docker: Client, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
+    await docker.send("GET", f"/volumes/{name}")  # mounting it would create an empty one
     async with (
-        _mounted(docker, volume.name),
+        _mounted(docker, name),
         docker.stream("GET", _ARCHIVE, query={"path": f"/{_DIRECTORY}/."}) as tar,
     ):
-        await target.client.send("POST", ARCHIVE_PATH, body=_gzipped(tar), query=query)
+        yield _gzipped(tar)
 
 
 async def _gzipped(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
@@ -79,16 +96,16 @@ async def _gzipped(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     yield compressor.flush()
 
 
-async def copy_to_docker(source: HostVolume, docker: Client, name: str) -> None:
+async def _write(docker: Client, name: str, archive: AsyncIterator[bytes]) -> None:
     """Docker only adds files to a volume, so it is made anew first."""
-    labels, engine = (await source.use()).labels, await read_engine(docker)
+    engine = await read_engine(docker)
     for container in engine.containers:
         if container.uses(name) and (container.service or container.name == _HELPER):
             with suppress(NotFound):
                 await docker.send("DELETE", f"/containers/{container.id}")
     with suppress(NotFound):
         await docker.send("DELETE", f"/volumes/{name}")
-    volume = engine.volumes.get(name) or Volume(name=name, labels=labels)
+    volume = engine.volumes.get(name) or Volume(name=name)
     settings = {"Name": name, "Labels": volume.labels, "DriverOpts": volume.options}
     await docker.send("POST", "/volumes/create", body=settings)
     head = bytearray()
@@ -98,10 +115,7 @@ async def copy_to_docker(source: HostVolume, docker: Client, name: str) -> None:
             head.extend(chunk[: _HEAD_BYTES - len(head)])
             yield chunk
 
-    async with (
-        _mounted(docker, name),
-        source.client.stream("GET", ARCHIVE_PATH, query=source.query) as archive,
-    ):
+    async with _mounted(docker, name):
         await docker.send(
             "PUT", _ARCHIVE, body=remembering_head(archive), query={"path": f"/{_DIRECTORY}"}
         )

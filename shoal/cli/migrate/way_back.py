@@ -1,9 +1,12 @@
 """Returns a group to the Swarm, with what Shoal has written to its volumes or without."""
 
+from collections import Counter
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from shoal.cli.backup.host_volume import HostVolume, places_of
 from shoal.cli.migrate import services, volumes
@@ -11,7 +14,7 @@ from shoal.cli.migrate.findings import access_obstacles, title_of
 from shoal.cli.migrate.groups import Group, Member, is_stopped
 from shoal.cli.migrate.progress import Phase, VolumeCopy, started
 from shoal.cli.migrate.survey import Clusters, Survey
-from shoal.cli.migrate.translation import unmet_constraint
+from shoal.cli.migrate.translation import named_volumes, unmet_constraint
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.errors import ClusterError, NotFound
 
@@ -29,21 +32,35 @@ async def plan_return(
     clusters: Clusters, survey: Survey, group: Group, *, discard: bool
 ) -> Return:
     plan = Return(survey, group, {}, [])
+    touched = [] if discard else group.copied
+    for copy, host in extra_copies(group):
+        touched += [copy, replace(copy, node=host)]
+    for copy in touched:
+        plan.obstacles.extend(_write_obstacles(survey, group, copy))
     if discard:
         if any(one.progress.is_overwritten for one in group.members):
             plan.obstacles.append(
                 "the Swarm's volumes are half overwritten: leave out --discard"
             )
-        return plan
+    else:
+        await _find_sources(clusters, plan)
+    return plan
+
+
+def _write_obstacles(survey: Survey, group: Group, copy: VolumeCopy) -> Iterator[str]:
+    yield from access_obstacles(survey, group, copy)
+    for name in volumes.kept_by(survey, copy):
+        yield f"container {name} has {title_of(survey, copy)}: remove it"
+
+
+async def _find_sources(clusters: Clusters, plan: Return) -> None:
+    survey, group = plan.survey, plan.group
     for one in group.members:
         if not is_stopped(one.old) and {*one.progress.volumes} & {*group.copied}:
             plan.obstacles.append(
                 f"{one.name} runs in the Swarm: stop it there, or keep its files with --discard"
             )
     for copy in group.copied:
-        plan.obstacles.extend(access_obstacles(survey, group, copy))
-        for name in volumes.kept_by(survey, copy):
-            plan.obstacles.append(f"container {name} has {title_of(survey, copy)}: remove it")
         try:
             source = plan.sources[copy] = await _source(clusters, survey, group, copy)
             for user in (await source.use()).users:
@@ -53,7 +70,6 @@ async def plan_return(
                     )
         except ClusterError as error:
             plan.obstacles.append(f"{error}; --discard goes back to the Swarm's own files")
-    return plan
 
 
 async def _source(
@@ -68,6 +84,23 @@ async def _source(
     volume = volumes.in_shoal(clusters, survey, copy.new_name, node)
     await volume.check_exists()
     return volume
+
+
+def extra_copies(group: Group) -> list[tuple[VolumeCopy, str]]:
+    """Return the volumes of single slots, each with a further host that needs it.
+
+    Nothing tells Swarm which of a service's hosts is to get which slot.
+    """
+    found = set()
+    names = Counter(one.name for one in (*group.copied, *group.uncopied))
+    for member in group.begun:
+        is_by_slot = any(".Task.Slot" in one.source for one in named_volumes(member.spec))
+        if is_by_slot and is_stopped(member.old) and mode_of(member.spec) is Mode.REPLICATED:
+            own = [one for one in member.progress.volumes if names[one.name] == 1]
+            found |= {
+                (one, other.node) for one in own for other in own if other.node != one.node
+            }
+    return sorted(found)
 
 
 def data_constraints(survey: Survey, member: Member) -> list[str]:
@@ -98,6 +131,11 @@ async def go_back(clusters: Clusters, plan: Return, seconds: float) -> None:
     for copy, source in plan.sources.items():
         print(f"Copying {source.title} back", flush=True)
         await volumes.copy_to_docker(source, clusters.engines[copy.node], copy.name)
+    for copy, host in extra_copies(plan.group):
+        print(f"Copying volume {copy.name} to {plan.survey.swarm.nodes[host].name}", flush=True)
+        await volumes.copy_within_swarm(
+            clusters.engines[copy.node], clusters.engines[host], copy.name
+        )
     # Before any of them runs: else a repetition would copy over what that one writes.
     await services.set_phase(
         clusters.swarm, [m for m in copied if is_stopped(m.old)], Phase.STOPPED

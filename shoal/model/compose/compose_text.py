@@ -4,6 +4,7 @@ No file is stored, so this is the same whichever client made a service. Defaults
 and so is what Compose has no word for: `edits` keeps that as it is.
 """
 
+import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -19,6 +20,7 @@ from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import PortConfig, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, ReferenceFile
 
+_NOT_IN_KEYS = re.compile(r"[^a-zA-Z0-9._-]+")
 _READABLE = 0o444
 _USERS_MAPS = (
     "environment",
@@ -122,7 +124,7 @@ class _Service:
     def _declare(self, section: str, name: str, **settings: object) -> str:
         """Return the key of an object. The app's own go by their short names."""
         declared, key = self._sections[section], name.removeprefix(self._prefix) or name
-        entry = given(settings)
+        key, entry = _NOT_IN_KEYS.sub("_", key), given(settings)
         if section in ("secrets", "configs") or not (entry or name.startswith(self._prefix)):
             entry["external"] = True
         while True:
