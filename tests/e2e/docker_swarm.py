@@ -15,8 +15,10 @@ from tests.e2e.cluster import ROOT, Cluster, eventually
 
 UNPACKED = ROOT / ".venv" / "dockerd"
 # containerd writes to /run and /opt whatever its settings are. The programs are reached through
-# the working directory, since the checkout may be below /opt.
+# the working directory, since the checkout may be below /opt. The variable keeps tasks from
+# asking Docker Hub for images that are loaded.
 _START = """
+export DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1
 mount -t tmpfs tmpfs /run && mkdir /run/programs && mount -c --bind . /run/programs &&
 mount -t tmpfs tmpfs /opt && hostname "$1" &&
 PATH=/run/programs/sbin:/run/programs/bin:$PATH exec tini -- dockerd --config-file "$2"
@@ -31,7 +33,9 @@ def docker_swarm(sandbox: Cluster) -> Iterator[Cluster]:
         for name, host in sandbox.hosts.items():
             socket = stack.enter_context(_dockerd(sandbox.name, name))
             swarm.hosts[name] = {**host, "docker_host": socket}
-        eventually(lambda: [swarm.call(name, "/../version") for name in swarm.hosts], all)
+        eventually(
+            lambda: [not swarm.run(name, "version").returncode for name in swarm.hosts], all
+        )
         address = swarm.hosts["m1"]["address"]
         swarm.docker("m1", "swarm", "init", "--advertise-addr", address)
         token = swarm.docker("m1", "swarm", "join-token", "-q", "worker")
@@ -48,12 +52,13 @@ def _dockerd(sandbox: str, host: str) -> Iterator[str]:
         settings = {
             "hosts": [socket],
             "data-root": f"{directory}/data",
-            "deprecated-key-path": f"{directory}/key.json",
             "cgroup-parent": f"/{group}",
             "exec-opts": ["native.cgroupdriver=cgroupfs"],
             "init-path": shutil.which("tini-static"),
             "log-level": "error",
         }
+        if b"version 20." in subprocess.check_output([UNPACKED / "usr/sbin/dockerd", "-v"]):
+            settings["deprecated-key-path"] = f"{directory}/key.json"  # else in /etc/docker
         file.write_text(json.dumps(settings))
         command = [
             *("nsenter", f"--net=/run/netns/shoal-{sandbox}-{host}"),

@@ -27,7 +27,7 @@ def ask_secrets(file: Path, names: Collection[str]) -> dict[str, bytes]:
         return {}
     try:
         text = decode_text(_read(file), str(file)) if file.exists() else _HEADER
-        given = parse_raw(text, str(file), {})
+        given = _parse(text, file)
         if absent := [
             n for n in sorted(names) if n not in given and n + _FROM_FILE not in given
         ]:
@@ -44,6 +44,17 @@ def ask_secrets(file: Path, names: Collection[str]) -> dict[str, bytes]:
             f"{file}: cannot use {error.filename}: {error.strerror}"
         ) from error
     return {name: value for name, value in values.items() if value}
+
+
+def _parse(text: str, file: Path) -> dict[str, str]:
+    """Refuse a pasted key, of which only the first line would count."""
+    for number, line in enumerate(text.split("\n"), 1):
+        if "=" not in line and line.strip() and not line.lstrip().startswith("#"):
+            raise InvalidArgument(
+                f"{file}, line {number}: write NAME=value, or NAME:file=path for a value of"
+                " several lines"
+            )
+    return parse_raw(text, str(file), {})
 
 
 def _read(file: Path) -> bytes:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.migrate.inventory import Network, Node, Service, container_of, placement_of
 from shoal.cli.migrate.progress import LABEL, NOWHERE, Progress, VolumeCopy
-from shoal.cli.migrate.survey import Survey, Volume
+from shoal.cli.migrate.survey import Engine, Survey, Volume
 from shoal.model import constraints, objects
 from shoal.model.container import DriverConfig, Mount, VolumeOptions
 from shoal.model.defaults import Mode, endpoint_of, is_host_port, mode_of, replicas_of
@@ -70,7 +70,10 @@ def last_hosts(survey: Survey, service: Service) -> list[tuple[str, str]]:
 def _copies(survey: Survey, service: Service) -> Iterator[VolumeCopy]:
     """Without tasks, every host that is ready may have the volumes."""
     places = last_hosts(survey, service) or [
-        ("1", node.id) for node in survey.swarm.nodes.values() if node.is_ready
+        (slot, node.id)
+        for node in survey.swarm.nodes.values()
+        if node.is_ready
+        for slot in _possible_slots(survey.engines.get(node.id, Engine()))
     ]
     for mount in named_volumes(service.spec):
         driver = (mount.volume_options or VolumeOptions()).driver_config or DriverConfig()
@@ -86,6 +89,10 @@ def _copies(survey: Survey, service: Service) -> Iterator[VolumeCopy]:
                     new_name=_volume_name(mount, service, slot, new) if new else name,
                     new_node=new.id if new else "",
                 )
+
+
+def _possible_slots(engine: Engine) -> set[str]:
+    return {"1", *re.findall(r"(?<!\d)[1-9]\d?(?!\d)", " ".join(engine.volumes))}
 
 
 def _volume_name(mount: Mount, service: Service, slot: str, node: Node) -> str:

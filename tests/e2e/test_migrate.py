@@ -1,0 +1,125 @@
+"""A stack moves from a real Docker Swarm to a Shoal on the same hosts, and back."""
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.backup_client import shoal
+from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.docker_swarm import UNPACKED, docker_swarm
+
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.e2e,
+    pytest.mark.timeout(400),
+    pytest.mark.skipif(not UNPACKED.exists(), reason="needs dockerd: scripts/install --tests"),
+]
+
+STACK = """
+version: "3.8"
+services:
+  db:
+    image: busybox
+    entrypoint: [sh, -c]
+    command: ['trap "echo stop >> /data/log; exit" TERM; httpd -h /data; sleep 1d & wait']
+    volumes: [data:/data]
+    secrets: [{source: password, mode: 0400}]
+    ports: ["8080:80"]
+    deploy: {placement: {constraints: [node.labels.disk==ssd]}}
+  web:
+    image: busybox
+    init: true
+    command: [sleep, 1d]
+    configs: [page]
+    deploy: {mode: global, placement: {constraints: [node.role==manager]}}
+volumes: {data: }
+secrets: {password: {file: page}}
+configs: {page: {file: page}}
+"""
+
+
+@pytest.fixture
+def hosts(images: None) -> Iterator[Cluster]:
+    found = Cluster(f"i{os.getpid() % 100000}")
+    try:
+        found.up(1, 1, "--bare")
+        yield found
+    finally:
+        found.sandbox("down")
+
+
+@pytest.fixture
+def swarm(hosts: Cluster, tmp_path: Path) -> Iterator[Cluster]:
+    (tmp_path / "shop.yaml").write_text(STACK)
+    (tmp_path / "page").write_text("hello")
+    with docker_swarm(hosts) as found:
+        found.load("busybox-latest")
+        eventually(
+            lambda: found.run("m1", "node", "update", "--label-add=disk=ssd", "w1").returncode,
+            lambda code: code == 0,
+        )
+        deploy(found, tmp_path / "shop.yaml")
+        yield found
+
+
+def deploy(swarm: Cluster, file: Path) -> None:
+    """Swarm refuses an update if it has just written to the service itself."""
+    words = ("stack", "deploy", "--resolve-image=never", "-c", str(file), "shop")
+    done = eventually(
+        lambda: swarm.run("m1", *words), lambda done: "out of sequence" not in done.stderr
+    )
+    assert done.returncode == 0, done.stderr
+
+
+def inside(cluster: Cluster, host: str, service: str, script: str) -> str:
+    return cluster.docker(
+        host, "exec", container_of(cluster, host, service), "sh", "-c", script
+    )
+
+
+def test_a_stack_moves_in_with_its_data_and_back(
+    hosts: Cluster, swarm: Cluster, tmp_path: Path
+) -> None:
+    manager = f"{hosts.hosts['m1']['address']}:3377"
+    assert manager in hosts.docker("m1", "swarm", "init")
+    token = hosts.docker("m1", "swarm", "join-token", "-q", "worker")
+    hosts.docker("w1", "swarm", "join", "--token", token, manager)
+    assert "7947/tcp (agents) and 4790/udp" in hosts.docker("w1", "info", check=False)
+    eventually(lambda: hosts.node_state("m1", "w1"), lambda state: state == "Ready")
+    for service in ("shop_db", "shop_web"):
+        swarm.await_running("m1", service, 1)
+    inside(swarm, "w1", "shop_db", "cd /data; echo swarm > log; touch old; chown 70:71 .")
+
+    secrets = tmp_path / "secrets.env"
+    words = ["import", "swarm", "shop_web", "--yes", f"--secrets={secrets}", "--timeout=60s"]
+    words += ["--from", swarm.hosts["m1"]["docker_host"]]
+    plan = shoal(hosts, "m1", *words, status=1)
+    assert "volume shop_data on w1 needs that host's Docker" in plan
+    assert "secret shop_password cannot be read" in plan
+    secrets.write_text(secrets.read_text().replace("shop_password=", "shop_password=a$b #c"))
+    words += ["--from", swarm.hosts["w1"]["docker_host"]]
+
+    assert "Moved shop_db, shop_web" in shoal(hosts, "m1", *words)
+    assert not swarm.containers()
+    look = "cd /data; stat -c %u:%g .; cat log /run/secrets/password"
+    assert inside(hosts, "w1", "shop_db", look) == "70:71\nswarm\nstop\na$b #c"
+    inside(hosts, "w1", "shop_db", "cd /data; rm old; echo shoal > index.html")
+    eventually(lambda: hosts.get("m1", 8080), lambda page: page == "shoal\n")
+    ask = "cat /page; timeout 5 wget -qO- http://db/; true"
+    eventually(lambda: inside(hosts, "m1", "shop_web", ask), lambda said: said == "helloshoal")
+    assert "Nothing is left to move" in shoal(hosts, "m1", *words)
+    shoal(hosts, "m1", "export", str(tmp_path / "export"))
+
+    shoal(hosts, "m1", *words, "--back")
+    assert not hosts.docker("m1", "service", "ls", "-q")
+    assert inside(swarm, "w1", "shop_db", look) == "70:71\nswarm\nstop\nstop\nhello"
+    assert inside(swarm, "w1", "shop_db", "ls /data").split() == ["index.html", "log"]
+    assert "8080->80" in swarm.docker("m1", "service", "ls")
+
+    specs = ("service", "inspect", "-f", "{{json .Spec.TaskTemplate}}", "shop_db", "shop_web")
+    before = swarm.docker("m1", *specs)
+    (tmp_path / "export/secrets/shop_password").write_text("hello")
+    deploy(swarm, tmp_path / "export/shop.yaml")
+    assert swarm.docker("m1", *specs) == before

@@ -1,0 +1,219 @@
+"""What an import decides, for two Swarm hosts `a` and `b` and their successors."""
+
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from shoal.cli.migrate.findings import notes, obstacles
+from shoal.cli.migrate.groups import Group, groups_of
+from shoal.cli.migrate.inventory import (
+    Inventory,
+    Node,
+    Service,
+    Task,
+    container_of,
+    placement_of,
+)
+from shoal.cli.migrate.progress import LABEL, NOWHERE, Phase, Progress, started, stopped
+from shoal.cli.migrate.survey import Container, Engine, MountPoint, Survey, Volume, successors
+from shoal.cli.migrate.way_back import data_constraints, extra_copies
+from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.spec.service import EndpointSpec, PortConfig, ServiceSpec
+
+WEB = PortConfig(protocol="tcp", target_port=80, published_port=30000)
+
+
+def nodes(*names: str) -> dict[str, Node]:
+    return {
+        f"id-{name}": msgspec.convert(
+            {
+                "ID": f"id-{name}",
+                "Description": {"Hostname": name},
+                "Status": {"State": "ready", "Addr": name},
+            },
+            Node,
+        )
+        for name in names
+    }
+
+
+def service(
+    name: str, *networks: str, volume: str = "", rule: str = "", size: int = 1
+) -> Service:
+    mounts = [{"Type": "volume", "Source": volume, "Target": "/data"}] if volume else []
+    template = {
+        "ContainerSpec": {"Image": "shop", "Mounts": mounts},
+        "Networks": [{"Target": one} for one in networks],
+        "Placement": {"Constraints": [rule] if rule else []},
+    }
+    spec = {"Name": name, "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": size}}}
+    return msgspec.convert({"ID": name, "Spec": spec}, Service)
+
+
+def task(host: str, slot: int = 1, state: str = "running") -> Task:
+    status = {"State": state, "ContainerStatus": {"ContainerID": "c"}}
+    fields = {"NodeID": f"id-{host}", "Slot": slot, "DesiredState": state, "Status": status}
+    return msgspec.convert({"ID": "t", **fields}, Task)
+
+
+def survey_of(*services: Service, tasks: tuple[Task, ...] = (task("a"),)) -> Survey:
+    swarm = Inventory(
+        services={one.name: one for one in services},
+        tasks={one.id: list(tasks) for one in services},
+        nodes=nodes("a", "b"),
+    )
+    shoal = Inventory(nodes=nodes("x", "y"))
+    engine = Engine(volumes={name: Volume(name=name) for name in ("data", "v1", "v2", "va")})
+    return Survey(
+        swarm=swarm,
+        shoal=shoal,
+        engines=dict.fromkeys(swarm.nodes, engine),
+        successors=successors(swarm, shoal, {"a": "x", "b": "y"}),
+    )
+
+
+def only_group(survey: Survey) -> Group:
+    [group] = groups_of(survey, [])
+    return group
+
+
+def problems(survey: Survey) -> str:
+    return "\n".join(obstacles(survey, only_group(survey)))
+
+
+def after(survey: Survey, *phases: Phase) -> Survey:
+    """Return what the next command sees: stopped services without tasks."""
+    services = []
+    for member, phase in zip(only_group(survey).members, phases, strict=True):
+        raw = stopped(msgspec.to_builtins(member.old.spec), member.progress.at(phase))
+        services.append(Service(id=member.old.id, spec=msgspec.convert(raw, ServiceSpec)))
+    return survey_of(*services, tasks=())
+
+
+def test_networks_and_volumes_tie_services_also_through_others() -> None:
+    survey = survey_of(
+        *(service("db", "back", volume="data"), service("proxy", "front")),
+        *(service("web", "front", "back"), service("dump", volume="data")),
+        *(service("one", "host"), service("two", "host")),
+    )
+    shop = ["db", "dump", "proxy", "web"]
+    assert [group.names for group in groups_of(survey, [])] == [shop, ["one"], ["two"]]
+    assert [group.names for group in groups_of(survey, ["dump"])] == [shop]
+    with pytest.raises(NotFound, match="no service or stack dunp"):
+        groups_of(survey, ["dunp"])
+
+
+def test_the_stale_volume_of_a_former_host_stays() -> None:
+    survey = survey_of(
+        service("db", volume="data"), tasks=(task("a", 1, "shutdown"), task("b"))
+    )
+    assert [(v.node, v.new_node) for v in only_group(survey).uncopied] == [("id-b", "id-y")]
+    assert not problems(survey)
+
+
+def test_a_service_without_tasks_takes_the_volumes_of_all_its_former_slots() -> None:
+    survey = survey_of(service("db", volume="v{{.Task.Slot}}", size=0), tasks=())
+    assert {one.name for one in only_group(survey).uncopied} == {"v1", "v2"}
+
+
+@pytest.mark.parametrize(
+    ("rule", "new"),
+    [("node.id == id-a", "node.id==id-x"), ("node.hostname!=B", "node.hostname!=y")],
+)
+def test_names_of_hosts_follow_them(rule: str, new: str) -> None:
+    group = only_group(survey_of(service("db", volume="v{{.Node.Hostname}}", rule=rule)))
+    assert placement_of(group.members[0].spec).constraints == (new,)
+    assert [(one.name, one.new_name) for one in group.uncopied] == [("va", "vx")]
+
+
+def test_a_host_that_does_not_exist_is_refused() -> None:
+    with pytest.raises(InvalidArgument, match="Shoal has no host z, only x"):
+        successors(Inventory(nodes=nodes("a")), Inventory(nodes=nodes("x")), {"a": "z"})
+
+
+def test_a_volume_on_a_server_is_mounted_again() -> None:
+    options = {"type": "nfs", "device": ":/srv"}
+    engine = Engine(volumes={"data": Volume(name="data", options=options)})
+    survey = replace(survey_of(service("db", volume="data")), engines={"id-a": engine})
+    group = only_group(survey)
+    [mount] = msgspec.to_builtins(container_of(group.members[0].spec).mounts)
+    assert mount["VolumeOptions"]["DriverConfig"]["Options"] == options
+    assert not group.uncopied
+    assert "is not copied" in next(notes(survey, group))
+
+
+def test_what_would_lose_data_is_a_problem() -> None:
+    db = service("db", volume="data", size=2)
+    both = survey_of(db, tasks=(task("a"), task("b", 2)))
+    one_host = dict.fromkeys(both.successors, both.successors["id-a"])
+    writer = Container(id="cron", state="running", mounts=(MountPoint(name="data"),))
+    busy = {"id-a": replace(both.engines["id-a"], containers=[writer])}
+    for survey, sentence in (
+        (replace(both, successors=one_host), "would go to one host"),
+        (replace(both, successors={}), "has no host in Shoal"),
+        (replace(both, engines={}), "add --from ssh://root@b"),
+        (replace(both, engines=busy), "container cron uses volume data on a"),
+        (replace(both, shoal=replace(both.shoal, services={"db": db})), "of that name"),
+        (survey_of(service("db", volume="data", rule="node.role==manager")), "does not meet"),
+        (
+            survey_of(service("db", volume="v{{.Task.Slot}}"), tasks=(task("a", 2),)),
+            "no slot 2",
+        ),
+    ):
+        assert sentence in problems(survey)
+
+
+def test_a_port_that_the_swarm_chose_is_kept_and_must_be_free() -> None:
+    web, open_port = service("web"), EndpointSpec(ports=(WEB,))
+    spec = replace(
+        web.spec, endpoint_spec=EndpointSpec(ports=(replace(WEB, published_port=0),))
+    )
+    survey = survey_of(replace(web, spec=spec, endpoint=open_port))
+    assert only_group(after(survey, Phase.STOPPED)).members[0].spec.endpoint_spec == open_port
+    shoal = replace(survey.shoal, services={"x": replace(service("x"), endpoint=open_port)})
+    assert "service x has port 30000/tcp" in problems(replace(survey, shoal=shoal))
+
+
+def test_a_repetition_copies_again_only_while_shoal_cannot_have_written() -> None:
+    survey = survey_of(service("db", volume="data", size=3), service("dump", volume="data"))
+    first, again = only_group(survey), only_group(after(survey, Phase.STOPPED, Phase.STOPPED))
+    assert again.uncopied == first.uncopied != []
+    assert [one.spec for one in again.members] == [one.spec for one in first.members]
+    for phase in (Phase.COPIED, Phase.MOVED, Phase.RETURNING):
+        assert not only_group(after(survey, phase, Phase.STOPPED)).uncopied
+
+
+def test_an_unfinished_way_back_is_remembered() -> None:
+    progress = Progress().at(Phase.RETURNING).at(Phase.MOVED)
+    assert progress.is_overwritten
+    assert not progress.at(Phase.STOPPED).is_overwritten
+
+
+def test_stopping_is_undone_and_keeps_unknown_fields() -> None:
+    spec: dict[str, Any] = {
+        "Labels": {},
+        "Mode": {"Global": {}},
+        "TaskTemplate": {"Newer": 1, "Placement": {"Constraints": ["node.role==worker"]}},
+        "EndpointSpec": {"Ports": [msgspec.to_builtins(WEB)]},
+    }
+    progress = Progress(ports=(WEB,))
+    halted = stopped(stopped(spec, progress), progress)
+    assert halted["TaskTemplate"]["Placement"]["Constraints"] == ["node.role==worker", NOWHERE]
+    assert (halted["EndpointSpec"]["Ports"], list(halted["Labels"])) == ([], [LABEL])
+    assert started(halted, progress, []) == spec
+
+
+@pytest.mark.parametrize(("rule", "added"), [("", ["node.id==id-a"]), ("node.hostname==a", [])])
+def test_the_swarm_has_to_start_a_service_at_its_volume(rule: str, added: list[str]) -> None:
+    survey = after(survey_of(service("db", volume="data", rule=rule)), Phase.MOVED)
+    assert data_constraints(survey, only_group(survey).members[0]) == added
+
+
+def test_slots_find_their_volumes_on_whichever_host_the_swarm_starts_them() -> None:
+    survey = survey_of(
+        service("db", volume="v{{.Task.Slot}}", size=2), tasks=(task("a"), task("b", 2))
+    )
+    copies = extra_copies(only_group(after(survey, Phase.MOVED)))
+    assert [(copy.name, host) for copy, host in copies] == [("v1", "id-b"), ("v2", "id-a")]

@@ -1,0 +1,57 @@
+"""Stack files in the old Compose format."""
+
+import msgspec
+import yaml
+
+from shoal.cli.migrate.inventory import Inventory, Network, Service
+from shoal.cli.migrate.stack_files import export
+from shoal.model.stack_labels import APP_LABEL
+
+
+def cluster_of(*stacks: str) -> Inventory:
+    template = {
+        "ContainerSpec": {
+            "Image": "shop:1",
+            "Env": ["A=$b"],
+            "Groups": ["audio"],
+            "Hosts": ["fd00::1 db"],
+            "Mounts": [{"Type": "volume", "Source": "v{{.Task.Slot}}", "Target": "/data"}],
+        },
+        "Resources": {"Limits": {"NanoCPUs": 10 * 10**9}},
+        "Networks": [{"Target": "front"}],
+    }
+    specs = {
+        s: {"Name": f"{s}_web", "Labels": {APP_LABEL: s}, "TaskTemplate": template}
+        for s in stacks
+    }
+    return Inventory(
+        services={s: msgspec.convert({"ID": s, "Spec": specs[s]}, Service) for s in stacks},
+        networks={"front": Network(name="front", driver="overlay", options={"encrypted": ""})},
+    )
+
+
+def test_values_have_the_old_types_and_newer_keys_get_a_note() -> None:
+    result = export(cluster_of("shop"), [])
+    document = yaml.safe_load(result.files["shop.yaml"])
+    assert document["services"]["web"] == {
+        "image": "shop:1",
+        "environment": {"A": "$$b"},
+        "extra_hosts": ["db:fd00::1"],
+        "volumes": ["v_.Task.Slot_:/data"],
+        "networks": ["front"],
+        "deploy": {"replicas": 1, "resources": {"limits": {"cpus": "10"}}},
+    }
+    assert document["volumes"] == {"v_.Task.Slot_": {"name": "v{{.Task.Slot}}"}}
+    assert result.notes[0].startswith("shop_web: group_add is left out")
+
+
+def test_only_the_first_stack_creates_a_shared_network() -> None:
+    files = export(cluster_of("blog", "shop"), []).files.values()
+    assert [yaml.safe_load(text)["networks"]["front"] for text in files] == [
+        {"name": "front", "driver": "overlay", "driver_opts": {"encrypted": ""}},
+        {"name": "front", "external": True},
+    ]
+
+
+def test_the_name_of_a_stack_does_not_lead_out_of_the_directory() -> None:
+    assert list(export(cluster_of("../x"), []).files) == ["..%2Fx.yaml"]
