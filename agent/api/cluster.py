@@ -21,6 +21,7 @@ from aiohttp import web
 from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.join_and_leave import JoinRequest
 from shoal.common.advertise import is_beside_swarm
+from shoal.common.config import HostConfig
 from shoal.common.data_key_files import LOCKED_MESSAGE
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
@@ -133,6 +134,9 @@ class ManagerClient(Protocol):
 
 class Membership(Protocol):
     """How this host joins and leaves a cluster; `HostCluster` of `agent.cluster`."""
+
+    @property
+    def config(self) -> HostConfig: ...
 
     @property
     def agent(self) -> ClusterAgent | None: ...

@@ -38,6 +38,7 @@ from shoal.common.join_wire import (
     decode_error,
     joining_address,
 )
+from shoal.common.swarm_ports import BESIDE_SWARM, USUAL
 from shoal.common.tls import anonymous_client_context
 from shoal.model.errors import Internal, InvalidArgument, Unauthenticated, Unavailable
 
@@ -194,7 +195,9 @@ async def _call(
             f"Timeout was reached before node joined: no answer from {authority}"
         ) from error
     except (aiohttp.ClientError, OSError) as error:
-        raise Unavailable(f"cannot reach the manager at {authority}: {error}") from error
+        hint = f"; beside a Docker Swarm, managers have port {BESIDE_SWARM.port}"
+        hint = hint if port == USUAL.join_port else ""
+        raise Unavailable(f"cannot reach the manager at {authority}: {error}{hint}") from error
     if status != 200:
         raise decode_error(status, content)
     try:

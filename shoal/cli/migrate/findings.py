@@ -154,6 +154,13 @@ def _unnamed_volumes(survey: Survey, member: Member) -> Iterator[str]:
                     yield point.destination
 
 
+def replaceable_secrets(survey: Survey, needs: Needs) -> set[str]:
+    """Return Shoal's unused ones: an earlier attempt may have had a wrong value."""
+    containers = (container_of(one.spec) for one in survey.shoal.services.values())
+    used = {secret.secret_name for one in containers for secret in one.secrets}
+    return (survey.shoal.secrets.keys() & needs.secrets) - used
+
+
 def spare_objects(survey: Survey, needs: Needs, unfilled: Set[str]) -> tuple[Needs, list[str]]:
     """Return what else Shoal lacks and can have, and why it cannot have the rest."""
     swarm, shoal = survey.swarm, survey.shoal

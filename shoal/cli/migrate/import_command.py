@@ -11,7 +11,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.migrate import plan_text
 from shoal.cli.migrate.connections import connect_clusters
-from shoal.cli.migrate.findings import spare_objects
+from shoal.cli.migrate.findings import replaceable_secrets, spare_objects
 from shoal.cli.migrate.groups import Group, Needs, groups_of
 from shoal.cli.migrate.move import Mover, WentBack
 from shoal.cli.migrate.plan_text import section
@@ -116,7 +116,7 @@ async def _move_in(
         for name in (needs.secrets if arguments.names else survey.swarm.secrets)
         if name not in survey.shoal.secrets and not survey.swarm.secrets[name].spec.driver
     }
-    secrets = ask_secrets(arguments.secrets, unknown)
+    secrets = ask_secrets(arguments.secrets, unknown, replaceable_secrets(survey, needs))
     unfilled = unknown - secrets.keys()
     spare, left = (Needs(), []) if arguments.names else spare_objects(survey, needs, unfilled)
     mover = Mover(
@@ -132,7 +132,9 @@ async def _move_in(
         for name in sorted(unfilled.intersection(plan.group.needs.secrets)):
             plan.obstacles.append(f"secret {name} cannot be read: fill in {arguments.secrets}")
         state = "stops and moves together" if plan.group.pending else "has moved"
-        text += section(f"Group {number} {state}", plan_text.move_rows(survey, plan))
+        text += section(
+            f"Group {number} {state}", plan_text.move_rows(survey, plan, secrets.keys())
+        )
     text += section("Also copied", plan_text.object_rows(survey, spare))
     text += section(
         "Left in the Swarm", [*plan_text.job_rows(survey), *(("unused", one) for one in left)]

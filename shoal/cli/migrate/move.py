@@ -68,7 +68,11 @@ class Mover(Struct, frozen=True, kw_only=True):
             await _create_network(shoal, new_network(survey.swarm.networks[name]))
         for name in sorted(needs.configs - survey.shoal.configs.keys()):
             await _create(shoal, "config", name, survey.swarm.configs[name].spec)
-        for name in sorted(needs.secrets - survey.shoal.secrets.keys()):
+        for name in needs.secrets:
+            if there := survey.shoal.secrets.get(name):
+                if name not in self.secrets:
+                    continue
+                await shoal.send("DELETE", f"/secrets/{there.id}")
             spec = replace(survey.swarm.secrets[name].spec, data=self.secrets.get(name, b""))
             await _create(shoal, "secret", name, spec)
 

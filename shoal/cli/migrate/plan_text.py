@@ -1,6 +1,6 @@
 """The plans of `shoal import` as its user reads them. Pure."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -30,9 +30,9 @@ def host_rows(survey: Survey) -> Iterator[Row]:
             yield "host", f"{old.name} is not in Shoal: published ports will be closed there"
 
 
-def move_rows(survey: Survey, plan: Move) -> Iterator[Row]:
+def move_rows(survey: Survey, plan: Move, filled: Container[str]) -> Iterator[Row]:
     yield from (("service", _service(one)) for one in plan.group.members)
-    yield from object_rows(survey, plan.group.needs)
+    yield from object_rows(survey, plan.group.needs, filled)
     for image in plan.images.values():
         way = f"copied from {survey.swarm.nodes[image.node].name}" if image.node else "pulled"
         yield "image", f"{image.name.familiar}, {way}"
@@ -59,7 +59,7 @@ def _service(member: Member) -> str:
     return f"{member.name} ({member.phase or ', '.join(facts)})"
 
 
-def object_rows(survey: Survey, needs: Needs) -> Iterator[Row]:
+def object_rows(survey: Survey, needs: Needs, filled: Container[str] = ()) -> Iterator[Row]:
     kinds: list[tuple[str, Sequence[str], Mapping[str, object]]] = [
         ("network", needs.networks, survey.shoal.networks),
         ("config", needs.configs, survey.shoal.configs),
@@ -67,7 +67,9 @@ def object_rows(survey: Survey, needs: Needs) -> Iterator[Row]:
     ]
     for kind, names, there in kinds:
         for name in names:
-            yield kind, f"{name}, as Shoal has it already" if name in there else name
+            is_new = kind == "secret" and name in filled
+            fate = "replaces Shoal's" if is_new else "as Shoal has it already"
+            yield kind, f"{name}, {fate}" if name in there else name
 
 
 def job_rows(survey: Survey) -> Iterator[Row]:

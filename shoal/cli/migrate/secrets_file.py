@@ -21,9 +21,11 @@ _HEADER = """\
 """
 
 
-def ask_secrets(file: Path, names: Collection[str]) -> dict[str, bytes]:
-    """Return the file's values for these names; add a line for each that it lacks."""
-    if not names:
+def ask_secrets(
+    file: Path, names: Collection[str], optional: Collection[str] = ()
+) -> dict[str, bytes]:
+    """Return the file's values; add a line for each of `names` that it lacks."""
+    if not names and not optional:
         return {}
     try:
         text = decode_text(_read(file), str(file)) if file.exists() else _HEADER
@@ -33,15 +35,15 @@ def ask_secrets(file: Path, names: Collection[str]) -> dict[str, bytes]:
         ]:
             lines = [text.removesuffix("\n"), *(f"{name}=" for name in absent), ""]
             _write(file, "\n".join(lines))
-        values = {name: given.get(name, "").encode() for name in names}
-        for name in names:
+        values = {name: given.get(name, "").encode() for name in (*names, *optional)}
+        for name in values:
             if path := given.get(name + _FROM_FILE, "").strip():
                 if values[name]:
                     raise InvalidArgument(f"{file}: {name} has a value and a file: keep one")
                 values[name] = _read(file.parent / os.path.expanduser(path))
     except OSError as error:
         raise InvalidArgument(
-            f"{file}: cannot use {error.filename}: {error.strerror}"
+            f"secrets: cannot use {error.filename or file}: {error.strerror}"
         ) from error
     return {name: value for name, value in values.items() if value}
 

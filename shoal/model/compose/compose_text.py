@@ -46,7 +46,9 @@ class _Dumper(yaml.SafeDumper):  # type: ignore[misc]  # PyYAML has no types
         if data is None:
             return self.represent_scalar("tag:yaml.org,2002:null", "")
         if isinstance(data, str):
-            style = "|" if "\n" in data else None if is_plain_text(data) else '"'
+            # Older docker CLIs read y and n as true and false.
+            is_plain = is_plain_text(data) and data.lower() not in ("y", "n")
+            style = "|" if "\n" in data else None if is_plain else '"'
             style = style if data.replace("\n", "").isprintable() else '"'
             return self.represent_scalar("tag:yaml.org,2002:str", str(data), style)
         if isinstance(data, Mapping):

@@ -21,6 +21,7 @@ from agent.engine.registry import Registry
 from agent.network.host_routes import HostRoutes
 from agent.network.local_networks import LocalNetwork
 from shoal.common.clock import SystemClock
+from shoal.common.config import HostConfig
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.assignment import (
@@ -140,6 +141,10 @@ class Membership:
 
     async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
         raise AssertionError(managers)
+
+    @property
+    def config(self) -> HostConfig:
+        return HostConfig(state="/nonexistent")
 
     def swarm_section(self) -> dict[str, Any]:
         state = "active" if self.node else "inactive"

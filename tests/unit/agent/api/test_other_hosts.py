@@ -16,6 +16,7 @@ from agent.api.network_connect import NetworkConnectHandlers
 from agent.api.other_hosts import ContainerRouter
 from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.engine import Engine
+from shoal.common.config import HostConfig
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
@@ -47,6 +48,10 @@ class Node:
 
     async def set_managers(self, managers: Sequence[RemoteManager], incarnation: int) -> None:
         raise NotImplementedError
+
+    @property
+    def config(self) -> HostConfig:
+        return HostConfig(state="/nonexistent")
 
     def swarm_section(self) -> dict[str, Any]:
         return {"ControlAvailable": self.is_manager, "NodeID": "n", "LocalNodeState": "active"}

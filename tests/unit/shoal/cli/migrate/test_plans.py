@@ -49,7 +49,9 @@ def service(
         "Placement": {"Constraints": [rule] if rule else []},
     }
     spec = {"Name": name, "TaskTemplate": template, "Mode": {"Replicated": {"Replicas": size}}}
-    return msgspec.convert({"ID": name, "Spec": spec}, Service)
+    return msgspec.convert(
+        {"ID": name, "Spec": {**spec, "EndpointSpec": {"Mode": "vip"}}}, Service
+    )
 
 
 def task(host: str, slot: int = 1, state: str = "running") -> Task:

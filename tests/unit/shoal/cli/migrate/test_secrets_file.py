@@ -14,6 +14,12 @@ def test_a_new_file_is_private(tmp_path: Path) -> None:
     assert file.stat().st_mode & 0o777 == 0o600
 
 
+def test_a_secret_that_shoal_has_is_read_but_not_asked_for(tmp_path: Path) -> None:
+    (file := tmp_path / "secrets").write_text("a=corrected")
+    assert ask_secrets(file, [], ["a", "b"]) == {"a": b"corrected"}
+    assert file.read_text() == "a=corrected"
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_values_stand_as_written_and_survive_a_new_line(tmp_path: Path, encoding: str) -> None:
     (tmp_path / "key").write_bytes(b"\xff\n")

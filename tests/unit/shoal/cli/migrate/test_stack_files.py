@@ -12,7 +12,7 @@ def cluster_of(*stacks: str) -> Inventory:
     template = {
         "ContainerSpec": {
             "Image": "shop:1",
-            "Env": ["A=$b"],
+            "Env": ["A=$b", "N=y"],
             "Groups": ["audio"],
             "Hosts": ["fd00::1 db"],
             "Mounts": [{"Type": "volume", "Source": "v{{.Task.Slot}}", "Target": "/data"}],
@@ -35,13 +35,14 @@ def test_values_have_the_old_types_and_newer_keys_get_a_note() -> None:
     document = yaml.safe_load(result.files["shop.yaml"])
     assert document["services"]["web"] == {
         "image": "shop:1",
-        "environment": {"A": "$$b"},
+        "environment": {"A": "$$b", "N": "y"},
         "extra_hosts": ["db:fd00::1"],
         "volumes": ["v_.Task.Slot_:/data"],
         "networks": ["front"],
         "deploy": {"replicas": 1, "resources": {"limits": {"cpus": "10"}}},
     }
     assert document["volumes"] == {"v_.Task.Slot_": {"name": "v{{.Task.Slot}}"}}
+    assert b'"N": "y"' in result.files["shop.yaml"]
     assert result.notes[0].startswith("shop_web: group_add is left out")
 
 
