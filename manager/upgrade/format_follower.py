@@ -13,7 +13,7 @@ from shoal import __version__
 from shoal.common.config import HostConfig
 from shoal.common.etcd_known_bugs import find_version
 from shoal.common.release_files import newest_format, save_member_format
-from shoal.model.errors import Unavailable
+from shoal.model.errors import ClusterError
 from shoal.model.releases import STATE_FORMAT, ClusterFormat, Format, MemberFormat, check_format
 
 _log = structlog.get_logger(__name__)
@@ -33,7 +33,7 @@ async def follow_format(config: HostConfig, memory: Memory, kv: KV, member: Etcd
             require_known_format(memory)
             try:
                 await _apply(config, memory.format, kv, member)
-            except* Unavailable as group:
+            except* ClusterError as group:
                 _log.warning("format not applied yet", reason=str(group.exceptions[0]))
                 await asyncio.sleep(_RETRY_SECONDS)
                 woken.set()

@@ -156,7 +156,7 @@ def upgrade_status(nodes: Sequence[NodeRelease], risen: Format) -> UpgradeStatus
     managers = [node for node in nodes if node.is_manager]
     members = [node.member for node in managers if node.member is not None]
     latest = max((node.version for node in managers if node.version), key=series, default="")
-    obstacles = tuple(filter(None, (_obstacle(node, latest) for node in managers)))
+    obstacles = tuple(filter(None, (_obstacle(node, latest, risen) for node in managers)))
     running = min((member.current.etcd for member in members), default=())
     current = Format(risen.state, max(risen.etcd, running))
     common = Format(
@@ -172,11 +172,13 @@ def upgrade_status(nodes: Sequence[NodeRelease], risen: Format) -> UpgradeStatus
     )
 
 
-def _obstacle(manager: NodeRelease, latest: str) -> str:
+def _obstacle(manager: NodeRelease, latest: str, risen: Format) -> str:
     if not manager.version:
         return f"manager {manager.hostname} does not answer: start it, or demote it"
     if series(manager.version) < series(latest):
         return f"manager {manager.hostname} runs {manager.version}: install {latest} there"
     if manager.member is None or not manager.member.newest.etcd:
         return f"manager {manager.hostname} is not ready: wait for it, or unlock it"
+    if not manager.member.newest.reads(risen):  # a backup was restored there
+        return f"manager {manager.hostname} lacks format {risen.text}: install the package"
     return ""

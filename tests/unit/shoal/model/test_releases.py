@@ -53,6 +53,10 @@ def test_one_manager_holds_the_format_back(version: str, obstacle: str) -> None:
     assert obstacle in status.obstacles[0]
 
 
+def test_a_manager_that_cannot_follow_a_rise_is_named() -> None:
+    assert "a lacks format" in upgrade_status([manager("a", newest=OLD)], NEW).obstacles[0]
+
+
 def test_a_manager_joins_only_a_store_that_it_can_open() -> None:
     assert releases.admission_refusal("0.2.0", OLD, "0.3.0", NEW) == ""
     assert "etcd 3.5" in releases.admission_refusal("0.2.0", NEW, "0.2.0", OLD)
