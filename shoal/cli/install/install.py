@@ -21,6 +21,7 @@ from shoal.cli.install.upgrade import check_host
 from shoal.common.config import HostConfig
 from shoal.common.programs import run_program
 from shoal.common.release_files import last_start_path, load_last_start
+from shoal.common.swarm_ports import ports_notice
 from shoal.common.systemd_unit import UNIT, has_systemd, main_pid, systemctl, unit_config
 from shoal.model.errors import FailedPrecondition
 
@@ -55,12 +56,15 @@ def run(arguments: argparse.Namespace) -> int:
     steps += links.docker_path_steps(config, is_required=arguments.docker_socket)
     steps += links.command_steps(unit_files.unit_program())
     steps += _service_steps(config, arguments)
+    is_new = not any(Path(config.state, "identity").glob("*"))
+    if is_new and (notice := ports_notice(config)):
+        print(notice)
     carry_out(steps, arguments)
     if not steps:
         print("This host is set up already.")
     elif not arguments.dry_run and _runs_this_installation(config):
         print(f"{UNIT} runs Shoal {shoal.__version__}.")
-        if not any(Path(config.state, "identity").glob("*")):
+        if is_new:
             print(f"Next: docker -H unix://{config.run}/docker.sock swarm init")
     return 0
 
