@@ -2,6 +2,7 @@
 
 import ctypes
 import os
+import signal
 from pathlib import Path
 
 from shoal.common.mountinfo import is_mounted
@@ -9,10 +10,16 @@ from shoal.common.mountinfo import is_mounted
 _RDONLY, _REMOUNT, _BIND, _REC = 1, 32, 1 << 12, 1 << 14
 _PRIVATE, _SHARED = 1 << 18, 1 << 20
 _DETACH = 2
+_SET_PDEATHSIG = 1
 _OPEN_TREE, _MOVE_MOUNT = 428, 429
 _AT_FDCWD, _AT_RECURSIVE, _OPEN_TREE_CLONE = -100, 0x8000, 1
 _FROM_EMPTY_PATH, _TO_SYMLINKS = 0x4, 0x10
 _libc = ctypes.CDLL(None, use_errno=True)
+
+
+def end_with_parent() -> None:
+    """Keep this process from waking up later, among the mounts of the next agent."""
+    _libc.prctl(_SET_PDEATHSIG, int(signal.SIGKILL))
 
 
 def share(directory: Path) -> None:

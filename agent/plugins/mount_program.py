@@ -79,6 +79,7 @@ def _detach_dead(directory: Path) -> None:
 
 
 def _main() -> None:
+    mount_calls.end_with_parent()
     request = msgspec.json.decode(sys.argv[1], type=Bind | DetachDead)
     try:
         if isinstance(request, Bind):
