@@ -47,13 +47,13 @@ class MountChildren(TaskOwner):
 
     async def detach_dead(self, directory: str) -> bool:
         """Unmount what a killed FUSE plugin has left; return whether there was anything."""
-        mounted = partial(asyncio.to_thread, mount_program.fuse_mounts, Path(directory))
-        if not (before := await mounted()):
+        mounted = partial(mount_program.fuse_mounts, Path(directory))
+        if not (before := await asyncio.to_thread(mounted)):
             return False
         command = (*_PROGRAM, msgspec.json.encode(DetachDead(directory)).decode())
         if (failure := await self._run(directory, command, _CHECK_SECONDS)) != "":
             _log.warning("dead mounts not removed", at=directory, reason=failure or "it hangs")
-        return await mounted() != before
+        return await asyncio.to_thread(mounted) != before
 
     async def is_dead(self, mountpoint: str) -> bool:
         """Whether the server of a FUSE mount has ended; one that hangs has not."""

@@ -28,6 +28,7 @@ _GROUPS = {
     "system",
     "stack",
     "context",
+    "plugin",
     "volume",
 }
 

@@ -35,6 +35,8 @@ def volume_call(method: str, name: str) -> dict[str, Any]:
             return {"Volume": {"Name": name}} if volume.exists() else {"Err": "no such volume"}
         case "List":
             return {"Volumes": [{"Name": each.name} for each in volume.glob("*")]}
+        case _:
+            return {}
     return {"Mountpoint": str(volume)}
 
 
