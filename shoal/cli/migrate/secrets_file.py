@@ -4,6 +4,7 @@ Values are taken as they stand: passwords are full of what YAML and dotenv would
 """
 
 import os
+import re
 from collections.abc import Collection
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.text_encoding import decode_text
 
 _FROM_FILE = ":file"
+_AMBIGUOUS = re.compile(r"""\s.*|.*\s|".*"|'.*'""")
 _MAX_BYTES = 16 << 20
 _HEADER = """\
 # Docker Swarm does not tell its secrets. Fill them in, and delete this file after the import.
@@ -56,7 +58,14 @@ def _parse(text: str, file: Path) -> dict[str, str]:
                 f"{file}, line {number}: write NAME=value, or NAME:file=path for a value of"
                 " several lines"
             )
-    return parse_raw(text, str(file), {})
+    given = parse_raw(text, str(file), {})
+    for name, value in given.items():
+        if not name.endswith(_FROM_FILE) and _AMBIGUOUS.fullmatch(value):
+            raise InvalidArgument(
+                f"{file}: {name} has quotes or spaces around its value: remove them, or if they"
+                f" belong to the secret, write {name}:file=path"
+            )
+    return given
 
 
 def _read(file: Path) -> bytes:

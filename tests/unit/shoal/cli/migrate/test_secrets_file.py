@@ -33,6 +33,8 @@ def test_values_stand_as_written_and_survive_a_new_line(tmp_path: Path, encoding
     ("text", "sentence"),
     [
         ("a = 1", "line 1"),
+        ('a="1"', "quotes or spaces"),
+        ("a=1 ", "quotes or spaces"),
         ("a:file=gone", "gone: No such file"),
         ("a=1\na:file=x", "keep one"),
         ("a=-----BEGIN\nMIIE\n", "line 2.*several lines"),
