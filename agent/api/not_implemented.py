@@ -9,6 +9,7 @@ from shoal.model.errors import Unimplemented
 _ROUTES = (
     ("GET POST DELETE", "/containers/{id}/checkpoints", "checkpoints are not supported"),
     ("PUT", "/volumes/{name}", "cluster volumes (CSI) are not supported"),
+    ("POST", "/plugins/{rest*}", "a plugin has enable, disable, upgrade, set and push"),
 )
 
 

@@ -456,6 +456,7 @@ UNBUILT = frozenset(
     {
         *(f"{method} /containers/{{id}}/checkpoints" for method in ("GET", "POST", "DELETE")),
         "PUT /volumes/{name}",
+        "POST /plugins/{rest*}",
     }
 )
 """Routes that answer 501 with a sentence, whatever is asked."""
