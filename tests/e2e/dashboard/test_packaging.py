@@ -15,7 +15,6 @@ from scripts.dashboard_bundle import ROOT, STATIC, WEB, ensure_bundle, ensure_li
 from shoal.cli.sandbox.boot import PROGRAM_VARIABLE
 from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import Dashboard, one_time_address
-from tests.machine.image import sources
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -28,10 +27,11 @@ def checkout(tmp_path: Path) -> Path:
     """As git gives it, but with this checkout's npm libraries, so that nothing is fetched."""
     ensure_libraries()
     copy = tmp_path / "checkout"
-    for name in sources():
-        if not name.startswith("tests/"):
-            (copy / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(ROOT / name, copy / name)
+    generated = shutil.ignore_patterns("__pycache__", "node_modules", "static", "static.new")
+    for folder in ("agent", "manager", "proto", "scripts", "shoal"):
+        shutil.copytree(ROOT / folder, copy / folder, ignore=generated)
+    for file in ("MANIFEST.in", "README.md", "pyproject.toml"):
+        shutil.copy(ROOT / file, copy)
     (copy / PAGE / "node_modules").symlink_to(WEB / "node_modules")
     return copy
 
