@@ -6,7 +6,9 @@ The format is gzip of JSON lines: a `Header`, then a `Record` for each key.
 
 import asyncio
 import zlib
+from collections import deque
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator, Sequence
+from contextlib import suppress
 from datetime import datetime
 from itertools import islice
 
@@ -14,17 +16,19 @@ import msgspec
 
 from manager.store import keys
 from manager.store.commit import MAX_BYTES, MAX_OPS
-from manager.store.kv import KV, MAX_REQUEST_BYTES, KeyValue, Prefix, Put, pages
+from manager.store.kv import KV, MAX_REQUEST_BYTES, Compacted, KeyValue, Prefix, Put, pages
 from manager.store.memory import Entry, Memory
 from shoal import __version__
 from shoal.model.backup import Contents
-from shoal.model.errors import Internal, InvalidArgument
+from shoal.model.errors import Internal, InvalidArgument, Unavailable
 from shoal.model.objects import Cluster
 
 FORMAT = 1
 _GZIP = 31
 _LINE_BYTES = 2 * MAX_REQUEST_BYTES
-_KEYS_AT_ONCE = 200
+_KEYS_AT_ONCE = 10
+_PIECE_BYTES = 1 << 20
+_READINGS = 3
 _NOT_A_BACKUP = "this is not a backup of a cluster"
 
 
@@ -66,22 +70,25 @@ class Snapshot(msgspec.Struct, frozen=True):
 
 async def take_snapshot(kv: KV, data_key: bytes, now: datetime) -> AsyncIterator[bytes]:
     """Yield a snapshot of the store."""
-    compressor = zlib.compressobj(wbits=_GZIP)
-
-    def compress(lines: Iterable[Header | Record]) -> bytes:
-        return b"".join(compressor.compress(msgspec.json.encode(one) + b"\n") for one in lines)
-
-    header = Header(format=FORMAT, release=__version__, taken_at=now, data_key=data_key)
-    # All pages are read first: the revision may be compacted while a slow client reads.
-    chunks = [compress([header])]
-    async for page in pages(kv, Prefix(b"")):
-        chunks += [await asyncio.to_thread(compress, _lasting(page.kvs))]
-    for chunk in (*chunks, compressor.flush()):
-        yield chunk
+    # Everything is read first: history is kept only for as long as plain reading takes.
+    lines = deque[Header | Record](await stored_records(kv))
+    lines.appendleft(
+        Header(format=FORMAT, release=__version__, taken_at=now, data_key=data_key)
+    )
+    compressor = zlib.compressobj(zlib.Z_BEST_SPEED, wbits=_GZIP)
+    while lines:
+        piece = bytearray()
+        while lines and len(piece) < _PIECE_BYTES:
+            piece += msgspec.json.encode(lines.popleft()) + b"\n"
+        yield await asyncio.to_thread(compressor.compress, piece)
+    yield compressor.flush()
 
 
 async def stored_records(kv: KV) -> list[Record]:
-    return [one async for page in pages(kv, Prefix(b"")) for one in _lasting(page.kvs)]
+    for _ in range(_READINGS):
+        with suppress(Compacted):
+            return [one async for page in pages(kv, Prefix(b"")) for one in _lasting(page.kvs)]
+    raise Unavailable("the store is compacted faster than this manager reads it: try again")
 
 
 def _lasting(stored: Iterable[KeyValue]) -> Iterator[Record]:
