@@ -72,7 +72,14 @@ class RestoreHandlers:
 
 async def _snapshot(call: Call) -> bytes:
     """Read all of it first: no manager is stopped for an upload that breaks off."""
-    snapshot = await call.raw_body(_SNAPSHOT_BYTES)
+    # Not `raw_body`: over a slow link a large backup takes longer than that allows.
+    chunks, size = [], 0
+    async for chunk in call.chunks(1 << 16):
+        chunks.append(chunk)
+        size += len(chunk)
+        if max(size, call.request.content_length or 0) > _SNAPSHOT_BYTES:
+            raise InvalidArgument(f"a backup has {_SNAPSHOT_BYTES} bytes at most")
+    snapshot = await asyncio.to_thread(b"".join, chunks)
     if not snapshot.startswith(b"\x1f\x8b"):
         raise InvalidArgument("the body must be the decrypted content of a backup file")
     return snapshot
