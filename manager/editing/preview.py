@@ -4,7 +4,7 @@ The edit itself goes through those routes, so that roles, versions and the audit
 like any other change.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from difflib import unified_diff
 from hashlib import sha256
@@ -22,6 +22,7 @@ from manager.view import View
 from shoal.model.apps import short_name
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.compose.compose_text import compose_text
+from shoal.model.defaults import image_registry
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Service
@@ -75,9 +76,21 @@ def preview(
             named(today, (one.spec for one in services)), named(today, results)
         ),
         changes=service_forecast(today, steps, changes, now, ids),
-        notices=tuple(edit.notices),
+        notices=(*edit.notices, *_login_notices(steps)),
         requests=tuple(map(_request, steps)),
     )
+
+
+def _login_notices(steps: Iterable[ServiceStep]) -> Iterator[str]:
+    """As with Docker, an update keeps the stored login whichever registry the image names."""
+    for step in steps:
+        before, registry = step.before, image_registry(step.spec)
+        if before and before.registry_auth and image_registry(before.spec) != registry:
+            yield (
+                f"services.{short_name(step.spec)}.image: the service's stored registry login"
+                f" would be sent to {registry}; `docker service update --with-registry-auth`"
+                " replaces it"
+            )
 
 
 def _service(

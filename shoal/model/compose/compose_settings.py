@@ -34,7 +34,8 @@ def own_labels(labels: Mapping[str, str]) -> dict[str, str]:
 def container_settings(container: ContainerSpec) -> dict[str, Any]:
     """Return the elements of a service that describe its container."""
     dns, privileges = container.dns_config or DNSConfig(), container.privileges
-    variables = (one.partition("=") for one in sorted(container.env))
+    # By name alone: of two values for one variable, the container gets the later.
+    variables = sorted((one.partition("=") for one in container.env), key=lambda one: one[0])
     hosts = [line.split() for line in container.hosts]
     return {
         "image": _PINNED.sub(r"\1", container.image),

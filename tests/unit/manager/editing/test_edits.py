@@ -9,6 +9,9 @@ from hypothesis import given, strategies
 
 from manager.editing.edits import edited
 from shoal.model.compose.compose_text import compose_text
+from shoal.model.container import BindOptions, Mount, TmpfsOptions
+from shoal.model.spec.service import ReplicatedJob, ServiceMode, ServiceSpec
+from shoal.model.spec.task import ReferenceFile, SecretReference
 from tests.badinput.routes import SERVICE
 from tests.builders import make_spec
 from tests.unit.manager.api.control_loop import assigned, control_loop
@@ -159,6 +162,55 @@ async def test_what_the_file_does_not_show_stays(client: Client) -> None:
     await send(client, await preview(client, WEB, "/a:/x", "/b:/x"))
     wanted["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["Source"] = "/b"
     assert (await client.get("/services/web"))["Spec"] == wanted
+
+
+def mounting(target: str = "/x", kind: str = "bind", size: int = 4096) -> ServiceSpec:
+    bind = BindOptions(non_recursive=True)
+    tmpfs = TmpfsOptions(size_bytes=size, options=(("exec",),))
+    return make_spec(
+        mounts=(
+            Mount(type=kind, source="/a", target=target, bind_options=bind),
+            Mount(type="tmpfs", target="/t", tmpfs_options=tmpfs),
+        )
+    )
+
+
+def job(concurrent: int, completions: int) -> ServiceSpec:
+    size = ReplicatedJob(max_concurrent=concurrent, total_completions=completions)
+    return make_spec(mode=ServiceMode(replicated_job=size))
+
+
+def with_secret(mode: int) -> ServiceSpec:
+    file = ReferenceFile(name="key", uid="0", gid="0", mode=mode)
+    return make_spec(
+        secrets=(SecretReference(secret_id="older", secret_name="key", file=file),)
+    )
+
+
+@pytest.mark.parametrize(
+    ("stored", "old", "new", "wanted"),
+    [
+        (make_spec(env=("A=z", "A=a", "B=b")), "B: b", "B: c", make_spec(env=("A=a", "B=c"))),
+        (job(2, 50), "replicas: 50", "replicas: 60", job(2, 60)),
+        (job(5, 5), "replicas: 5", "replicas: 6", job(6, 6)),
+        (mounting(), "/a:/x", "/a:/y", mounting("/y")),
+        (mounting(), "tmpfs:\n          size: 4096", "", mounting(size=0)),
+        (mounting(kind=""), "4096", "8192", mounting(kind="", size=8192)),
+        (with_secret(0o400), "0400", "0440", with_secret(0o440)),
+    ],
+)
+def test_an_edit_keeps_the_settings_next_to_it(
+    stored: ServiceSpec, old: str, new: str, wanted: ServiceSpec
+) -> None:
+    assert edited([stored], compose_text([stored]).replace(old, new)).specs == [wanted]
+
+
+async def test_a_preview_warns_if_a_login_would_go_to_another_registry(client: Client) -> None:
+    await create(client)
+    await client.ask("POST", f"{WEB}/change", {"Username": "me", "Password": "hush"})
+    for image, warns in (("app:2", False), ("registry.invalid/app:1", True)):
+        shown = await preview(client, WEB, "app:1", image)
+        assert ("would be sent to" in str(shown["Notices"])) is warns
 
 
 async def test_a_preview_counts_restarts_and_tasks_without_room(
