@@ -31,6 +31,7 @@ STAT S F ADDR WCHAN LWP NLWP PSR CLS
 """
 _PLAIN_COLUMNS = frozenset(_COLUMNS.split())
 _HOOK_LABELS = (PREFIX + POST_START, PREFIX + PRE_STOP)
+_PLUGIN_SETTING = frozenset({"Name", "Description", "Settable", "Value"})
 _UNMASKED_FIELDS = frozenset({"labels", "attributes"})
 
 
@@ -42,6 +43,8 @@ def masked(value: Any) -> Any:
         return value
     if "Titles" in value and "Processes" in value:
         return _processes(value)
+    if "Mountpoint" in value and "Status" in value:  # plugins may repeat a volume's options
+        value = {**value, "Status": _values(value["Status"])}
     return {key: _field(key.lower(), each) for key, each in value.items()}
 
 
@@ -62,7 +65,9 @@ def _labels(value: Any) -> Any:
 def _assignments(value: Any) -> Any:
     """Mask the values in a list of `NAME=value` or in a map."""
     if isinstance(value, list):
-        return [_assignment(each) for each in value]
+        return [
+            _values(each) if isinstance(each, dict) else _assignment(each) for each in value
+        ]
     return _values(value)
 
 
@@ -73,6 +78,8 @@ def _assignment(text: object) -> str:
 
 def _values(value: Any) -> Any:
     """Mask all values of a map or list; empty ones stay empty."""
+    if isinstance(value, dict) and value.keys() == _PLUGIN_SETTING:
+        return {**value, "Value": _values(value["Value"])}
     if isinstance(value, dict):
         return dict.fromkeys(value, MASKED)
     if isinstance(value, list):

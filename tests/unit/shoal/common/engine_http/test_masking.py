@@ -121,3 +121,22 @@ def test_an_object_without_end_is_not_held_for_ever(monkeypatch: pytest.MonkeyPa
     stream = MaskedStream()
     with pytest.raises(ValueError, match="more than 1000"):
         stream.feed(b'{"a":"' + b"x" * 1000)
+
+
+def test_the_settings_of_a_plugin_keep_the_types_that_clients_decode() -> None:
+    def plugin(secret: str) -> dict[str, Any]:
+        setting = {"Name": "KEY", "Description": "what it is", "Settable": ["value"]}
+        return {
+            "Config": {
+                "Env": [{**setting, "Value": secret}, {**setting, "Value": None}],
+                "Args": {**setting, "Value": [secret]},
+            },
+            "Settings": {"Env": [f"KEY={secret}"], "Args": [secret]},
+        }
+
+    assert masked(plugin("hush")) == plugin("xxxxx")
+
+
+def test_what_a_plugin_says_about_a_volume_is_masked() -> None:
+    volume = {"Name": "data", "Mountpoint": "", "Status": {"password": "hush"}}
+    assert masked(volume) == volume | {"Status": {"password": "xxxxx"}}
