@@ -6,6 +6,7 @@ Until then nothing else of this package is imported.
 import asyncio
 import contextlib
 import errno
+from importlib import import_module
 
 import structlog
 
@@ -36,6 +37,7 @@ async def listen_when_wanted(backend: Backend, config: HostConfig) -> None:
 
 
 async def _listen(backend: Backend, config: HostConfig, port: int) -> None:
+    await asyncio.to_thread(import_module, "manager.dashboard.server")  # too slow for the loop
     from manager.dashboard.server import DashboardServer
 
     access, host = backend.access, config.listen_address

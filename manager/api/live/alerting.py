@@ -1,6 +1,8 @@
 """Runs this manager's part in alerting while there is a channel, and loads it only then."""
 
+import asyncio
 from functools import partial
+from importlib import import_module
 
 from manager.api.backend import Backend
 from manager.store.kv import KV
@@ -19,6 +21,8 @@ async def alert_when_wanted(backend: Backend, store: KV) -> None:
 
 
 async def _alert(backend: Backend, store: KV) -> None:
+    for module in ("alerts.delivery", "alerts.notifier", "api.live.watch"):
+        await asyncio.to_thread(import_module, f"manager.{module}")  # too slow for the loop
     from manager.alerts.delivery import deliver
     from manager.alerts.notifier import Notifier
     from manager.api.live.watch import ProblemWatch
