@@ -7,6 +7,7 @@ from manager.store.kv import KV
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.config import HostConfig
+from shoal.common.process_memory import bulk_transfer
 from shoal.model.backup import BackupSchedule, Verification
 from shoal.model.ids import ClusterID
 
@@ -36,4 +37,5 @@ class Backups:
     async def verify(self, snapshot: AsyncIterable[bytes], running: View) -> Verification:
         from manager.backup.verification import verify
 
-        return await verify(self._config, snapshot, running)
+        with bulk_transfer():  # its end returns the memory of all records
+            return await verify(self._config, snapshot, running)
