@@ -127,18 +127,15 @@ class Cluster:
         """Every running container of every host -> its pid and start time."""
         found: dict[str, str] = {}
         for host in self.hosts:
-            ids = self.docker(host, "ps", "-q", "--no-trunc").split()
-            form = "{{.Id}} {{.State.Pid}} {{.State.StartedAt}}"
-            rows = self.docker(host, "inspect", "--format", form, *ids) if ids else ""
-            for row in rows.splitlines():
-                identity, _, facts = row.partition(" ")
-                found[identity] = facts
+            found |= self._processes(host)
         return found
 
     def containers_on(self, host: str, service: str) -> dict[str, str]:
         """Running containers of a service on one host -> pid and start time."""
-        label = f"label=com.docker.swarm.service.name={service}"
-        ids = self.docker(host, "ps", "-q", "--no-trunc", "--filter", label).split()
+        return self._processes(host, f"--filter=label=com.docker.swarm.service.name={service}")
+
+    def _processes(self, host: str, *filters: str) -> dict[str, str]:
+        ids = self.docker(host, "ps", "-q", "--no-trunc", *filters).split()
         form = "{{.Id}} {{.State.Pid}} {{.State.StartedAt}}"
         # One that has just been removed fails the command, which still prints the others.
         rows = self.run(host, "inspect", "--format", form, *ids).stdout.strip() if ids else ""
