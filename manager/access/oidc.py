@@ -136,8 +136,7 @@ class Oidc:
         if found.userinfo_endpoint and not (_groups(spec, claims) and "email" in claims):
             bearer = {"Authorization": f"Bearer {tokens.access_token}"}
             more = await _ask(spec, found.userinfo_endpoint, Claims, bearer)
-            if more.get("sub") == claims["sub"]:
-                claims = more | claims
+            claims = with_user_info(claims, more)
         # No user's name has a colon, so the audit log tells the two kinds apart.
         name = f"oidc:{_verified_mail(claims) or claims['sub']}"
         return Principal(name, _role(spec, claims, name), provider.id, provider.stamp)
@@ -196,6 +195,17 @@ def _verify(token: str, keys: Claims, issuer: str, client_id: str, nonce: str) -
     if claims.get("nonce") != nonce or claims.get("azp", client_id) != client_id:
         raise Unauthenticated("the provider's ID token belongs to another login")
     return claims
+
+
+def with_user_info(claims: Claims, info: Claims) -> Claims:
+    """Add what the ID token lacks. `email_verified` counts only for the address beside it."""
+    if info.get("sub") != claims["sub"]:
+        return claims
+    merged = info | claims
+    source = claims if "email_verified" in claims else info
+    if str(source.get("email")).lower() != str(merged.get("email")).lower():
+        merged.pop("email_verified", None)
+    return merged
 
 
 def _verified_mail(claims: Claims) -> str:
