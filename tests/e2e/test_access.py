@@ -53,14 +53,18 @@ def test_a_deployer_works_on_any_host(cluster: Cluster, laptop: BuildKitClient) 
     file.write_bytes(bytes(1_000_000))
     cluster.docker("w1", "run", "-d", "--name=access-plain", "busybox", "sleep", "999")
     try:
-        docker(laptop, f"cp {file} access-plain:/input")
+        # The search for a container on other hosts gives up on one that is slow to answer.
+        eventually(
+            lambda: laptop.run("docker", "cp", file, "access-plain:/input"),
+            lambda done: done.returncode == 0,
+        )
         with file.open("rb") as stdin:
             words = ("exec", "-i", "access-plain", "wc", "-c", "-", "/input")
             assert "2000000 total" in laptop.run("docker", *words, stdin=stdin).stdout
     finally:
         cluster.docker("w1", "rm", "-f", "access-plain")
     eventually(
-        lambda: as_root(cluster, laptop, "audit").splitlines(),
+        lambda: as_root(cluster, laptop, "audit", "access-plain").splitlines(),
         lambda lines: any("ci (tcp" in line and "access-plain" in line for line in lines),
     )
 
@@ -96,7 +100,8 @@ def test_a_deployer_gets_no_host_mount(cluster: Cluster, laptop: BuildKitClient)
         ):
             assert REFUSED in docker(laptop, line), line
     finally:
-        cluster.docker("m1", "rm", "-f", "access-bind", "access-volume")
+        cluster.docker("m1", "rm", "-f", "access-bind")
+        cluster.docker("w1", "rm", "access-volume")
         cluster.docker("w1", "volume", "rm", "access-1")
         directory.rmdir()
 

@@ -48,10 +48,12 @@ def test_the_audit_log_has_the_cluster_and_all_hosts(cluster: Cluster, tmp_path:
     finally:
         cluster.docker("w1", "rm", "-f", "audited")
     entries = eventually(
-        lambda: audit(cluster, "audited"), lambda seen: any(one.get("Host") for one in seen)
+        lambda: audit(cluster, "audited"),
+        lambda seen: any(one.get("Host") == "w1" for one in seen),
     )
     assert "t0ken" not in str(entries)
-    callers = {(one["Kind"], one["Action"], one.get("Host")): one["Caller"] for one in entries}
+    done = [one for one in entries if not one.get("Error")]  # not the tries that were repeated
+    callers = {(one["Kind"], one["Action"], one.get("Host")): one["Caller"] for one in done}
     assert {key: (one["Kind"], one["Origin"]) for key, one in callers.items()} == {
         ("container", "create", "w1"): ("user", "w1"),
         ("container", "start", "w1"): ("user", "w1"),

@@ -152,7 +152,7 @@ def test_charts_show_a_services_usage_requests_and_restarts(two: Cluster) -> Non
     used = ("cpu", "memory", "received", "sent", "requests")
     eventually(lambda: totals(service="site"), lambda sums: all(sums[name] for name in used))
     assert totals(service="site", node="m1")["memory"] == 0
-    assert totals(node="m1")["memory"] > 0
+    eventually(lambda: totals(node="m1")["memory"], lambda used: used > 0)
 
 
 def test_logs_outlive_the_agent_the_task_and_the_service(two: Cluster) -> None:
@@ -165,6 +165,7 @@ def test_logs_outlive_the_agent_the_task_and_the_service(two: Cluster) -> None:
         command = ("busybox", "sh", "-c", "echo hello; exec sleep 999")
         two.docker(*CREATE, "talk", "--mode=global", "--init", *command)
         assert {next(lines), next(lines)} == {("m1", "hello"), ("w1", "hello")}
+        two.await_running("m1", "talk", 2)  # a program writes before its start is noted
         speaker = container_of(two, "w1", "talk")
         say("before")
         assert next(lines) == ("w1", "before")
@@ -176,8 +177,10 @@ def test_logs_outlive_the_agent_the_task_and_the_service(two: Cluster) -> None:
     eventually(
         lambda: two.docker("w1", "ps", "-aq", "-f", f"id={speaker}"), lambda left: not left
     )
-    kept = ask(two, "logs", service="talk", search="^(bef|aft)")["Lines"]
-    assert [line["Text"] for line in kept] == ["before", "after"]
+    kept = eventually(
+        lambda: ask(two, "logs", service="talk", search="^(bef|aft)"),
+        lambda page: [line["Text"] for line in page.get("Lines", ())] == ["before", "after"],
+    )["Lines"]
     assert ask(two, "logs", task=kept[0]["Task"], after=kept[0]["Time"])["Lines"] == kept[1:]
 
 

@@ -152,9 +152,9 @@ def test_a_wrong_secret(screen: Screen) -> None:
 
 def test_a_crash_loop(screen: Screen) -> None:
     screen.create("loop", *ON_M1, "busybox", "sh", "-c", "seq 30; exit 3")
-    problem = screen.names("loop is down: it keeps crashing", lambda p: p["Logs"])
+    last_lines = [str(number) for number in range(11, 31)]
+    problem = screen.names("loop is down: it keeps crashing", lambda p: p["Logs"] == last_lines)
     assert (problem["ExitCode"], problem["Hosts"]) == (3, ["m1"])
-    assert problem["Logs"] == [str(number) for number in range(11, 31)]
     screen.edit(problem, "Edit the service", "exit 3", "sleep 1d")
     screen.is_well_with("loop")
 

@@ -28,6 +28,14 @@ def build(cluster: Cluster, host: str, context: Path, tag: str, text: str) -> No
     cluster.docker(host, "build", "-q", "-t", tag, str(context))
 
 
+def await_logs(cluster: Cluster, service: str, wanted: list[str]) -> None:
+    """A task runs before its program has written anything."""
+    eventually(
+        lambda: cluster.run("m1", "service", "logs", "--raw", service),
+        lambda done: done.returncode == 0 and sorted(done.stdout.splitlines()) == wanted,
+    )
+
+
 def test_a_service_runs_everywhere_from_an_image_of_one_manager(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -37,13 +45,11 @@ def test_a_service_runs_everywhere_from_an_image_of_one_manager(
     form = "{{.Spec.TaskTemplate.ContainerSpec.Image}}"
     assert "made:here@sha256:" in cluster.docker("m1", "service", "inspect", "-f", form, "made")
     cluster.await_running("m1", "made", 5)
-    lines = cluster.docker("m1", "service", "logs", "--raw", "made").splitlines()
-    assert lines == ["first"] * 5
+    await_logs(cluster, "made", ["first"] * 5)
 
     build(cluster, "m2", tmp_path, "made:here", "second\n")
     cluster.docker("m2", "service", "update", "-q", "--image", "made:here", "made")
-    lines = cluster.docker("m1", "service", "logs", "--raw", "made").splitlines()
-    assert sorted(lines) == ["first"] * 5 + ["second"] * 5
+    await_logs(cluster, "made", ["first"] * 5 + ["second"] * 5)
     cluster.docker("m1", "service", "rm", "made")
 
 
@@ -76,8 +82,7 @@ def test_one_host_asks_the_registry_for_all(cluster: Cluster, tmp_path: Path) ->
         cluster.docker("m1", "service", "create", "-d", "--name", "pulled", "--mode", "global",
                        "--no-resolve-image", pinned)  # fmt: skip
         cluster.await_running("m1", "pulled", 5)
-    lines = cluster.docker("m1", "service", "logs", "--raw", "pulled").splitlines()
-    assert lines == ["pulled"] * 5
+    await_logs(cluster, "pulled", ["pulled"] * 5)
     assert cluster.docker("m1", "service", "ps", "pulled", "--format", "{{.Error}}") == ""
     cluster.docker("m1", "service", "rm", "pulled")
 

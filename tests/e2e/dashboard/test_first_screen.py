@@ -33,11 +33,11 @@ def test_a_crash_is_explained_and_its_remedy_ends_it(
     expect(hosts.get_by_role("link")).to_have_text(sorted(cluster.hosts))
     script = '[ -z "$BAD" ] || { echo "no database at $BAD"; exit 3; }; sleep 3600'
     flags = ("--constraint", "node.hostname==m1", "--rollback-monitor", "1ms")
-    workloads.create("crashing", *flags, script=script)
-    cluster.await_running("m1", "crashing", 1)
-    workloads.update("crashing", "--env-add", "BAD=db:5432", "--update-monitor", "1h")
+    workloads.create("brittle", *flags, script=script)
+    cluster.await_running("m1", "brittle", 1)
+    workloads.update("brittle", "--env-add", "BAD=db:5432", "--update-monitor", "1h")
 
-    problem = dashboard.page.get_by_role("article", name="crashing")
+    problem = dashboard.page.get_by_role("article", name="brittle")
     expect(problem.get_by_label("Last log lines")).to_contain_text("no database at db:5432")
     expect(problem).to_contain_text("Exit code 3")
     expect(problem).to_contain_text("Host m1")
@@ -46,7 +46,7 @@ def test_a_crash_is_explained_and_its_remedy_ends_it(
     problem.get_by_role("button", name="Roll back").click()
     dashboard.submit()
     expect(problem).to_have_count(0)
-    cluster.await_running("m1", "crashing", 1)
+    cluster.await_running("m1", "brittle", 1)
 
 
 def test_every_view_fits_a_phone_names_its_controls_and_keeps_text_as_text(

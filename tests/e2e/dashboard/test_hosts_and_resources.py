@@ -11,7 +11,7 @@ from tests.e2e.dashboard.browser import HOSTILE, PHONE, Dashboard
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(240)]
 
-NAME = "ledger"
+NAME = "almanac"
 
 
 @pytest.fixture(scope="module", autouse=True)
