@@ -24,22 +24,23 @@ def reporting_delays(listener: Callable[[str], None]) -> Iterator[None]:
         _listeners.reset(token)
 
 
+def report_delay(reason: str) -> None:
+    """Report a reason at once; "" withdraws it."""
+    for listener in _listeners.get():
+        listener(reason)
+
+
 @contextmanager
 def delayed_by(reason: str) -> Iterator[None]:
     """Report the reason if the block takes more than a few seconds."""
-    loop, listeners = asyncio.get_running_loop(), _listeners.get()
-
-    def report(text: str) -> None:
-        for listener in listeners:
-            listener(text)
-
-    timer = loop.call_later(_NOTICED_SECONDS, report, reason)
+    loop = asyncio.get_running_loop()
+    timer = loop.call_later(_NOTICED_SECONDS, report_delay, reason)
     try:
         yield
     finally:
         timer.cancel()
         if loop.time() >= timer.when():
-            report("")
+            report_delay("")
 
 
 @asynccontextmanager

@@ -29,6 +29,7 @@ class Container:
     Attributes:
         directory: what must survive a reboot: record, root file system, logs.
         bundle: directory of what one run needs; a reboot empties it.
+        delays: why a volume or the log waits for a plugin while the container runs.
         execs: ids of its execs.
         secret_env: variables that are secret, so that its record on disk must not have them.
         restart_delay: the last delay before a restart by restart policy.
@@ -44,6 +45,7 @@ class Container:
         self.bundle = bundle
         self.lock = asyncio.Lock()  # held during start, end and removal
         self.health: Health | None = None
+        self.delays: dict[str, str] = {}
         self.execs: set[str] = set()
         self.secret_env: tuple[str, ...] = ()
         self.backoff: timedelta | None = None
@@ -107,8 +109,14 @@ class Container:
         """Replace fields of the record's state."""
         self.change(state=replace(self.record.state, **fields))
 
+    def set_delay(self, part: str, reason: str) -> None:
+        """Record why a part of the container waits; "" if it does not."""
+        if reason != self.delays.get(part, ""):
+            self.delays[part] = reason
+            self.notify_change()
+
     def notify_change(self) -> None:
-        """Wake those who wait in `next_change` because the container's health changed."""
+        """Wake those who wait in `next_change` because health or delays have changed."""
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 

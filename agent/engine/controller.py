@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Protocol
 
+from agent.delays import report_delay
 from agent.engine import connection_draining, lifecycle_hooks
 from agent.engine.container import Container
 from agent.engine.engine import Engine
@@ -173,6 +174,7 @@ class EngineController:
         while _is_running(container):
             if container.state.running and container.state.started_at != started_at:
                 return False
+            report_delay("; ".join(filter(None, container.delays.values())))
             await self._check_health(container)
             await container.next_change()
         container.task_over = True

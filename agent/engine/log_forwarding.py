@@ -5,12 +5,13 @@ import random
 import socket
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
 import structlog
 
+from agent.delays import reporting_delays
 from agent.engine.container import Container
 from agent.engine.log_settings import log_source
 from agent.forwarding.connection import Connection
@@ -93,7 +94,8 @@ class LogForwarding(TaskOwner):
         try:
             async with lock:  # output of an earlier run is sent first
                 if is_log_plugin(_driver(container)):
-                    await self._plugin_logging.forwarder(container).run(ended)
+                    with reporting_delays(partial(container.set_delay, "log")):
+                        await self._plugin_logging.forwarder(container).run(ended)
                 else:
                     await self._forwarder(container).run(ended)
         except Exception:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import structlog
 
+from agent.delays import delayed_by
 from agent.forwarding.forwarder import RETRIES, SavedPosition
 from agent.logs.lines import LogLine
 from agent.logs.reader import LogReader
@@ -54,7 +55,8 @@ class PluginForwarder:
         reading = self._logs.read(self._directory, self._position.query, ended, self._unsent)
         async with contextlib.aclosing(reading) as blocks:
             async for block in blocks:
-                await self._send_block(block)
+                with delayed_by(f"its log waits for plugin {self._stream.driver}"):
+                    await self._send_block(block)
 
     def _unsent(self, lines: list[LogLine]) -> deque[_Encoded]:
         return deque(

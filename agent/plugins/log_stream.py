@@ -63,7 +63,7 @@ class LogStream:
         self, registry: PluginRegistry, driver: str, info: Mapping[str, object]
     ) -> None:
         self._registry = registry
-        self._driver = driver
+        self.driver = driver
         self._info = info
         self._prefix = str(info["ContainerID"])[:32]
         self._plugin: Plugin | None = None
@@ -75,7 +75,7 @@ class LogStream:
         """Call StartLogging with a new FIFO, unless the stream is open."""
         if self._fifo >= 0:
             return
-        plugin = self._plugin = await self._registry.activated(self._driver, LOG_DRIVER)
+        plugin = self._plugin = await self._registry.activated(self.driver, LOG_DRIVER)
         await self._stop_all(plugin)  # also those of an earlier agent
         file = plugin.fifos / f"{self._prefix}{new_hex_id()[:32]}"
         self._fifo = _make_fifo(file)
@@ -104,16 +104,16 @@ class LogStream:
             if self.delivered == len(data):
                 return
             if not has_reader and asyncio.get_running_loop().time() >= self._opens_until:
-                raise BrokenPipeError(f"plugin {self._driver} does not read its log stream")
+                raise BrokenPipeError(f"plugin {self.driver} does not read its log stream")
             await asyncio.sleep(next(pauses))
 
     async def stop(self) -> None:
         """Call StopLogging if the plugin is there, and remove the FIFO."""
         self.close()  # first: some plugins answer only when they have read to the end
         try:
-            await self._stop_all(self._plugin or self._registry.find(self._driver, LOG_DRIVER))
+            await self._stop_all(self._plugin or self._registry.find(self.driver, LOG_DRIVER))
         except (ClusterError, OSError) as error:
-            _log.info("log stream not stopped", plugin=self._driver, reason=str(error))
+            _log.info("log stream not stopped", plugin=self.driver, reason=str(error))
 
     def close(self) -> None:
         if self._fifo >= 0:

@@ -55,10 +55,11 @@ class MountChildren(TaskOwner):
             _log.warning("dead mounts not removed", at=directory, reason=failure or "it hangs")
         return await asyncio.to_thread(mounted) != before
 
-    async def is_dead(self, mountpoint: str) -> bool:
-        """Whether the server of a FUSE mount has ended; one that hangs has not."""
+    async def is_dead(self, mountpoint: str) -> bool | None:
+        """Whether the server of a FUSE mount has ended; None if it hangs."""
         command = ("stat", "--cached=never", "--", mountpoint)
-        return _NOT_CONNECTED in (await self._run(mountpoint, command, _CHECK_SECONDS) or "")
+        failure = await self._run(mountpoint, command, _CHECK_SECONDS)
+        return None if failure is None else _NOT_CONNECTED in failure
 
     async def _run(self, key: str, command: tuple[str, ...], seconds: float) -> str | None:
         """Return why a command failed, "" if it did not, None if it hangs."""

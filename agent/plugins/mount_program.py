@@ -13,7 +13,7 @@ import msgspec
 from agent import volume_content
 from agent.plugins import mount_calls
 from agent.runtime.oci import rootfs
-from shoal.common.mountinfo import mounts
+from shoal.common.mountinfo import filesystem_at, mounts
 from shoal.model.errors import ClusterError
 
 
@@ -24,6 +24,7 @@ class Bind(msgspec.Struct, frozen=True, kw_only=True, tag=True):
         destination: where the container has the volume.
         fill_from: the container's root, if an empty volume gets the image's content.
         pid: of a running container, in which this replaces a dead mount.
+        is_fuse: the volume was a FUSE mount, so a plain directory is not the volume.
     """
 
     volume: str
@@ -35,6 +36,7 @@ class Bind(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     fill_from: str = ""
     read_only: bool = False
     pid: int = 0
+    is_fuse: bool = False
 
 
 class DetachDead(msgspec.Struct, frozen=True, tag=True):
@@ -49,6 +51,8 @@ def _bind(request: Bind) -> None:
     os.fstatvfs(held)  # never cached: a file system that hangs does so here
     if os.path.samestat(os.fstat(held), os.stat("/")):
         raise OSError(errno.EPERM, "it leads to the root of the host", request.path)
+    if request.is_fuse and not _has_fuse(Path(os.readlink(f"/proc/self/fd/{held}"))):
+        raise OSError(errno.ENOTCONN, "it has died, and the plugin has not mounted it again")
     target.parent.mkdir(mode=0o700, exist_ok=True)
     rootfs.unmount_subpath(target)
     rootfs.bind_subpath(Path(f"/proc/self/fd/{held}"), request.subpath or ".", target)
@@ -61,6 +65,10 @@ def _bind(request: Bind) -> None:
         if request.read_only:
             mount_calls.make_read_only(target)
         mount_calls.mount_in_container(target, request.pid, Path(request.destination))
+
+
+def _has_fuse(directory: Path) -> bool:
+    return filesystem_at(directory, mounts()).startswith("fuse") or bool(fuse_mounts(directory))
 
 
 def fuse_mounts(directory: Path) -> list[Path]:

@@ -80,7 +80,8 @@ class PluginMounts(TaskOwner):
     async def _repair(self, driver: VolumeDriver, name: str) -> bool:
         """Undo what a crash of the plugin may have done. True if there was anything."""
         volume = self._records[name]
-        was_dead = await self._volumes.clear_mountpoint(driver, name)
+        if was_dead := await self._volumes.clear_mountpoint(driver, name):
+            self._records.detached.add(name)
         if await driver.get(name) is not None:
             return was_dead
         await driver.create(name, volume.options)
@@ -91,9 +92,11 @@ class PluginMounts(TaskOwner):
         path = next((each.path for each in references if each.container == container), "")
         path = path or await self._add_reference(driver, request.volume, container)
         root, inside = driver.plugin.locate(path)
+        is_fuse = request.is_fuse or request.volume in self._records.detached
         await self._children.bind(
-            driver.plugin.name, replace(request, root=str(root), path=inside)
+            driver.plugin.name, replace(request, root=str(root), path=inside, is_fuse=is_fuse)
         )
+        self._records.detached.discard(request.volume)
         return driver.plugin.host_path(path)
 
     async def _add_reference(self, driver: VolumeDriver, name: str, container: str) -> str:

@@ -38,12 +38,17 @@ class PluginVolume(Volume, frozen=True, kw_only=True):
 
 
 class VolumeRecords:
-    """The records. Whoever calls a plugin to change a volume holds the volume's `lock`."""
+    """The records. Whoever calls a plugin to change a volume holds the volume's `lock`.
+
+    Attributes:
+        detached: the volumes whose dead FUSE mount was removed, until they have a new one.
+    """
 
     def __init__(self, directory: Path, files: StateFiles, local: Volumes) -> None:
         self._directory = directory
         self._files = files
         self._local = local
+        self.detached: set[str] = set()
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
         self._volumes = {each.name: each for each in self._load()}
         self._report()
@@ -70,6 +75,7 @@ class VolumeRecords:
     def remove(self, name: str) -> None:
         self._files.remove(self._file(name))
         self._volumes.pop(name, None)
+        self.detached.discard(name)
         self._report()
 
     def set_reference(self, name: str, mount_id: str, reference: Reference | None) -> None:

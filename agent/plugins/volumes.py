@@ -162,7 +162,9 @@ class PluginVolumes(TaskOwner):
             remote = await driver.get(name)
             return self._volume(driver, await self._scope(driver), remote) if remote else None
 
-        found, _ = await self._ask_all(get)
+        found, failures = await self._ask_all(get)
+        if failures and not any(found):
+            _log.warning("volume is taken for no plugin's", volume=name, reason=failures[0])
         return next(filter(None, found), None)
 
     async def inspect(self, volume: PluginVolume) -> Json:

@@ -136,8 +136,10 @@ def with_progress(status: TaskStatus, progress: str, now: datetime) -> TaskStatu
 
 def with_delay(status: TaskStatus, reason: str, now: datetime) -> TaskStatus:
     """Return the status with what a task waits for; the error of an earlier try says more."""
-    if status.state >= TaskState.RUNNING or status.message.startswith(_RETRY):
+    if status.state > TaskState.RUNNING or status.message.startswith(_RETRY):
         return status
+    if status.state is TaskState.RUNNING:  # its timestamp says since when it runs
+        return replace(status, err=reason)
     return replace(status, timestamp=now, err=reason)
 
 

@@ -4,6 +4,7 @@ Each is bound where `PreparedMounts` has subpaths. The agent itself never looks 
 """
 
 import asyncio
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -57,27 +58,38 @@ class PluginVolumeMounts:
                 by_volume.setdefault(mount.name, []).append(request)
         async with asyncio.TaskGroup() as group:
             for name, requests in by_volume.items():
-                group.create_task(
-                    self._keep_alive(container.id, requests), name=f"watch {name}"
-                )
+                group.create_task(self._keep_alive(container, requests), name=f"watch {name}")
 
-    async def _keep_alive(self, container: str, requests: list[Bind]) -> None:
+    async def _keep_alive(self, container: Container, requests: list[Bind]) -> None:
+        what = f"the mount of volume {requests[0].volume}"
+        report = partial(container.set_delay, what)
+        try:
+            while True:
+                await asyncio.sleep(_CHECK_SECONDS)
+                if is_dead := await self._plugins.children.is_dead(requests[0].target):
+                    report(f"{what} is dead: it waits for its plugin")
+                    await self._replace(container.id, requests)
+                report(f"{what} does not answer: its plugin hangs" if is_dead is None else "")
+        finally:
+            report("")
+
+    async def _replace(self, container: str, requests: list[Bind]) -> None:
         volume, failure = requests[0].volume, ""
+        self._plugins.mounts.give_up(volume, container)
         while True:
-            await asyncio.sleep(_CHECK_SECONDS)
-            if not failure and not await self._plugins.children.is_dead(requests[0].target):
-                continue
-            self._plugins.mounts.give_up(volume, container)
             try:
                 for request in requests:
-                    await self._plugins.mounts.mount(container, request)
+                    await self._plugins.mounts.mount(container, replace(request, is_fuse=True))
             except ClusterError as error:
                 if failure != str(error):
                     log.warning("mount is dead", container=container, reason=str(error))
                 failure = str(error)
             else:
                 log.info("dead mount replaced", container=container, volume=volume)
-                failure = ""
+                return
+            # Before the pause: a plugin that counts mounts anew only when all have let go.
+            self._plugins.mounts.give_up(volume, container)
+            await asyncio.sleep(_CHECK_SECONDS)
 
     def _request(self, container: Container, mount: MountPoint) -> Bind:
         return Bind(

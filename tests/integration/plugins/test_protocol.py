@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import subprocess
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -12,6 +13,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
+from agent.delays import reporting_delays
 from agent.logs.reader import LogReader
 from agent.plugins.client import InvalidAnswer
 from agent.plugins.host import HostPlugins
@@ -131,6 +133,24 @@ async def test_a_forgotten_volume_is_created_again_and_filled(nas: Scripted) -> 
     assert os.listdir(nas.directory / "data") == ["seed"]
 
 
+def mount_dead_fuse(directory: Path) -> None:
+    with open("/dev/fuse", "r+b", buffering=0) as device:
+        options = f"fd={device.fileno()},rootmode=40000,user_id=0,group_id=0"
+        command = ["mount", "-ic", "-t", "fuse", "-o", options, "dead", str(directory)]
+        subprocess.run(command, pass_fds=[device.fileno()], check=True)
+
+
+@pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="needs FUSE")
+async def test_the_directory_under_a_dead_mount_is_no_volume(nas: Scripted) -> None:
+    """A plugin that only counts its users does not notice that its FUSE server has ended."""
+    mount_dead_fuse(nas.directory / "data")
+    async with nas.agent() as plugins:
+        with pytest.raises(InvalidAnswer, match="not connected"):
+            await plugins.mounts.mount("a", nas.bind)
+        with pytest.raises(InvalidAnswer, match="has not mounted it again"):
+            await plugins.mounts.mount("b", nas.bind)
+
+
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [
@@ -155,6 +175,22 @@ def read_entries(fifo: str, count: int) -> list[LogEntry]:
             LogEntry.FromString(stream.read(int.from_bytes(stream.read(4))))
             for _ in range(count)
         ]
+
+
+async def test_lines_that_wait_are_reported_until_they_are_read(nas: Scripted) -> None:
+    (nas.directory / "log").write_text("1970-01-01T00:00:01.000000000+00:00 stderr F line\n")
+    stream = LogStream(make_plugins(nas.directory).registry, "nas", {"ContainerID": "a"})
+    away = nas.spec.rename(nas.directory / "away")
+    ended, reasons = asyncio.Event(), asyncio.Queue[str]()
+    ended.set()
+    with LogReader(Inotify()) as logs, reporting_delays(reasons.put_nowait):
+        async with asyncio.TaskGroup() as group:
+            group.create_task(PluginForwarder(nas.directory, stream, bool, logs).run(ended))
+            assert await reasons.get() == "its log waits for plugin nas"
+            away.rename(nas.spec)
+            await nas.until(lambda: nas.got("StartLogging", "File"))
+            await asyncio.to_thread(read_entries, nas.got("StartLogging", "File")[0], 1)
+    assert reasons.get_nowait() == ""
 
 
 async def test_a_log_plugin_gets_what_it_had_not_read_when_it_died(nas: Scripted) -> None:

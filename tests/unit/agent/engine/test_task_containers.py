@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
+from msgspec.structs import replace
 
 from agent.engine import task_containers
 from agent.engine.background_tasks import BackgroundTasks
@@ -23,12 +24,15 @@ from agent.engine.restart_counts import RestartCounts
 from agent.runtime.runtime import Exit, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from agent.secrets_and_configs import SecretsAndConfigs
+from agent.task.manager import TaskManager
 from shoal.common.clock import SystemClock
 from shoal.model import signals
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerConfig, RestartPolicy
 from shoal.model.errors import Conflict
 from shoal.model.ids import ServiceID, TaskID
+from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskState
 from tests.containers import make_container, make_record
 
 TASK = AssignedTask(
@@ -134,6 +138,27 @@ async def test_a_restart_by_hand_is_no_end_of_the_task(bench: Bench) -> None:
     assert waiting.result() is False, "it runs on"
     assert bench.container.state.running
     assert bench.process.launched == 2
+
+
+async def test_a_running_task_says_what_its_container_waits_for(bench: Bench) -> None:
+    await bench.controller.start()
+    clock, reports = bench.process.clock, asyncio.Queue[TaskStatus]()
+    running = TaskStatus(state=TaskState.RUNNING, timestamp=clock.now(), message="started")
+    manager = TaskManager(
+        replace(TASK, desired_state=TaskState.RUNNING),
+        replace(running, err="from before the agent's restart"),
+        bench.controller,
+        lambda _, status: reports.put_nowait(status),
+        clock,
+        random.Random(1),
+    )
+    async with asyncio.TaskGroup() as group:
+        managing = group.create_task(manager.run())
+        assert await reports.get() == running
+        for reason in ("its log waits for plugin loki", ""):
+            bench.container.set_delay("log", reason)
+            assert await reports.get() == replace(running, err=reason)
+        managing.cancel()
 
 
 async def test_restarts_at_the_same_time_are_none_either(bench: Bench) -> None:
