@@ -181,6 +181,8 @@ def _parse(what: str, status: int, content: bytes, model: type[A]) -> A:
 def _tls_context(files: TlsFiles | None) -> ssl.SSLContext | bool:
     if files is None:
         return True
+    for file in filter(None, (files.ca_file, files.cert_file, files.key_file)):
+        os.stat(file)  # the errors of `ssl` do not name a missing file
     context = public_tls_context(files.ca_file or None)
     if files.insecure_skip_verify or not files.ca_file:  # as Docker does
         context.check_hostname = False

@@ -351,6 +351,8 @@ class OciRuntime(TaskOwner):
     async def _exec_process(
         self, tracked: _Container, process: Mapping[str, Any]
     ) -> Mapping[str, Any]:
+        if tracked.may_hang:  # the search for the command may lead into a plugin's mount
+            return process
         root = Path(f"/proc/{tracked.init.identity.pid if tracked.init else 0}/root")
         return await asyncio.to_thread(tracked.program.exec_process, process, root)
 

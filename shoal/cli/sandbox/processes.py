@@ -12,8 +12,9 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.cli.sandbox import cgroups, mounts, network
+from shoal.cli.sandbox import cgroups, network
 from shoal.cli.sandbox.plan import HostPlan
+from shoal.common.mountinfo import mounts
 from shoal.model.errors import Internal
 
 DAEMONS = ("host", "agent", "manager", "etcd")
@@ -73,7 +74,9 @@ def processes_of(host: HostPlan) -> set[int]:
 def network_namespaces(host: HostPlan) -> list[Path]:
     """Return the host's own namespace, and those that its agent created for containers."""
     paths = [network.NETNS_DIRECTORY / host.netns, *container_namespaces(host)]
-    return paths + [path for path in mounts.mounts_below(host.directory) if path.is_file()]
+    # By their type, without touching any: a plugin's mount may be dead or hang.
+    bound = (each.mount_point for each in mounts() if each.filesystem == "nsfs")
+    return paths + [path for path in bound if path.is_relative_to(host.directory)]
 
 
 def container_namespaces(host: HostPlan) -> list[Path]:

@@ -22,6 +22,8 @@ from agent.plugins.log_stream import LogStream
 from agent.plugins.mount_program import Bind
 from proto.log_plugin_pb2 import LogEntry
 from shoal.cli.sandbox.mounts import detach_below
+from shoal.cli.sandbox.plan import SandboxPlan
+from shoal.cli.sandbox.processes import network_namespaces
 from shoal.common.inotify import Inotify
 from shoal.model.errors import Conflict, InvalidArgument, Unimplemented
 from tests.containers import make_plugins
@@ -149,6 +151,16 @@ async def test_the_directory_under_a_dead_mount_is_no_volume(nas: Scripted) -> N
             await plugins.mounts.mount("a", nas.bind)
         with pytest.raises(InvalidAnswer, match="has not mounted it again"):
             await plugins.mounts.mount("b", nas.bind)
+
+
+@pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="needs FUSE")
+async def test_a_sandbox_does_not_touch_a_dead_mount(nas: Scripted) -> None:
+    [host] = SandboxPlan(
+        name="dead", subnet=1, managers=1, workers=0, uplink=False, base=nas.directory
+    ).hosts
+    (dead := host.directory / "volume").mkdir(parents=True)
+    mount_dead_fuse(dead)
+    assert dead not in network_namespaces(host)
 
 
 @pytest.mark.parametrize(
