@@ -236,7 +236,11 @@ class ClusterAgent:
         if not address:
             self._error = "no manager is known"
             return False
-        error = await self._run_session_until_renewed(address, identity, time_limit)
+        # In a task of its own: a session that fails may swallow a cancellation of that moment.
+        async with asyncio.TaskGroup() as group:
+            running = self._run_session_until_renewed(address, identity, time_limit)
+            session = group.create_task(running, name="session")
+        error = session.result()
         opened = self._current_manager != ""
         self._current_manager, self._session = "", None
         if error is None:

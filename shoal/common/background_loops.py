@@ -123,10 +123,16 @@ class StoppableGroup:
     def __init__(self, group: asyncio.TaskGroup) -> None:
         self._group = group
         self._stopping = False
+        self._tasks: dict[asyncio.Task[object], None] = {}  # ordered, for the simulation
+        self.body_has_ended = False
 
     def start(self, work: Coroutine[Any, Any, object], *, name: str) -> None:
         """Start a task in this group."""
-        self._group.create_task(work, name=name)
+        task = self._group.create_task(work, name=name)
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
+        if self._stopping:
+            task.cancel()
 
     def stop(self) -> None:
         """Cancel all tasks of the group and the body of its `async with` block.
@@ -135,11 +141,14 @@ class StoppableGroup:
         """
         if not self._stopping:
             self._stopping = True
-            self._group.create_task(_raise_stop(), name="stop")
+            self._group.create_task(self._stop(), name="stop")
 
-
-async def _raise_stop() -> None:
-    raise _Stop
+    async def _stop(self) -> None:
+        # Before Python 3.13 a group that ends by an error swallows a cancellation from outside.
+        if not self.body_has_ended:
+            raise _Stop
+        for task in list(self._tasks):
+            task.cancel()
 
 
 @asynccontextmanager
@@ -147,7 +156,9 @@ async def stoppable_group() -> AsyncIterator[StoppableGroup]:
     """Open a group that `stop` ends without an error; other failures are raised as usual."""
     try:
         async with asyncio.TaskGroup() as group:
-            yield StoppableGroup(group)
+            stoppable = StoppableGroup(group)
+            yield stoppable
+            stoppable.body_has_ended = True
     except* _Stop:
         _log.debug("group stopped")
 

@@ -238,3 +238,19 @@ def test_log_lines_are_json_with_bound_fields() -> None:
     structlog.get_logger("others").info("task started", task="t2")
     assert "task started" in plain.getvalue()
     assert "task=t2" in plain.getvalue()
+
+
+@pytest.mark.parametrize("turns", [1, 2, 3, 4])
+async def test_a_group_that_stops_does_not_swallow_a_cancellation(turns: int) -> None:
+    async def stop_a_group() -> None:
+        async with stoppable_group() as group:
+            group.start(asyncio.sleep(1), name="child")
+            group.stop()
+        await asyncio.sleep(1)
+
+    async with asyncio.TaskGroup() as outer:
+        task = outer.create_task(stop_a_group())
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        task.cancel()
+    assert task.cancelled()
