@@ -8,16 +8,16 @@ import logging
 import sys
 from typing import TextIO
 
-# structlog imports rich if it is installed, as it is with the development tools. That would
-# cost 3 MB for coloured tracebacks, which are not used here.
-_HIDE_RICH = "rich" not in sys.modules
-if _HIDE_RICH:
-    sys.modules["rich"] = None  # type: ignore[assignment]
+# structlog imports these if they are installed. That would cost over 3 MB for coloured
+# tracebacks and green threads, which are not used here.
+_HIDDEN = {"rich", "greenlet"} - sys.modules.keys()
+for _name in _HIDDEN:
+    sys.modules[_name] = None  # type: ignore[assignment]
 import structlog  # noqa: E402 - see above
 from structlog.typing import Processor  # noqa: E402
 
-if _HIDE_RICH:
-    del sys.modules["rich"]
+for _name in _HIDDEN:
+    del sys.modules[_name]
 
 _TRACEBACKS = structlog.tracebacks.ExceptionDictTransformer(show_locals=False)
 """Tracebacks without local variables, which may contain keys, tokens and secrets."""
