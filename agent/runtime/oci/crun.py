@@ -18,8 +18,11 @@ from agent.runtime.oci.oci_program import OciProgram, readable
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common import oci_runtimes
 
-_NOT_FOUND = re.compile(r"executable file `(.*)` not found in \$PATH")
-_NOT_EXECUTABLE = re.compile(r"open executable: (?:Permission denied|Operation not permitted)")
+_NOT_FOUND = re.compile(r"executable file `(.*)` not found")
+_NOT_EXECUTABLE = re.compile(
+    r"open executable: (?:Permission denied|Operation not permitted)"  # crun 1.8
+    r"|the path `.*` (?:exists but it is not executable|is not a regular file)"
+)
 _NO_CONTAINER = re.compile(r"error opening file `[^`]*/status`: No such file or directory")
 
 

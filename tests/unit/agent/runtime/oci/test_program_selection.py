@@ -77,6 +77,24 @@ def test_a_container_goes_on_with_the_program_that_made_it(
             'exec: "/etc": permission denied',
             126,
         ),
+        (
+            "executable file `/nosuch` not found: No such file or directory",
+            "/nosuch",
+            'exec: "/nosuch": stat /nosuch: no such file or directory',
+            127,
+        ),
+        (
+            "the path `/etc/passwd` exists but it is not executable: Operation not permitted",
+            "/etc/passwd",
+            'exec: "/etc/passwd": permission denied',
+            126,
+        ),
+        (
+            "the path `/etc` is not a regular file: Operation not permitted",
+            "/etc",
+            'exec: "/etc": permission denied',
+            126,
+        ),
     ],
 )
 def test_what_crun_cannot_run_is_said_in_runcs_words(
