@@ -64,8 +64,13 @@ def test_logs_stay_below_their_size_in_however_many_containers(host: Cluster) ->
         assert kept == [str(number) for number in range(21000 - len(kept), 21000)]
         assert len(kept) < 15000  # the oldest are gone
     held = Path(f"/proc/{host.pids('m1')['agent']}/fd").iterdir()
-    instances = [each for each in held if os.readlink(each) == "anon_inode:inotify"]
-    assert len(instances) == 1  # a user may have 128 of them
+    instances = 0
+    for each in held:
+        try:
+            instances += os.readlink(each) == "anon_inode:inotify"
+        except FileNotFoundError:
+            continue  # a client's connection that has just ended
+    assert instances == 1  # a user may have 128 of them
     host.docker("m1", "rm", "-f", *names)
 
 
