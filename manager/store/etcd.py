@@ -120,7 +120,7 @@ class EtcdKV:
             serializable=serializable,
         )
         metadata = () if serializable else _NEEDS_LEADER
-        answer = await self._read("KV/Range", request, metadata, revision=revision)
+        answer = await self._call_repeatable("KV/Range", request, metadata, revision=revision)
         return messages.range_result(answer)
 
     async def txn(
@@ -185,21 +185,23 @@ class EtcdKV:
 
     async def lease_time_to_live(self, lease: int) -> kv.LeaseState:
         request = rpc.LeaseTimeToLiveRequest(ID=lease, keys=True)
-        answer = await self._read("Lease/LeaseTimeToLive", request, lease=lease)
+        answer = await self._call_repeatable("Lease/LeaseTimeToLive", request, lease=lease)
         if not answer.grantedTTL:
             raise kv.LeaseNotFound(lease)
         return kv.LeaseState(max(answer.TTL, 0), answer.grantedTTL, tuple(sorted(answer.keys)))
 
     async def compact(self, revision: int) -> None:
         request = rpc.CompactionRequest(revision=revision, physical=True)
-        await self._read("KV/Compact", request, (), MAINTENANCE_DEADLINE, revision=revision)
+        await self._call_repeatable(
+            "KV/Compact", request, (), MAINTENANCE_DEADLINE, revision=revision
+        )
         # etcd counts the freed pages only after the next write, such as this short lease.
         with suppress(errors.Unavailable):
             await self.lease_grant(1)
 
     async def defragment(self) -> None:
         request = rpc.DefragmentRequest()
-        await self._read("Maintenance/Defragment", request, (), MAINTENANCE_DEADLINE)
+        await self._call_repeatable("Maintenance/Defragment", request, (), MAINTENANCE_DEADLINE)
 
     async def usage(self) -> StoreUsage:
         return await read_usage(self._channel.socket)
@@ -214,7 +216,9 @@ class EtcdKV:
         await self._mutate("Maintenance/MoveLeader", rpc.MoveLeaderRequest(targetID=member))
 
     async def status(self) -> kv.Status:
-        answer = await self._read("Maintenance/Status", rpc.StatusRequest(), metadata=())
+        answer = await self._call_repeatable(
+            "Maintenance/Status", rpc.StatusRequest(), metadata=()
+        )
         return kv.Status(
             member=answer.header.member_id,
             leader=answer.leader,
@@ -227,7 +231,9 @@ class EtcdKV:
         )
 
     async def member_list(self) -> tuple[kv.Member, ...]:
-        answer = await self._read("Cluster/MemberList", rpc.MemberListRequest(), metadata=())
+        answer = await self._call_repeatable(
+            "Cluster/MemberList", rpc.MemberListRequest(), metadata=()
+        )
         return tuple(
             sorted(map(messages.member_of, answer.members), key=lambda member: member.id)
         )
@@ -246,7 +252,7 @@ class EtcdKV:
         request = rpc.MemberUpdateRequest(ID=member, peerURLs=peer_urls)
         await self._mutate("Cluster/MemberUpdate", request)
 
-    async def _read(
+    async def _call_repeatable(
         self,
         method: str,
         request: Any,
