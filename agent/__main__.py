@@ -186,7 +186,7 @@ async def _serve(
         **observe_host(config, engine, gateway, router, clock),
     }
     running = _start_background(coroutines, background, stack)
-    await _open_sockets(server, config, ListeningSockets(supervisor, kept), stack)
+    await _open_sockets(server, gateway, config, ListeningSockets(supervisor, kept), stack)
     if supervisor is not None:
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
@@ -296,6 +296,7 @@ def _garbage_collector(
 
 async def _open_sockets(
     server: EngineServer,
+    gateway: ClusterGateway,
     config: AgentConfig,
     sockets: ListeningSockets,
     stack: AsyncExitStack,
@@ -307,7 +308,9 @@ async def _open_sockets(
     await read_only_server.serve_socket(
         await sockets.open(config.read_only_socket, _group("shoal-read"))
     )
-    await server.serve_socket(await sockets.open(config.socket, _group("shoal")))
+    await server.serve_with_relay(
+        await sockets.open(config.socket, _group("shoal")), gateway.server_for
+    )
     await sockets.close_unused()
 
 

@@ -7,6 +7,7 @@ forwarded byte by byte, including streams and upgraded connections, without bein
 """
 
 import asyncio
+import re
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from pathlib import Path
@@ -34,6 +35,7 @@ from shoal.common.engine_http.connection_pool import (
 )
 from shoal.common.engine_http.error_responses import error_from_status
 from shoal.common.engine_http.hop import HOP
+from shoal.common.engine_http.plain_requests import PlainRequest
 from shoal.common.engine_http.router import Router
 from shoal.common.swarm_ports import describe_ports
 from shoal.model.assignment import Assignments
@@ -43,6 +45,10 @@ from shoal.model.spec.cluster import RemoteManager, RemoteManagers
 
 _OK = 200
 ROOTS = ("swarm", "nodes", "services", "tasks", "secrets", "configs", "shoal")
+_OBJECTS = re.compile(
+    r"(/v1\.\d\d)?/(nodes|services|tasks|secrets|configs)(/\w[\w.-]*(/update)?)?(\?.*)?"
+)
+"""Requests to which this host has nothing to add, and whose answers are no streams."""
 
 NOT_IN_SWARM = (
     'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to'
@@ -182,6 +188,10 @@ class ClusterGateway:
     def stop_waiting(self) -> None:
         """Refuse requests for a manager that is gone: they would delay this host's restart."""
         self._manager.stop_waiting()
+
+    def server_for(self, request: PlainRequest) -> ConnectionPool | None:
+        """Return the manager, if `serve` would do nothing but forward the request to it."""
+        return self._manager if _OBJECTS.fullmatch(request.target) and self.is_manager else None
 
     async def serve(self, call: Call) -> web.StreamResponse:
         match call.request.method, call.path:

@@ -10,25 +10,25 @@ import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Self
 
 import structlog
 from aiohttp import web
-from aiohttp.web_protocol import RequestHandler
-from typing_extensions import override
 
 from shoal.common.engine_http import versions
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import acting_as
+from shoal.common.engine_http.client_connection import ClientConnections, MakeRelay, note_caller
 from shoal.common.engine_http.error_responses import (
     disk_full_error,
     error_response,
     response_to,
 )
+from shoal.common.engine_http.relay import FindServer, Relay
 from shoal.common.engine_http.router import Route, Router
-from shoal.common.process_memory import limit_read_size
 from shoal.model.audit import SHOAL, Caller
 from shoal.model.errors import ClusterError
 
@@ -39,63 +39,8 @@ RunHandler = Callable[[Route, Call], Awaitable[web.StreamResponse]]
 
 _SHUTDOWN_SECONDS = 2.0
 _STREAM_END_SECONDS = 0.2  # for lists to be sent completely; who follows events asks again
-_IDLE_SECONDS = 300.0  # between requests, and for the first one's headers; Docker's value
-_LINGER_SECONDS = 0.5  # for the client to read why it was refused; Go's server does the same
-_MAX_LINE_BYTES = 64 << 10  # registry tokens in headers are long
 _BACKLOG = 1024  # so that a burst of clients is not refused while a request is processed
 log = structlog.get_logger(__name__)
-
-
-class _Protocol(RequestHandler):
-    """Answers malformed HTTP with an error in Docker's form, and closes the connection."""
-
-    __slots__ = ("_rejected",)
-
-    @override
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        limit_read_size(transport)
-        self._rejected = False
-        super().connection_made(transport)
-
-    @override
-    def handle_error(
-        self,
-        request: web.BaseRequest,
-        status: int = 500,
-        exc: BaseException | None = None,
-        message: str | None = None,
-    ) -> web.StreamResponse:
-        log.info("malformed HTTP request", reason=str(exc))
-        if request.writer.output_size > 0:
-            raise ConnectionError("the answer has begun, an error cannot follow it")
-        first = (message or "").strip().partition("\n")[0].strip().rstrip(":")
-        response = error_response(status, f"malformed HTTP request: {first}")
-        response.force_close()
-        self._rejected = True
-        self.close()  # further input is read and discarded
-        return response
-
-    @override
-    async def finish_response(
-        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
-    ) -> tuple[web.StreamResponse, bool]:
-        """Wait before closing after a refusal.
-
-        If a socket is closed with unread input, the kernel drops the response that the client
-        has not read yet.
-        """
-        finished = await super().finish_response(request, resp, start_time)
-        if self._rejected and self.transport is not None:
-            if self.transport.can_write_eof():
-                self.transport.write_eof()
-            await asyncio.sleep(_LINGER_SECONDS)
-        return finished
-
-
-class _Server(web.Server):
-    @override
-    def __call__(self) -> RequestHandler:
-        return _Protocol(self, loop=self._loop, **self._kwargs)
 
 
 class EngineServer:
@@ -119,13 +64,7 @@ class EngineServer:
         self._run_handler = run_handler
         self._identify = identify
         self._router = router
-        self._headers = {
-            "Api-Version": versions.text_of(versions.MAXIMUM),
-            "Docker-Experimental": "false",
-            "Ostype": "linux",
-            "Server": f"Docker/{versions.ENGINE} (linux)",
-            **(headers or {}),
-        }
+        self._headers = {**versions.HEADERS, **(headers or {})}
         self._runners: list[web.ServerRunner] = []
         self._running: set[asyncio.Task[web.StreamResponse | Exception]] = set()
         self._streaming_clients: list[asyncio.BaseTransport] = []
@@ -161,6 +100,13 @@ class EngineServer:
         """Listen on a socket that is already bound."""
         await web.SockSite(await self._runner(guard), bound, backlog=_BACKLOG).start()
 
+    async def serve_with_relay(self, bound: socket.socket, find_server: FindServer) -> None:
+        """As `serve_socket`; requests for another server may go past the handlers (`relay`)."""
+        make_relay = partial(Relay, find_server=find_server, group=self._group)
+        await web.SockSite(
+            await self._runner(None, make_relay), bound, backlog=_BACKLOG
+        ).start()
+
     async def protocol_factory(self) -> web.Server:
         """Return what serves connections that the caller accepts itself."""
         server = (await self._runner(None)).server
@@ -186,19 +132,10 @@ class EngineServer:
             self._runners.remove(runner)
             await runner.cleanup()
 
-    async def _runner(self, guard: Guard | None) -> web.ServerRunner:
-        async def serve(request: web.BaseRequest) -> web.StreamResponse:
-            return await self._serve(request, guard)
-
-        server = _Server(
-            serve,
-            handler_cancellation=True,
-            access_log=None,
-            auto_decompress=False,  # as Docker: the body stays as it was sent
-            keepalive_timeout=_IDLE_SECONDS,
-            max_line_size=_MAX_LINE_BYTES,
-            max_field_size=_MAX_LINE_BYTES,
-        )
+    async def _runner(
+        self, guard: Guard | None, make_relay: MakeRelay | None = None
+    ) -> web.ServerRunner:
+        server = ClientConnections(partial(self._serve, guard=guard), make_relay)
         runner = web.ServerRunner(server, shutdown_timeout=_SHUTDOWN_SECONDS)
         await runner.setup()
         self._runners.append(runner)
@@ -232,6 +169,7 @@ class EngineServer:
                 if guard is not None:
                     guard(call)
                 _send_continue(call)
+                note_caller(request)
                 return await self._run(route, call)
         except ClusterError as error:
             log.debug("request refused", path=request.path, reason=str(error))

@@ -20,6 +20,15 @@ def text_of(version: Version) -> str:
     return f"{version[0]}.{version[1]}"
 
 
+HEADERS = {
+    "Api-Version": text_of(MAXIMUM),
+    "Docker-Experimental": "false",
+    "Ostype": "linux",
+    "Server": f"Docker/{ENGINE} (linux)",
+}
+"""What every response says about the server."""
+
+
 def split_path(path: str) -> tuple[Version, str]:
     """Split a path into its API version, by default the newest, and the rest.
 

@@ -1,0 +1,230 @@
+"""The relay between real sockets: a client cannot tell it from a forwarding handler."""
+
+import asyncio
+import re
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+
+from shoal.common.engine_http import reverse_proxy
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import (
+    CALLER,
+    current_caller,
+    encode_caller,
+    forwarded_caller,
+)
+from shoal.common.engine_http.connection_pool import NO_ANSWER, ConnectionPool
+from shoal.common.engine_http.relay import CALLER_SECONDS
+from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.server import EngineServer, bind_unix
+from shoal.model.audit import Caller, CallerKind
+
+OWNER = Caller(kind=CallerKind.USER, name="owner", via="socket")
+OTHER = Caller(kind=CallerKind.PERSON, name="other", via="dashboard")
+LARGE = 40 << 20
+
+
+def request(path: str, body: str = "", field: str = "") -> bytes:
+    length = f"Content-Length: {len(body)}\r\n"
+    return f"POST {path} HTTP/1.1\r\nHost: d\r\n{field}{length}\r\n{body}".encode()
+
+
+class Servers:
+    """A front server that forwards everything to a back server, and a client of it."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.pool = ConnectionPool(directory / "back")
+        self.parsed = self.written = 0
+        self.begun, self.may_answer, self.left = (asyncio.Event() for _ in range(3))
+
+    @asynccontextmanager
+    async def front(self) -> AsyncIterator[None]:
+        router = Router()
+        router.add("POST", "/{rest*}", self._forward, stream=True)
+        async with EngineServer(router, identify=self._identify) as server:
+            await server.serve_with_relay(
+                bind_unix(self.directory / "front"), lambda _: self.pool
+            )
+            self.reader, self.writer = await asyncio.open_unix_connection(
+                self.directory / "front"
+            )
+            yield
+
+    @asynccontextmanager
+    async def back(self) -> AsyncIterator[None]:
+        router = Router()
+        router.add("POST", "/echo", self._echo)
+        router.add("POST", "/slow", self._slow, stream=True)
+        router.add("POST", "/large", self._large, stream=True)
+        router.add("POST", "/broken", self._broken, stream=True)
+        async with EngineServer(router, identify=forwarded_caller) as server:
+            await server.serve_unix(self.directory / "back")
+            yield
+
+    async def ask(self, data: bytes) -> bytes:
+        self.writer.write(data)
+        return await self.answer()
+
+    async def answer(self) -> bytes:
+        """The body of the next answer, which is one line of JSON."""
+        head = await self.reader.readuntil(b"\r\n\r\n")
+        [length] = re.findall(rb"Content-Length: (\d+)", head)
+        assert b"Api-Version: " in head
+        return (await self.reader.readexactly(int(length))).strip(b'"\n')
+
+    async def _identify(self, call: Call) -> Caller:
+        return await forwarded_caller(call) if CALLER in call.request.headers else OWNER
+
+    async def _forward(self, call: Call) -> web.StreamResponse:
+        self.parsed += 1
+        return await reverse_proxy.forward(call, self.pool)
+
+    async def _echo(self, call: Call) -> web.StreamResponse:
+        return call.json(f"{current_caller().name} {len(await call.raw_body())}")
+
+    async def _slow(self, call: Call) -> web.StreamResponse:
+        self.begun.set()
+        try:
+            await self.may_answer.wait()
+        finally:
+            self.left.set()
+        return call.json("slow")
+
+    async def _large(self, call: Call) -> web.StreamResponse:
+        stream = await call.stream("text/plain")
+        while self.written < LARGE:
+            await stream.write(b"x" * (1 << 16))
+            self.written += 1 << 16
+        return stream.response
+
+    async def _broken(self, call: Call) -> web.StreamResponse:
+        await (await call.stream("text/plain")).write(b"a part")
+        raise ConnectionResetError
+
+
+@pytest.fixture
+async def relaying(tmp_path: Path) -> AsyncIterator[Servers]:
+    """The client has asked once, so its next request is relayed."""
+    servers = Servers(tmp_path)
+    async with servers.back(), servers.front():
+        assert await servers.ask(request("/echo")) == b"owner 0"
+        yield servers
+        servers.writer.close()
+
+
+async def test_later_requests_go_unparsed_in_the_name_of_the_same_caller(
+    relaying: Servers,
+) -> None:
+    for size in range(3):
+        assert await relaying.ask(request("/echo", "x" * size)) == b"owner %d" % size
+    assert relaying.parsed == 1
+
+
+async def test_the_caller_is_looked_up_again_after_a_while(
+    relaying: Servers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monotonic = time.monotonic
+    monkeypatch.setattr("time.monotonic", lambda: monotonic() + CALLER_SECONDS)
+    for _ in range(2):
+        assert await relaying.ask(request("/echo")) == b"owner 0"
+    assert relaying.parsed == 2
+
+
+async def test_a_caller_that_one_request_names_is_not_that_of_the_next(
+    relaying: Servers,
+) -> None:
+    named = request("/echo", field=f"{CALLER}: {encode_caller(OTHER)}\r\n")
+    assert await relaying.ask(named) == b"other 0"
+    assert await relaying.ask(request("/echo")) == b"owner 0"
+
+
+async def test_a_request_may_be_cut_anywhere(relaying: Servers) -> None:
+    """Its body looks like a request, and must never be taken for one."""
+    body = request("/slow").decode()
+    whole = request("/echo", body)
+    for cut in range(len(whole) - 1, 0, -1):
+        relaying.writer.write(whole[:cut])
+        for _ in range(3):  # the server reads the first piece
+            await asyncio.sleep(0)
+        assert await relaying.ask(whole[cut:]) == b"owner %d" % len(body)
+        assert await relaying.ask(request("/echo")) == b"owner 0"
+    assert not relaying.begun.is_set()
+
+
+@pytest.mark.parametrize("first", ["", "Pragma: no-cache\r\n"], ids=["relayed", "parsed"])
+@pytest.mark.parametrize("more", [1, 3])
+async def test_requests_that_do_not_wait_are_answered_in_order(
+    relaying: Servers, first: str, more: int
+) -> None:
+    relaying.writer.write(request("/slow", field=first))
+    await relaying.begun.wait()
+    for size in range(more):
+        relaying.writer.write(request("/echo", "x" * size))
+        for _ in range(20):  # time enough to overtake
+            await asyncio.sleep(0)
+    relaying.may_answer.set()
+    answers = [await relaying.answer() for _ in range(1 + more)]
+    assert answers == [b"slow", *(b"owner %d" % size for size in range(more))]
+
+
+async def test_a_client_that_leaves_ends_its_request(relaying: Servers) -> None:
+    relaying.writer.write(request("/slow"))
+    await relaying.begun.wait()
+    relaying.writer.close()
+    await relaying.left.wait()
+    assert relaying.parsed == 1
+
+
+async def test_an_answer_comes_no_faster_than_the_client_reads(relaying: Servers) -> None:
+    relaying.writer.write(request("/large"))
+    end = await relaying.reader.read(1)
+    for _ in range(1000):
+        await asyncio.sleep(0)
+    assert relaying.written < LARGE / 8
+    while not end.endswith(b"\r\n0\r\n\r\n"):
+        end = end[-8:] + await relaying.reader.read(1 << 20)
+    assert await relaying.ask(request("/echo")) == b"owner 0"
+    assert relaying.parsed == 1
+
+
+async def test_an_answer_that_breaks_off_ends_the_connection(relaying: Servers) -> None:
+    relaying.writer.write(request("/broken"))
+    assert (await relaying.reader.read()).endswith(b"a part\r\n")
+    assert relaying.parsed == 1
+
+
+async def test_a_server_that_is_gone_is_named_and_the_connection_goes_on(
+    tmp_path: Path,
+) -> None:
+    servers = Servers(tmp_path)
+    servers.pool.stop_waiting()
+    async with servers.front():
+        parsed, relayed = [await servers.ask(request("/echo")) for _ in range(2)]
+        assert NO_ANSWER.encode() in relayed
+        assert relayed == parsed
+        async with servers.back():
+            assert await servers.ask(request("/echo")) == b"owner 0"
+        assert servers.parsed == 1
+        servers.writer.close()
+
+
+async def test_a_server_that_stops_finishes_the_answer(tmp_path: Path) -> None:
+    servers = Servers(tmp_path)
+    async with servers.back():
+        async with servers.front():
+            await servers.ask(request("/echo"))
+            servers.writer.write(request("/slow"))
+            await servers.begun.wait()
+            asyncio.get_running_loop().call_later(0.05, servers.may_answer.set)
+        assert await servers.answer() == b"slow"
+        assert await servers.reader.read() == b""
+        servers.writer.close()
