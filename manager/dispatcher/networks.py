@@ -68,7 +68,7 @@ class NetworkAssignments:
         self._failed: set[NetworkID] = set()
         self.failures: list[Failure] = []
 
-    def note(self, event: Event) -> frozenset[NetworkID]:
+    def note(self, event: Event, view: View) -> frozenset[NetworkID]:
         """Record a change; return the known networks that it may affect."""
         found = _affected_networks(event)
         obj = event.object
@@ -77,7 +77,8 @@ class NetworkAssignments:
         else:
             affected = {network for network in found if network in self._assignments}
         if isinstance(obj, Service):
-            affected.update(self._networks_listing(obj.id, new=event.before is None))
+            is_late = event.before is None and bool(view.tasks_of_service(obj.id))
+            affected.update(self._networks_listing(obj.id, is_late=is_late))
         for network in affected:
             self._mark_stale(network, obj.id if isinstance(obj, Task) else None)
         if isinstance(obj, Network) and event.after is None:
@@ -93,15 +94,15 @@ class NetworkAssignments:
         else:
             known[task] = None
 
-    def _networks_listing(self, service: ServiceID, *, new: bool) -> Iterable[NetworkID]:
+    def _networks_listing(self, service: ServiceID, *, is_late: bool) -> Iterable[NetworkID]:
         """Yield networks that list the service or its tasks, even if it does not name them.
 
-        A network with its tasks normally lists the service. Only if the service is new, or the
-        network's assignment could not be built, the endpoints are searched.
+        A network with its tasks normally lists the service. Only if the service comes after
+        them, or the network's assignment could not be built, the endpoints are searched.
         """
         for network, assignment in self._assignments.items():
             is_listed = assignment is not None and f"{network}/{service}" in assignment.services
-            search_tasks = not is_listed and (new or network in self._failed)
+            search_tasks = not is_listed and (is_late or network in self._failed)
             built = self._built.get(network, {}).values() if search_tasks else ()
             if is_listed or any(one.task.service_id == service for one in built):
                 yield network

@@ -46,7 +46,16 @@ from shoal.model.changes import Event, Failure
 from shoal.model.defaults import heartbeat_interval, ingress_ports
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
 from shoal.model.ids import NetworkID, NodeID, TaskID
-from shoal.model.objects import Cluster, Network, Node, NodeReport, Service, Task, TaskStatus
+from shoal.model.objects import (
+    Cluster,
+    Network,
+    Node,
+    NodeReport,
+    Service,
+    ServiceVersion,
+    Task,
+    TaskStatus,
+)
 from shoal.model.states import NodeState
 from shoal.model.volume_locations import VolumeReport
 
@@ -100,7 +109,9 @@ class Dispatcher(DispatcherServicer):
     def _on_events(self, events: Sequence[Event]) -> None:
         affected: set[NetworkID] = set()
         for event in events:
-            affected.update(self._networks.note(event))
+            if isinstance(event.object, ServiceVersion):
+                continue  # agents get specs with their tasks
+            affected.update(self._networks.note(event, self._memory))
             self._draining.note(event)
             if self.ingress is not None and self.ingress.note(event):
                 self._wake_all()

@@ -51,10 +51,10 @@ class NodeAssignments:
 
     def put(self, obj: StoredObject) -> frozenset[NetworkID]:
         before = self.view.put(obj)
-        return self.parts.note(Event(before=before, after=obj))
+        return self.parts.note(Event(before=before, after=obj), self.view)
 
     def drop(self, identity: str) -> frozenset[NetworkID]:
-        return self.parts.note(Event(before=self.view.drop(identity), after=None))
+        return self.parts.note(Event(before=self.view.drop(identity), after=None), self.view)
 
     def move(self, name: str, state: TaskState, **more: Any) -> frozenset[NetworkID]:
         found = self.view.task(TaskID(name))
