@@ -248,17 +248,18 @@ class ControlLoop:
         is_slow: dict[str, bool] = {}
         for position, row in enumerate(self._table):
             dirty = self._dirty[position]
-            while dirty and len(groups) < MAX_GROUPS:
-                key = next(iter(dirty))
+            for key in tuple(dirty):
+                if len(groups) == MAX_GROUPS:
+                    return groups, origins, visited
                 del dirty[key]
                 visited.append((position, key))
-                decide = partial(self._decide_key, (position, key), draft, now)
                 if key not in is_slow:
                     is_slow[key] = _tasks_behind(self._memory, key) >= _MANY_TASKS
                 if is_slow[key]:  # memory has to stand still until the thread has ended
+                    decide = partial(self._decide_key, (position, key), draft, now)
                     decision = await uninterrupted(asyncio.to_thread(decide))
                 else:
-                    decision = decide()
+                    decision = self._decide_key((position, key), draft, now)
                 if decision.wake_at is not None:
                     self._timers.set((position, key), decision.wake_at)
                 room = MAX_GROUPS - len(groups)

@@ -15,7 +15,7 @@ import structlog
 from manager.store.election import leader_of
 from manager.store.keys import AUDIT, LEADER_KEY, ROOT
 from manager.store.kv import KV, Compacted, KeyValue, Prefix, WatchResponse, pages
-from manager.store.memory import Entry, Memory
+from manager.store.memory import KEPT_PREFIXES, Entry, Memory
 from shoal.common.backoff import Backoff
 from shoal.model.errors import Unavailable
 
@@ -94,16 +94,15 @@ class Feed:
                         await asyncio.sleep(0)
 
     def _apply(self, response: WatchResponse) -> None:
+        entries = []
         for event in response.events:
-            if event.kv.key == LEADER_KEY:
+            key = event.kv.key
+            if key.startswith(KEPT_PREFIXES):
+                entries.append(_entry(event.kv, deleted=event.deleted))
+            elif key == LEADER_KEY:
                 self._memory.set_leader(None if event.deleted else leader_of(event.kv))
-            elif event.kv.key.startswith(AUDIT.encode()):
+            elif key.startswith(AUDIT.encode()):
                 self._memory.audit_revision = response.revision
-        entries = [
-            _entry(event.kv, deleted=event.deleted)
-            for event in response.events
-            if event.kv.key.startswith(ROOT.encode())
-        ]
         self._memory.apply(entries, response.revision)
 
 

@@ -63,6 +63,8 @@ _PARTS: dict[str, type] = {
     **_OBJECT_TYPES,
     **{kind.table: kind for kind in KEYED_KINDS},
 }
+KEPT_PREFIXES = tuple(f"{keys.ROOT}{table}".encode() for table in _PARTS)
+"""Memory ignores keys that begin with none of these, such as guard keys."""
 # Within a revision specs come first, because a task needs the spec that is written with it.
 _APPLY_ORDER = {"spec": 0, "node": 1, "task": 1}
 
@@ -227,10 +229,10 @@ class Memory(Tables):
         if events:
             for listener in tuple(self._listeners):
                 listener(events)
-        for changed in {type(event.object): None for event in events}:
-            for woken, kinds in self._sleepers.items():
-                if issubclass(changed, kinds):
-                    woken.set()
+        changed = {base for event in events for base in type(event.object).__mro__}
+        for woken, kinds in self._sleepers.items():
+            if not changed.isdisjoint(kinds):
+                woken.set()
 
     def _apply_one(self, entry: Entry, table: str, identity: str) -> Event | None:
         kind = _PARTS[table]

@@ -75,7 +75,8 @@ def is_on_local_disk(driver: str, options: Mapping[str, str]) -> bool:
 
 def volume_warnings(spec: ServiceSpec) -> list[str]:
     """Return a sentence for each setting that has no effect because of a local volume."""
-    volumes = local_volumes(spec)
+    if not (volumes := local_volumes(spec)):
+        return []
     orders = [each.order for each in (spec.update_config, spec.rollback_config) if each]
     settings = {
         "the order start-first": UpdateOrder.START_FIRST in orders,
@@ -86,7 +87,7 @@ def volume_warnings(spec: ServiceSpec) -> list[str]:
         " and stop first; if its data may be lost, set the label"
         f" {shoal_labels.PIN_VOLUMES}=false"
         for setting, is_set in settings.items()
-        if volumes and is_set
+        if is_set
     ]
 
 

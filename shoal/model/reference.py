@@ -6,6 +6,7 @@ spec validation, the agent's image store. Nothing here checks that the image exi
 """
 
 import re
+from functools import lru_cache
 
 import msgspec
 
@@ -74,6 +75,7 @@ class Reference(msgspec.Struct, frozen=True, kw_only=True):
         return tag + (f"@{self.digest}" if self.digest is not None else "")
 
 
+@lru_cache(maxsize=256)  # managers go through the images of all services again and again
 def parse_reference(text: str) -> Reference:
     """Parse an image name in any form that Docker accepts. Adds no tag; see `Reference.tagged`.
 

@@ -99,7 +99,7 @@ class Call:
         if (length := self.request.content_length or 0) > limit:
             raise _too_large(limit)
         if length and self.request.content.is_eof():  # the whole body came with the headers
-            return await self.request.content.read()
+            return self.request.content.read_nowait()
         try:
             async with asyncio.timeout(BODY_SECONDS):
                 async for chunk in self.request.content.iter_chunked(1 << 16):
