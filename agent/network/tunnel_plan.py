@@ -65,11 +65,13 @@ def inner_addresses(subnet: IPv4Network) -> tuple[IPv4Address, ...]:
 
 def wireguard_config(device: TunnelDevice, peers: Iterable[TunnelPeer]) -> str:
     """Return the text for `wg syncconf`: exactly these peers, with all their keys."""
-    lines = [
-        "[Interface]",
-        f"PrivateKey = {device.private_key}",
-        f"ListenPort = {device.port}",
-    ]
+    own = f"[Interface]\nPrivateKey = {device.private_key}\nListenPort = {device.port}\n"
+    return own + peer_config(peers)
+
+
+def peer_config(peers: Iterable[TunnelPeer]) -> str:
+    """Return the sections of these peers, one for each of their keys."""
+    lines = []
     for peer in sorted(peers, key=lambda each: each.node_id):
         for key in peer.keys:
             lines += [
@@ -79,7 +81,7 @@ def wireguard_config(device: TunnelDevice, peers: Iterable[TunnelPeer]) -> str:
                 f"Endpoint = {_endpoint(peer.underlay, key.port)}",
                 f"PersistentKeepalive = {KEEPALIVE_SECONDS}",
             ]
-    return "\n".join(lines) + "\n"
+    return "".join(f"{line}\n" for line in lines)
 
 
 def _endpoint(address: str, port: int) -> str:

@@ -12,7 +12,6 @@ import msgspec
 import structlog
 
 from agent.network.encryption.wireguard import (
-    DeviceState,
     WireGuard,
     new_private_key,
     public_key,
@@ -31,6 +30,7 @@ from agent.network.tunnel_plan import (
     device_to_retire,
     inner_address,
     is_rotation_due,
+    peer_config,
     wireguard_config,
 )
 from shoal.model.errors import ClusterError
@@ -187,15 +187,20 @@ class TunnelDevices:
         if found is None:
             self._wireguard.create(name, wanted.mtu)
         self._sync_link(device, wanted)
-        text = wireguard_config(device, wanted.peers)
-        if (
-            not _is_configured(found, device, wanted)
-            or self._configured.get(device.slot) != text
+        text, peers = peer_config(wanted.peers), _allowed_addresses(wanted)
+        if found is None or (found.private_key, found.port) != (
+            device.private_key,
+            device.port,
         ):
             self._configured.pop(device.slot, None)
-            self._wireguard.configure(name, text)
-            self._configured[device.slot] = text
-            found = self._wireguard.find(name)
+            self._wireguard.configure(name, wireguard_config(device, wanted.peers))
+        elif found.peers != peers or self._configured.get(device.slot) != text:
+            self._configured.pop(device.slot, None)
+            self._wireguard.change_peers(name, text, sorted(found.peers.keys() - peers))
+        else:  # it may have learnt peers' new endpoints, which stay
+            return found.handshakes
+        self._configured[device.slot] = text
+        found = self._wireguard.find(name)
         return found.handshakes if found is not None else {}
 
     def _link(self, slot: int) -> rt.Link:
@@ -256,14 +261,10 @@ def _key_time(alias: str, now: float) -> float:
     return float(age) if age != alias and age.isdecimal() else now
 
 
-def _is_configured(found: DeviceState | None, device: TunnelDevice, wanted: TunnelSpec) -> bool:
-    """Whether a device has its key, port and peers. It may learn peers' new endpoints."""
-    if found is None:
-        return False
-    peers = {
+def _allowed_addresses(wanted: TunnelSpec) -> dict[str, str]:
+    """Return each public key of the peers with the address that it may send from."""
+    return {
         key.public_key: f"{inner_address(peer.subnet, key.slot)}/32"
         for peer in wanted.peers
         for key in peer.keys
     }
-    there = (found.private_key, found.port, found.peers)
-    return there == (device.private_key, device.port, peers)

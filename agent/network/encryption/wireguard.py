@@ -11,7 +11,7 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from shutil import which
 
@@ -136,6 +136,19 @@ class WireGuard:
                 " host"
             )
         raise Internal(f"wg refused the configuration of {name}: {said}")
+
+    def change_peers(self, name: str, text: str, removed: Iterable[str]) -> None:
+        """Add or update the peers in the text, and remove those with these keys.
+
+        Unlike `configure` it names no port: `wireguard-go` would open it anew, and lose the
+        packets that come meanwhile.
+        """
+        removals = [word for key in removed for word in ("peer", key, "remove")]
+        done = _wg("addconf", name, "/dev/stdin", stdin=text)
+        if done.returncode == 0 and removals:
+            done = _wg("set", name, *removals)
+        if done.returncode != 0:
+            raise Internal(f"wg refused the peers of {name}: {done.stderr.strip()}")
 
     def find(self, name: str) -> DeviceState | None:
         """Return the device's state; None if it does not exist or does not answer."""

@@ -327,13 +327,13 @@ async def test_connections_outlive_the_agent(sealed: Sealed) -> None:
     async with serving(far.netns_path, "far"):
         await until(lambda: reaches(one))
         connection = await connect(one.netns_path, "10.50.0.11", 80)
-        keys = sealed.keys("a")
+        keys, sockets = sealed.keys("a"), _tunnel_sockets("a")
         await sealed.close("a")
         assert await connection.echo()
         await sealed.open("a")
         await sealed.hosts["a"].set_networks(sealed.managers.assignment("a"))
         await sealed.hosts["a"].adopt([one])
-        assert sealed.keys("a") == keys
+        assert (sealed.keys("a"), _tunnel_sockets("a")) == (keys, sockets)
         assert await connection.echo()
         assert (await ask(path, "10.50.0.11", 80))[0] == "far"
         await connection.close()
@@ -345,16 +345,18 @@ async def test_a_new_key_costs_no_connection(sealed: Sealed) -> None:
     async with serving(far.netns_path, "far"):
         await until(lambda: reaches(one))
         connection = await connect(one.netns_path, "10.50.0.11", 80)
-        old = sealed.keys("b")
+        old, sockets = sealed.keys("b"), _tunnel_sockets("a")
         sealed.clocks["b"].ahead = timedelta(seconds=ROTATE_SECONDS + 60)
         await sealed.hosts["b"].repair()
         assert sealed.keys("b") - old
 
         async def changed() -> bool:
             assert await connection.echo()
-            return not sealed.keys("b") & old
+            return not {*in_host("a", "wg", "show", device("a"), "peers").split()} & old
 
         await until(changed)
+        assert not sealed.keys("b") & old
+        assert _tunnel_sockets("a") == sockets
         assert await connection.echo()
         await until(lambda: reaches(one))
         await connection.close()
@@ -414,6 +416,13 @@ async def test_a_task_waits_until_there_can_be_a_tunnel(
     await sealed.managers.run("red", "a", 20, "red")  # others are not held up
     await sealed.managers.run("one", "a", 10, "secret")
     assert sealed.keys("a")
+
+
+def _tunnel_sockets(host: str) -> set[str]:
+    """Their inodes: packets are lost while `wireguard-go` closes one and opens the next."""
+    shown = in_host(host, "ss", "-Hulne", "sport = :51820").split()
+    assert shown
+    return {word for word in shown if word.startswith("ino:")}
 
 
 def _kernel_has_wireguard() -> bool:
