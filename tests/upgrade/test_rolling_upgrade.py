@@ -74,11 +74,11 @@ def use(cluster: Cluster, one: str, other: str) -> None:
 
 
 def change_role(cluster: Cluster, host: str) -> None:
-    """A worker becomes a manager and a worker again."""
+    """A worker becomes a manager and, once it answers as one, a worker again."""
     cluster.docker("m2", "node", "promote", host)
     form = "{{.Hostname}} {{.ManagerStatus}}"
     eventually(
-        lambda: cluster.docker("m2", "node", "ls", "--format", form).splitlines(),
+        lambda: cluster.docker(host, "node", "ls", "--format", form, check=False).splitlines(),
         lambda rows: f"{host} Reachable" in rows,
     )
     cluster.docker("m2", "node", "demote", host)
@@ -173,6 +173,4 @@ def test_it_goes_over_host_by_host_and_nobody_notices(cluster: Cluster, first: V
     failures = logged(cluster, '"exception"') + logged(cluster, '"cause": "exit status 1"')
     # of a session that is cancelled as its manager ends gRPC may tell so, too
     unexpected = [line for line in failures if "CancelledError" not in line]
-    # a manager that is demoted while it starts looks for its member in vain
-    unexpected = [line for line in unexpected if "has no member in the replicated" not in line]
     assert not unexpected, "\n".join(unexpected)
