@@ -373,6 +373,7 @@ async def test_the_deadline_reaches_the_caller_as_unavailable(lab: Lab) -> None:
     await made.start()
     try:
         async with channel(f"127.0.0.1:{port}", lab.trust.identity()) as connection:
+            await connection.channel_ready()  # on a busy machine TLS would use the time up
             with pytest.raises(Unavailable):
                 await unary(connection.unary_unary("/test.Door/Say"), b"x", seconds=0.2)
         async with asyncio.timeout(20):
