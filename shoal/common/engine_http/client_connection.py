@@ -44,6 +44,21 @@ class ClientConnections(web.Server):
     def __call__(self) -> RequestHandler:
         return ClientConnection(self, self._make_relay)
 
+    @override
+    def pre_shutdown(self) -> None:
+        """Read no more requests.
+
+        aiohttp would read and discard them. Of those that stay unread the kernel tells the
+        client, who may then safely send them again (`connection_pool`).
+        """
+        super().pre_shutdown()
+        for connection in self.connections:
+            transport = connection.transport
+            if transport is None or transport.is_closing():
+                continue
+            if transport.get_protocol() is connection:  # else it is hijacked
+                transport.pause_reading()
+
 
 class ClientConnection(RequestHandler):
     """Answers malformed HTTP with an error in Docker's form; implements `relay.Client`."""

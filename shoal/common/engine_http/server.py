@@ -66,6 +66,7 @@ class EngineServer:
         self._router = router
         self._headers = {**versions.HEADERS, **(headers or {})}
         self._runners: list[web.ServerRunner] = []
+        self._sockets: list[socket.socket] = []
         self._running: set[asyncio.Task[web.StreamResponse | Exception]] = set()
         self._streaming_clients: list[asyncio.BaseTransport] = []
         self._group = asyncio.TaskGroup()
@@ -84,6 +85,9 @@ class EngineServer:
             await asyncio.sleep(_STREAM_END_SECONDS)
         for client in self._streaming_clients:
             client.close()
+        for bound in self._sockets:
+            asyncio.get_running_loop().remove_reader(bound)
+        await asyncio.sleep(0)  # asyncio forgets a connection that it accepts while it closes
         while self._runners:
             await self._close(self._runners[0])
         for task in self._running:
@@ -98,14 +102,16 @@ class EngineServer:
 
     async def serve_socket(self, bound: socket.socket, guard: Guard | None = None) -> None:
         """Listen on a socket that is already bound."""
-        await web.SockSite(await self._runner(guard), bound, backlog=_BACKLOG).start()
+        await self._accept(bound, await self._runner(guard))
 
     async def serve_with_relay(self, bound: socket.socket, find_server: FindServer) -> None:
         """As `serve_socket`; requests for another server may go past the handlers (`relay`)."""
         make_relay = partial(Relay, find_server=find_server, group=self._group)
-        await web.SockSite(
-            await self._runner(None, make_relay), bound, backlog=_BACKLOG
-        ).start()
+        await self._accept(bound, await self._runner(None, make_relay))
+
+    async def _accept(self, bound: socket.socket, runner: web.ServerRunner) -> None:
+        await web.SockSite(runner, bound, backlog=_BACKLOG).start()
+        self._sockets.append(bound)
 
     async def protocol_factory(self) -> web.Server:
         """Return what serves connections that the caller accepts itself."""

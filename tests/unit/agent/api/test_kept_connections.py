@@ -12,7 +12,11 @@ from aiohttp import web
 
 from agent.api.cluster import ClusterGateway, add_routes
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.connection_pool import OUTCOME_UNKNOWN
+from shoal.common.engine_http.connection_pool import (
+    OUTCOME_UNKNOWN,
+    CollectedResponse,
+    ConnectionPool,
+)
 from shoal.common.engine_http.plain_requests import PlainRequest
 from shoal.common.engine_http.response_framing import ResponseFraming
 from shoal.common.engine_http.router import Router
@@ -278,3 +282,28 @@ def test_only_a_managers_host_relays_and_only_what_is_about_objects(
     )
     assert (of_manager.server_for(request) is not None) is is_relayed
     assert of_worker.server_for(request) is None
+
+
+@pytest.mark.parametrize("is_open", [True, False], ids=["kept", "new"])
+@pytest.mark.parametrize("turns", range(10))
+async def test_a_manager_that_stops_answers_a_request_or_leaves_it_unread(
+    tmp_path: Path, turns: int, is_open: bool
+) -> None:
+    manager, pool = Manager(), ConnectionPool(tmp_path / "manager.sock")
+    request = b"POST /services/create HTTP/1.1\r\nHost: d\r\nContent-Length: 2\r\n\r\n{}"
+
+    async def ask(after_turns: int) -> int:
+        for _ in range(after_turns):
+            await asyncio.sleep(0)
+        return (await pool.ask("POST", request, CollectedResponse())).status
+
+    async with asyncio.timeout(PATIENCE), asyncio.TaskGroup() as group:
+        async with serving(tmp_path, manager):
+            if is_open:
+                await ask(0)
+            asked = group.create_task(ask(turns))
+            for _ in range(5):
+                await asyncio.sleep(0)
+        async with serving(tmp_path, manager):
+            assert await asked == 200
+    assert len(manager.done) == 1 + is_open
