@@ -92,10 +92,15 @@ async def send_request(
         answer.release()
         # Do not re-encode the URL: that would break a signature in its query.
         next_url = url.join(URL(location, encoded=location.isascii() and " " not in location))
-        if next_url.origin() != url.origin():
+        if not is_same_server(next_url, url):
             request_headers.pop("Authorization", None)
         url = next_url
     raise InvalidArgument(f"{url} redirects without end")
+
+
+def is_same_server(one: URL, other: URL) -> bool:
+    """Whether two URLs lead to one server. Proxies write `:443` into theirs, users do not."""
+    return (one.scheme, one.host, one.port) == (other.scheme, other.host, other.port)
 
 
 async def read_small_body(answer: aiohttp.ClientResponse, limit: int) -> bytes:

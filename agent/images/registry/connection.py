@@ -217,7 +217,7 @@ class Connection:
 
     def _authorization_for(self, endpoint: Endpoint, url: URL) -> str:
         """Return the `Authorization` header, or "" for URLs on other servers."""
-        if url.origin() != endpoint.url.origin():
+        if not http_client.is_same_server(url, endpoint.url):
             return ""
         if self._auth is not None and self._auth.registry_token and not endpoint.is_mirror:
             return _bearer(self._auth.registry_token)
@@ -228,7 +228,7 @@ class Connection:
         if response.status != HTTPStatus.UNAUTHORIZED:
             return False
         has_fixed_token = self._auth is not None and self._auth.registry_token
-        return response.url.origin() == endpoint.url.origin() and not has_fixed_token
+        return http_client.is_same_server(response.url, endpoint.url) and not has_fixed_token
 
     async def _send_with_retries(
         self, endpoint: Endpoint, method: str, url: URL, options: Mapping[str, Any]
@@ -329,7 +329,8 @@ def _reason(error: Exception) -> str:
     """Return why a request failed, and the setting that would help."""
     reason = http_client.failure_reason(error)
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        file = f"/etc/docker/certs.d/{error.host}:{error.port}/ca.crt"
+        server = URL.build(scheme="https", host=error.host, port=error.port)
+        file = f"/etc/docker/certs.d/{server.host_port_subcomponent}/ca.crt"
         return f"{reason}: put the certificate of a private authority into {file}"
     if reason == http_client.PLAIN_HTTP:
         return f"{reason}: if it may, name it in insecure_registries of host.toml"

@@ -7,6 +7,7 @@ authorities (`*.crt`) and client certificates (`*.cert` with `*.key`).
 """
 
 import asyncio
+import itertools
 import re
 import socket
 import ssl
@@ -104,9 +105,15 @@ async def direct_endpoints(host: str, settings: RegistrySettings) -> tuple[Endpo
 
 
 async def _mirror(url: URL, settings: RegistrySettings) -> Endpoint:
-    host = url.authority
-    is_insecure = url.scheme == "http" or await _is_insecure(host, settings.insecure)
+    is_insecure = url.scheme == "http" or any(
+        [await _is_insecure(name, settings.insecure) for name in _names_of(url)]
+    )
     return Endpoint(url=url.origin(), is_mirror=True, is_verified=not is_insecure)
+
+
+def _names_of(url: URL) -> list[str]:
+    """Return how settings may name a server: on the usual port, with the port or without."""
+    return list(dict.fromkeys((url.host_port_subcomponent or "", url.authority)))
 
 
 async def _is_insecure(host: str, insecure: Sequence[str]) -> bool:
@@ -140,8 +147,8 @@ def tls_context(endpoint: Endpoint, directories: Sequence[str]) -> ssl.SSLContex
     else:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    for directory in directories:
-        certificates = Path(directory) / endpoint.url.authority
+    for directory, name in itertools.product(directories, _names_of(endpoint.url)):
+        certificates = Path(directory, name)
         if certificates.is_dir():
             _load_certificates(context, certificates)
     return context

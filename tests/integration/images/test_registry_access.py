@@ -10,7 +10,12 @@ from aiohttp.test_utils import TestServer
 from yarl import URL
 
 from agent.images.registry.connection import Connection, Request, open_session
-from agent.images.registry.endpoints import Endpoint, RegistrySettings, endpoints_of
+from agent.images.registry.endpoints import (
+    Endpoint,
+    RegistrySettings,
+    endpoints_of,
+    tls_context,
+)
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.login import login
 from agent.images.registry.repository import Repository, open_repository
@@ -179,6 +184,16 @@ async def test_a_private_authority(registry: Registry, tmp_path: Path) -> None:
                 await repository.manifest("1")
     finally:
         await server.close()
+
+
+@pytest.mark.parametrize("name", ["192.0.2.1", "192.0.2.1:443"])
+async def test_settings_need_not_name_the_usual_port(name: str, tmp_path: Path) -> None:
+    (tmp_path / name).mkdir()
+    (tmp_path / name / "ca.crt").write_bytes(EtcdAuthority.create(FixedClock().now()).roots_pem)
+    settings = RegistrySettings(mirrors=("https://192.0.2.1",), insecure=(name,))
+    mirror, _ = await endpoints_of("docker.io", settings)
+    assert not mirror.is_verified
+    assert len(tls_context(mirror, [str(tmp_path)]).get_ca_certs()) == 1
 
 
 async def test_plain_http_where_it_is_not_allowed(host: str) -> None:

@@ -7,10 +7,11 @@ from typing import Any
 import aiohttp
 import pytest
 from aiohttp import web
+from yarl import URL
 
 from manager.ca.authority import EtcdAuthority, Subject
 from shoal.common.certificates import Role, new_csr_pem, new_key_pem
-from shoal.common.http_client import http_session, public_tls_context
+from shoal.common.http_client import http_session, is_same_server, public_tls_context
 from tests.unit.shoal.common.trusted import FixedClock
 
 
@@ -64,3 +65,10 @@ def test_private_authorities_are_taken_as_they_are(monkeypatch: pytest.MonkeyPat
     trust = public_tls_context()
     assert not trust.verify_flags & ssl.VERIFY_X509_STRICT
     assert (trust.verify_mode, trust.check_hostname) == (ssl.CERT_REQUIRED, True)
+
+
+def test_the_usual_port_may_be_written_or_not() -> None:
+    own = URL("https://r.example")
+    assert is_same_server(URL("https://R.example:443/v2/x", encoded=True), own)
+    for other in ("http://r.example:443", "https://r.example:444", "https://s.example"):
+        assert not is_same_server(URL(other), own)
