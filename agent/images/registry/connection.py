@@ -280,6 +280,8 @@ async def open_session() -> AsyncIterator[aiohttp.ClientSession]:
     async with aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(socket_factory=_keep_alive_socket),
         headers=_HEADERS,
+        # Harbor takes whoever returns its cookie for a browser, and refuses the push.
+        cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,
         read_bufsize=1 << 20,
     ) as session:

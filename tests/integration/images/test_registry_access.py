@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from aiohttp import web
 from aiohttp.test_utils import TestServer
 from yarl import URL
 
@@ -215,3 +216,16 @@ async def test_a_token_of_another_place_is_not_shown(host: str, registry: Regist
             async with connection.ask(asked):
                 pass
         assert other.seen == [""]
+
+
+async def test_no_cookie_goes_back() -> None:
+    async def answer(request: web.Request) -> web.Response:
+        status = 403 if request.cookies else 200
+        return web.Response(status=status, headers={"Set-Cookie": "sid=1; Path=/"})
+
+    app = web.Application()
+    app.router.add_get("/v2/x/manifests/1", answer)
+    async with TestServer(app, host="127.0.0.1") as server:
+        named = Endpoint(url=URL(f"http://localhost:{server.port}"))  # addresses get no cookies
+        async with through((named,), None) as repository:
+            assert await repository.manifest("1") == await repository.manifest("1")
