@@ -68,7 +68,8 @@ async def _request_token(
     if realm.scheme not in ("http", "https"):
         reason = f"its token server {str(realm)!r} is not a URL"
         raise RegistryError(_UNAUTHORIZED, reason.encode())
-    query = {"service": challenge.get("service", ""), "scope": challenge.get("scope") or scope}
+    scopes = _scopes(scope, challenge.get("scope", ""))
+    query = {"service": challenge.get("service", ""), "scope": " ".join(scopes)}
     query = {name: value for name, value in query.items() if value}
     if auth is not None and auth.identity_token:
         form = {"grant_type": "refresh_token", "refresh_token": auth.identity_token}
@@ -81,7 +82,8 @@ async def _request_token(
             query["account"] = auth.username
         if auth is not None and not scope:
             query |= {"offline_token": "true", "client_id": _CLIENT_ID}
-        response = await send("GET", realm.update_query(query), headers=headers)
+        url = realm.update_query({**query, "scope": scopes} if scopes else query)
+        response = await send("GET", url, headers=headers)
     try:
         body = await read_small_body(response, _ANSWER_LIMIT)
     finally:
@@ -95,7 +97,20 @@ async def _request_token(
         reason = f"{realm} returned no token: {error}"
         raise RegistryError(response.status, reason.encode()) from error
     token = found.access_token or found.token
+    if not token:
+        raise RegistryError(response.status, f"{realm} returned no token".encode())
     return Token(header=f"Bearer {token}", refresh=found.refresh_token or "")
+
+
+def _scopes(own: str, challenged: str) -> list[str]:
+    """Return what a token is asked for: all that the operation needs, and what else is named.
+
+    A push begins with reading. A token for that alone earns 403 from some registries, and no
+    second challenge.
+    """
+    resource = own.rpartition(":")[0]
+    others = [one for one in challenged.split() if one.rpartition(":")[0] != resource]
+    return [own, *others] if own else challenged.split()
 
 
 def basic_header(auth: RegistryAuth) -> str:

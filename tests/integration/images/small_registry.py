@@ -24,6 +24,8 @@ class Registry:
         breaks: how many answers with blobs break off in their middle.
         has_arrived: what has to be true before one does.
         busy: answers with status 429 that come first, and their `Retry-After`.
+        challenge: more parameters of `WWW-Authenticate`.
+        scopes: what tokens were asked for by GET.
         begun: from where on each answer with a large blob was asked for.
         ranges: whether a blob is given from an offset on.
         referrers: digests of the manifests that it lists for every image.
@@ -34,6 +36,8 @@ class Registry:
         self.blobs: dict[str, bytes] = {}
         self.manifests: dict[str, tuple[str, bytes]] = {}
         self.locked = ""
+        self.challenge = ""
+        self.scopes: list[str] = []
         self.asked = Counter[str]()
         self.begun: list[int] = []
         self.breaks = 0
@@ -78,7 +82,7 @@ class Registry:
         if not self.locked or shown == wanted[self.locked]:
             return None
         errors = {"errors": [{"code": "UNAUTHORIZED", "message": "authentication required"}]}
-        realm = f'realm="http://{request.host}/token",service="here"'
+        realm = f'realm="http://{request.host}/token",service="here"{self.challenge}'
         return web.json_response(
             errors, status=401, headers={"WWW-Authenticate": f"{self.locked} {realm}"}
         )
@@ -86,6 +90,7 @@ class Registry:
     async def token(self, request: web.Request) -> web.Response:
         """For the user's password by GET, for the token of a login by POST."""
         self.asked[f"{request.method} token"] += 1
+        self.scopes += request.query.getall("scope", [])
         form = await request.post()
         known = request.headers.get("Authorization") == f"Basic {encoded(LOGIN)}"
         if not known and form.get("refresh_token") != "kept":

@@ -83,6 +83,14 @@ async def test_who_may_read(
     assert refused.value.status == 401
 
 
+async def test_the_first_token_of_a_push_allows_to_push(host: str, registry: Registry) -> None:
+    registry.locked, registry.challenge = "Bearer", ',scope="repository:x:pull aws"'
+    reference = parse_reference(f"{host}/x:1")
+    async with open_repository(reference, ME, PLAIN, for_push=True) as repository:
+        assert await repository.digest("1")
+    assert registry.scopes == ["repository:x:pull,push", "aws"]
+
+
 async def test_login(host: str, registry: Registry) -> None:
     for locked in ("Basic", "Bearer"):
         registry.locked = locked
