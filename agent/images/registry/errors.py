@@ -3,6 +3,7 @@
 Pure. Pull, push and login each have a function, because Docker's messages differ.
 """
 
+from http import HTTPStatus
 from typing import Any
 
 import msgspec
@@ -19,6 +20,8 @@ from shoal.model.reference import Reference
 
 _UNAUTHORIZED, _FORBIDDEN, _NOT_FOUND, _RATE_LIMIT, _SERVER_ERROR = 401, 403, 404, 429, 500
 _MAX_TEXT_LENGTH = 500
+_DENIED = "denied: requested access to the resource is denied"
+_USUAL_TEXTS = ("unauthorized: authentication required", "unauthorized: unauthorized")
 
 
 class RegistryError(Exception):
@@ -50,24 +53,29 @@ class RegistryError(Exception):
         """Whether the same request may succeed later."""
         return self.status >= _SERVER_ERROR
 
+    @property
+    def has_own_reason(self) -> bool:
+        """Whether it says more than that a login is needed, such as that a token expired."""
+        return self.text not in _USUAL_TEXTS if self.code else self.status == _FORBIDDEN
+
 
 def pull_error(reference: Reference, error: RegistryError, helper: str = "") -> ClusterError:
     """Return the error for a pull. `helper`: the program that gave the credentials, if any."""
     if error.is_login_wrong:
-        return _wrong_login(reference, helper)
+        return _wrong_login(reference, helper, error)
     if error.status == _RATE_LIMIT:
         return rate_limited(reference.domain, error)
     if error.status in (_UNAUTHORIZED, _FORBIDDEN) or error.code == "NAME_UNKNOWN":
+        reason = error.text if error.has_own_reason else _DENIED
         return NotFound(
             f"pull access denied for {reference.familiar_name}, repository does not exist or "
-            "may require 'docker login': denied: requested access to the resource is denied"
+            f"may require 'docker login': {reason}"
         )
     if error.code == "BLOB_UNKNOWN":
         return NotFound(f"{reference.familiar} is incomplete at its registry: {error.text}")
     if error.status == _NOT_FOUND:
-        return NotFound(
-            f"manifest for {reference.familiar} not found: manifest unknown: manifest unknown"
-        )
+        reason = error.text if error.code else "manifest unknown: manifest unknown"
+        return NotFound(f"manifest for {reference.familiar} not found: {reason}")
     if error.is_temporary:
         return unreachable(reference.domain, error.text)
     return Internal(f"{reference.familiar} could not be pulled: {error.text}")
@@ -78,7 +86,7 @@ def push_error(
 ) -> ClusterError:
     """Return the error for a push. `has_credentials`: the client sent credentials."""
     if error.is_login_wrong:
-        return _wrong_login(reference, "" if has_credentials else helper)
+        return _wrong_login(reference, "" if has_credentials else helper, error)
     if error.status == _RATE_LIMIT:
         return rate_limited(reference.domain, error)
     if error.status == _UNAUTHORIZED and not has_credentials:
@@ -93,20 +101,24 @@ def push_error(
     return Internal(f"{reference.familiar} could not be pushed: {error.text}")
 
 
-def _wrong_login(reference: Reference, helper: str) -> Unauthenticated:
-    if not helper:
-        return Unauthenticated("unauthorized: incorrect username or password")
-    return Unauthenticated(
-        f"unauthorized: registry {reference.domain} refuses the credentials of {helper}"
-    )
+def _wrong_login(reference: Reference, helper: str, error: RegistryError) -> Unauthenticated:
+    what = "incorrect username or password"
+    if helper:
+        what = f"registry {reference.domain} refuses the credentials of {helper}"
+    return Unauthenticated(f"unauthorized: {what}{_own_reason(error)}")
+
+
+def _own_reason(error: RegistryError) -> str:
+    return f" ({error.text})" if error.has_own_reason else ""
 
 
 def login_error(domain: str, error: RegistryError) -> ClusterError:
     """Return the error for a login."""
     if error.status in (_UNAUTHORIZED, _FORBIDDEN):
+        status = f"{error.status} {HTTPStatus(error.status).phrase}"
         return Unauthenticated(
             "unauthorized: incorrect username or password: login attempt to"
-            f" https://{domain}/v2/ failed with status: 401 Unauthorized"
+            f" https://{domain}/v2/ failed with status: {status}{_own_reason(error)}"
         )
     if error.status == _RATE_LIMIT:
         return rate_limited(domain, error)
@@ -136,4 +148,4 @@ def _reason(status: int, body: bytes) -> tuple[str, str]:
         text = " ".join(body.decode(errors="replace").split())[:_MAX_TEXT_LENGTH]
         return "", f"unexpected status {status}" + (f": {text}" if text else "")
     words = code.lower().replace("_", " ")
-    return code.upper(), f"{words}: {message or words}"
+    return code.upper(), f"{words}: {' '.join(message.split()) or words}"[:_MAX_TEXT_LENGTH]

@@ -31,6 +31,10 @@ def refused(
         (refused(404, "BLOB_UNKNOWN"), NotFound, "incomplete at its registry: blob unknown"),
         (refused(404, "NAME_UNKNOWN"), NotFound, "pull access denied for r.example/x"),
         (refused(403, "DENIED", "no"), NotFound, "pull access denied for r.example/x"),
+        (refused(403, "DENIED", "token has expired"), NotFound, "denied: token has expired"),
+        (refused(403), NotFound, "'docker login': unexpected status 403: odd"),
+        (refused(404, "MANIFEST_UNKNOWN", "tag has expired"), NotFound, "tag has expired"),
+        (refused(401, "UNAUTHORIZED", "use a token", wrong=True), Unauthenticated, "a token"),
         (refused(401, "UNAUTHORIZED"), NotFound, "may require 'docker login'"),
         (refused(401, "UNAUTHORIZED", wrong=True), Unauthenticated, "incorrect username"),
         (refused(429, "TOOMANYREQUESTS", "enough"), ResourceExhausted, "toomanyrequests: enou"),
@@ -63,6 +67,8 @@ def test_of_login() -> None:
     wrong = login_error("r.example", refused(401, "UNAUTHORIZED"))
     assert type(wrong) is Unauthenticated
     assert "https://r.example/v2/ failed with status: 401 Unauthorized" in str(wrong)
+    barred = login_error("r.example", refused(403, "DENIED", "not from\nhere"))
+    assert str(barred).endswith("403 Forbidden (denied: not from here)")
     assert "odd" in str(login_error("r.example", refused(404)))
 
 
