@@ -30,7 +30,7 @@ MIN_STORE_QUOTA = 32 << 20
 _PREFIX = re.compile(r"[a-z][a-z0-9]{0,7}")
 _HOST = r"(?:[A-Za-z0-9_.-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"
 _REGISTRY = re.compile(_HOST)
-_MIRROR = re.compile(rf"https?://{_HOST}/?")
+_MIRROR = re.compile(rf"https?://{_HOST}(?:/[A-Za-z0-9_.~-]+)*(?<!/v2)/?")
 _MAX_LINK_PREFIX = 6
 _PORTS = ("port", "join_port", "etcd_port", "agent_port", "vxlan_port")
 
@@ -57,7 +57,7 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             images that no container needs and a registry still has; 0: never.
         insecure_registries: `HOST[:PORT]` or networks whose registries may use plain HTTP or a
             certificate of an unknown authority. Registries on this machine always may.
-        registry_mirrors: `http[s]://HOST[:PORT]` each, tried first for images of Docker Hub.
+        registry_mirrors: `http[s]://HOST[:PORT][/PATH]` each, tried first for Docker Hub.
         credential_helpers: `docker-credential-*` programs by registry, for pulls without
             credentials of their own; `default` for all other registries.
         signature_policy: file that says which images are accepted, in the format of containers'
@@ -252,7 +252,7 @@ def _check_registries(config: HostConfig) -> None:
         if not _MIRROR.fullmatch(mirror):
             raise InvalidArgument(
                 f"registry_mirrors: {mirror!r} is not http://HOST or https://HOST, with or"
-                " without a port and nothing behind it",
+                " without a port and the path that comes before /v2",
                 field="registry_mirrors",
             )
     check_helpers(config.credential_helpers)

@@ -174,8 +174,8 @@ class Connection:
         self, endpoint: Endpoint, request: Request
     ) -> aiohttp.ClientResponse:
         """Send a request; if the registry asks for credentials, send it again with them."""
-        path = request.path
-        url = path if isinstance(path, URL) else endpoint.url.join(URL(path, encoded=True))
+        path, base = request.path, str(endpoint.url).rstrip("/")
+        url = path if isinstance(path, URL) else URL(base + path, encoded=True)
 
         async def send(method: str, url: URL, **options: Any) -> aiohttp.ClientResponse:
             return await self._send_with_retries(endpoint, method, url, options)

@@ -108,7 +108,7 @@ async def _mirror(url: URL, settings: RegistrySettings) -> Endpoint:
     is_insecure = url.scheme == "http" or any(
         [await _is_insecure(name, settings.insecure) for name in _names_of(url)]
     )
-    return Endpoint(url=url.origin(), is_mirror=True, is_verified=not is_insecure)
+    return Endpoint(url=url, is_mirror=True, is_verified=not is_insecure)
 
 
 def _names_of(url: URL) -> list[str]:

@@ -124,6 +124,16 @@ async def test_a_mirror_comes_first_and_never_sees_credentials(
         assert await repository.manifest("1") == own
 
 
+async def test_a_mirror_below_a_path(registry: Registry) -> None:
+    app = web.Application()
+    app.add_subapp("/api/hub", registry.app())
+    async with TestServer(app, host="127.0.0.1") as server:
+        settings = RegistrySettings(mirrors=(f"http://127.0.0.1:{server.port}/api/hub/",))
+        mirror, _ = await endpoints_of("docker.io", settings)
+        async with through((mirror,), None) as repository:
+            assert await repository.manifest("1") == registry.manifests["1"][1]
+
+
 async def test_a_mirror_that_breaks_off_is_left(host: str, registry: Registry) -> None:
     blob, mirror = b"x" * 5000, Registry()
     mirror.blobs = registry.blobs = {sha(blob): blob}

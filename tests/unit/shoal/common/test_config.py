@@ -33,7 +33,7 @@ def test_flags_win_over_the_file(tmp_path: Path) -> None:
         ('address = "10.0.0.1"\ninsecure_registries = ["a/b"]', "'a/b' does not appear"),
         ('address = "10.0.0.1"\ninsecure_registries = ["http://a"]', "neither HOST, HOST:P"),
         ('address = "10.0.0.1"\nregistry_mirrors = ["m.example"]', "'m.example' is not http"),
-        ('address = "10.0.0.1"\nregistry_mirrors = ["http://m/v2"]', "nothing behind it"),
+        ('address = "10.0.0.1"\nregistry_mirrors = ["http://m/v2"]', "comes before /v2"),
         ('address = "10.0.0.1"\ncredential_helpers = {"a/b c" = "x"}', "'a/b c' is neither"),
         ('address = "10.0.0.1"\ndefault_runtime = "kata"', "'kata' must be runc or crun"),
         ('address = "10.0.0.1"\nreclaim_images_at = 100', "100 must be a percentage"),
