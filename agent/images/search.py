@@ -13,6 +13,7 @@ from agent.images.registry.errors import RegistryError
 from agent.images.registry.tokens import basic_header
 from shoal.common.http_client import read_small_body
 from shoal.model.errors import InvalidArgument, NotFound, Unavailable
+from shoal.model.json_names import fold_keys
 from shoal.model.reference import DEFAULT_DOMAIN
 from shoal.model.registry_auth import RegistryAuth
 
@@ -67,7 +68,8 @@ async def search(
             Connection(session, endpoints, settings).ask(request) as response,
         ):
             content = await read_small_body(response, _MAX_RESPONSE_SIZE)
-        return msgspec.json.decode(content, type=_Results).results
+        found = fold_keys(msgspec.json.decode(content), _Results)
+        return msgspec.convert(found, _Results).results
     except RegistryError as error:
         raise NotFound(
             f"Unexpected status code {error.status}: {domain} has no index to search"

@@ -14,6 +14,7 @@ import msgspec
 
 from shoal.common.child_processes import child_process
 from shoal.model.errors import FailedPrecondition
+from shoal.model.json_names import fold_keys
 from shoal.model.reference import DEFAULT_DOMAIN
 from shoal.model.registry_auth import RegistryAuth
 
@@ -56,8 +57,8 @@ async def ask_helper(
             return None
         raise _failure(program, server, named_by, f"has failed with exit status {status}")
     try:
-        answer = msgspec.json.decode(output, type=_Answer)
-    except (msgspec.MsgspecError, UnicodeDecodeError):  # the error may quote the output
+        answer = msgspec.convert(fold_keys(msgspec.json.decode(output), _Answer), _Answer)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):  # may quote the output
         reason = "has not printed JSON with Username and Secret"
         raise _failure(program, server, named_by, reason) from None
     if answer.username == _IS_IDENTITY_TOKEN:

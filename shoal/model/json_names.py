@@ -113,18 +113,30 @@ def _folder(model: Any) -> Folder:
         return lambda value: [inner(v) for v in value] if isinstance(value, list) else value
     if origin is not None and issubclass(origin, Mapping):
         kind = get_args(model)[1]
-        inner, keeps_null = _folder(kind), type(None) in get_args(kind)
-        return lambda value: _fold_values(value, inner, keeps_null)
+        inner, zero = _folder(kind), _zero_of(kind)
+        return lambda value: _fold_values(value, inner, zero)
     return lambda value: value
 
 
-def _fold_values(value: Any, inner: Folder, keeps_null: bool) -> Any:
+def _zero_of(kind: Any) -> object:
+    """Return what null means in a map. Go keeps its key: `{"80/tcp": null}` is a port."""
+    origin = get_origin(kind) or kind
+    if type(None) in get_args(kind):
+        return None
+    if origin in (tuple, list, frozenset):
+        return []
+    if isinstance(origin, type) and issubclass(origin, Mapping | msgspec.Struct):
+        return {}
+    return "" if kind is str else msgspec.UNSET
+
+
+def _fold_values(value: Any, inner: Folder, zero: object) -> Any:
     if not isinstance(value, dict):
         return value
     return {
-        key: inner(item) if item is not None else None
+        key: inner(item) if item is not None else zero
         for key, item in value.items()
-        if item is not None or keeps_null
+        if item is not None or zero is not msgspec.UNSET
     }
 
 

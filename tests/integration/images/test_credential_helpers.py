@@ -24,7 +24,7 @@ pytestmark = pytest.mark.root
 real_registry = test_push.registry
 
 GIVES = """read server; echo "$1 $server" >>"$0.asked"
-echo '{"ServerURL": "", "Username": "me", "Secret": "pass word"}'"""
+echo '{"ServerURL": "", "Username": "me", "secret": "pass word"}'"""
 SECRET = "hush-hush"
 
 Install = Callable[[str], Path]

@@ -15,7 +15,7 @@ FOUND = {"name": "web", "description": "serves", "star_count": 7, "is_official":
 async def answer(request: web.Request) -> web.Response:
     if request.query["q"] == "nothing":
         return web.Response(status=404)
-    asked = {"name": f"{request.query['q']} {request.query['n']}"}
+    asked = {"name": f"{request.query['q']} {request.query['n']}", "description": None}
     known = {"name": request.headers.get("Authorization", "")}
     return web.json_response({"num_results": 3, "results": [FOUND, asked, known]})
 

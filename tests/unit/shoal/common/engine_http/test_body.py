@@ -8,6 +8,7 @@ import pytest
 from shoal.common.engine_http import body
 from shoal.common.engine_http.base64_text import decode_base64
 from shoal.common.engine_http.body import check_content_type, decode
+from shoal.model.container import ContainerCreate
 from shoal.model.errors import InvalidArgument
 from shoal.model.spec.service import ServiceSpec
 
@@ -42,6 +43,14 @@ def test_what_is_wrong_is_said(data: bytes, sentence: str) -> None:
 
 def test_null_says_nothing() -> None:
     assert decode(b"null", ServiceSpec) == decode(b"{}", ServiceSpec)
+
+
+def test_a_key_of_a_map_counts_though_its_value_is_null() -> None:
+    body = b"""{"ExposedPorts": {"80/tcp": null}, "Volumes": {"/v": null},
+        "Labels": {"a": null}, "HostConfig": {"Tmpfs": {"/t": null}}}"""
+    found = decode(body, ContainerCreate)
+    assert (found.exposed_ports, found.volumes) == ({"80/tcp": {}}, {"/v": {}})
+    assert (found.labels, found.host_config.tmpfs) == ({"a": ""}, {"/t": ""})
 
 
 def test_a_body_says_that_it_is_json() -> None:
