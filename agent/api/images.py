@@ -25,7 +25,7 @@ from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.shared_filters import PRUNE_FILTERS, PruneFilters
 from shoal.common.engine_http.versions import Version
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound
-from shoal.model.reference import parse_reference
+from shoal.model.reference import parse_reference, with_tag
 
 _NEVER = "0001-01-01T00:00:00Z"
 _PRUNE_FILTERS = PRUNE_FILTERS | {"dangling"}
@@ -139,7 +139,7 @@ class ImageHandlers:
         if not repo:
             raise InvalidArgument("repo names no repository", field="repo")
         source = self._store.find(call.parts["name"])
-        name = f"{repo}:{tag}" if tag else repo
+        name = with_tag(repo, tag)
         await self._store.tag(call.parts["name"], name)
         self._publish("tag", source, parse_reference(name).tagged().familiar)
         return call.empty(201)

@@ -14,6 +14,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.model.container import ContainerConfig
 from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.reference import with_tag
 
 _CHUNK = 1 << 18
 
@@ -93,7 +94,4 @@ class NewImageHandlers:
 
 def _tag(repository: str, tag: str) -> str:
     """Return the full name for a new image; empty if none is requested."""
-    if not repository:
-        return ""
-    named = new_tag(repository)
-    return new_tag(f"{named.name}:{tag}").full if tag else named.full
+    return new_tag(with_tag(repository, tag)).full if repository else ""

@@ -21,7 +21,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.json_names import fold_keys
-from shoal.model.reference import parse_reference
+from shoal.model.reference import parse_reference, with_tag
 from shoal.model.registry_auth import RegistryAuth, decode_auth, registry_of
 
 _HOST = re.compile(r"[A-Za-z0-9.-]+(?::\d{1,5})?|\[[0-9a-fA-F:]+\](?::\d{1,5})?", re.ASCII)
@@ -86,9 +86,7 @@ class RegistryHandlers:
 
     async def _pull(self, call: Call) -> web.StreamResponse:
         """Pull one image, or all tags of the repository if none is given."""
-        name, tag = call.text("fromImage").removesuffix(":"), call.text("tag")
-        if tag:
-            name += f"@{tag}" if tag.startswith("sha256:") else f":{tag}"
+        name = with_tag(call.text("fromImage").removesuffix(":"), call.text("tag"))
         reference = parse_reference(name)
         auth = parse_auth(call.request.headers.get("X-Registry-Auth", ""))
         platform = call.text("platform") or None
@@ -133,8 +131,7 @@ class RegistryHandlers:
         return call.json({"Descriptor": descriptor, "Platforms": platforms})
 
     async def push(self, call: Call) -> web.StreamResponse:
-        name, tag = call.parts["name"], call.text("tag")
-        reference = parse_reference(f"{name}:{tag}" if tag else name)
+        reference = parse_reference(with_tag(call.parts["name"], call.text("tag")))
         auth = parse_auth(call.request.headers.get("X-Registry-Auth", ""))
         if platform := call.text("platform"):
             image = self._store.find(reference.full)

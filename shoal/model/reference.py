@@ -105,6 +105,20 @@ def parse_reference(text: str) -> Reference:
     return found
 
 
+def with_tag(name: str, tag: str) -> str:
+    """Return a name with the tag or digest that a client sends beside it, in place of its own.
+
+    >>> with_tag("r.example:5000/app:1", "2"), with_tag("app:1", "")
+    ('r.example:5000/app:2', 'app:1')
+    """
+    if not tag:
+        return name
+    reference = parse_reference(name)
+    if re.fullmatch(_DIGEST, tag):
+        return f"{reference.familiar_name}@{tag}"
+    return msgspec.structs.replace(reference, tag=tag).familiar
+
+
 def check_digest(digest: str) -> None:
     """Refuse a digest that is not `<algorithm>:<lower-case hex>` of the right length."""
     algorithm, _, value = digest.partition(":")

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from shoal.model.errors import InvalidArgument
-from shoal.model.reference import Reference, parse_reference
+from shoal.model.reference import Reference, parse_reference, with_tag
 
 _HEX = "a" * 64
 
@@ -97,3 +97,19 @@ def test_any_text_either_parses_or_is_refused_with_a_sentence(text: str) -> None
     with contextlib.suppress(InvalidArgument):
         parsed = parse_reference(text)
         assert parse_reference(parsed.familiar) == parsed
+
+
+@pytest.mark.parametrize(
+    ("name", "tag", "meant"),
+    [
+        ("localhost:5000/x", "2", "localhost:5000/x:2"),
+        ("x:1", "2", "x:2"),
+        ("x:1", "", "x:1"),
+        ("x", f"1@sha256:{_HEX}", f"x:1@sha256:{_HEX}"),
+        ("x:1", f"sha256:{_HEX}", f"x@sha256:{_HEX}"),
+        (f"x@sha256:{_HEX}", f"sha256:{_HEX}", f"x@sha256:{_HEX}"),
+        (f"x@sha256:{_HEX}", "latest", f"x:latest@sha256:{_HEX}"),
+    ],
+)
+def test_a_tag_beside_a_name_replaces_its_own(name: str, tag: str, meant: str) -> None:
+    assert with_tag(name, tag) == meant
