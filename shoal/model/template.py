@@ -3,7 +3,8 @@
 Fields are `.Service.{ID,Name,Labels}`, `.Node.{ID,Hostname,Platform.{Architecture,OS}}` and
 `.Task.{ID,Name,Slot}`; a label is `index .Service.Labels "key"` or `.Service.Labels.key`; the
 only function is `join`. Placeholders may be in values of variables, hostname, mount sources and
-targets, volume labels and volume driver options. An unknown field or label is an error.
+targets, volume labels and volume driver options. An unknown field is an error, and so is
+`.Service.Labels.key` without that label; `index` gives an empty text then, as in Go.
 """
 
 import re
@@ -36,6 +37,9 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
 
 _ACTION = re.compile(r"\{\{-?(.*?)-?\}\}", re.DOTALL)
 _WORD = re.compile(r'"((?:[^"\\]|\\.)*)"|`([^`]*)`|(\S+)')
+_ESCAPE = re.compile(r'\\([nrt"\\])')
+_ESCAPED = {"n": "\n", "r": "\r", "t": "\t"}
+_SPACE = " \t\r\n"
 _FIELDS = {
     ".Service.ID": "service_id",
     ".Service.Name": "service_name",
@@ -68,16 +72,17 @@ def expand(text: str, context: Context, functions: Functions = MappingProxyType(
         return text
     if text.rfind("{{") > text.rfind("}}"):  # first, or the search takes quadratic time
         raise _template_error(text, "{{ without }}")
-    length = 0
-
-    def expanded(found: re.Match[str]) -> str:
-        nonlocal length
+    pieces: list[str] = []
+    length, end, trims_next = 0, 0, False
+    for found in _ACTION.finditer(text):
+        before = text[end : found.start()]
+        before = before.lstrip(_SPACE) if trims_next else before
         value = _expand_action(found[1].strip(), text, context, functions)
         length += len(value)
         _check_length(length, text)
-        return value
-
-    return _ACTION.sub(expanded, text)
+        pieces += before.rstrip(_SPACE) if found[0].startswith("{{-") else before, value
+        end, trims_next = found.end(), found[0].endswith("-}}")
+    return "".join((*pieces, text[end:].lstrip(_SPACE) if trims_next else text[end:]))
 
 
 def _check_length(length: int, text: str) -> None:
@@ -90,12 +95,15 @@ def _expand_action(action: str, text: str, context: Context, functions: Function
     words: list[tuple[str, bool]] = []  # and whether it is a literal
     for found in _WORD.finditer(action):
         quoted, raw, name = found.groups()
-        words.append((name, False) if name is not None else (quoted or raw or "", True))
+        literal = raw or _ESCAPE.sub(lambda one: _ESCAPED.get(one[1], one[1]), quoted or "")
+        words.append((name, False) if name is not None else (literal, True))
     match [word for word, _ in words]:
         case [only]:
             return only if words[0][1] else _field(only, text, context)
         case [name, word] if name in functions and not words[0][1] and words[1][1]:
             return functions[name](word)
+        case ["index", ".Service.Labels", key] if words[2][1]:
+            return context.service_labels.get(key, "")
         case ["index", ".Service.Labels", key]:
             return _label(key, text, context)
         case ["join", _, _, *_]:
