@@ -33,9 +33,10 @@ _COMMON_OPTIONS = frozenset(
         *("cache-disabled", "cache-max-size", "cache-max-file", "cache-compress"),
     }
 )
-_TAG_FIELDS = ("ID", "FullID", "Name", "ImageID", "ImageFullID", "ImageName", "DaemonName")
+_TAG_LABEL = re.compile(r'index\s++\.ContainerLabels\s++["`]([^"`\\]*+)["`]')
 _ACTION = re.compile(r"\{\{\s*+\.?([^{}]*+)\}\}")
 _SHORT_ID_LENGTH = 12
+_MAX_TAG_LABEL = 255  # a short tag could repeat a long label thousands of times, in every line
 
 
 class LoggingFault(msgspec.Struct, frozen=True, kw_only=True):
@@ -173,9 +174,10 @@ def usable_options(stored: Mapping[str, str]) -> dict[str, str]:
 
 
 def _unknown_field(tag: str) -> str:
+    fields = _tag_fields(LogSource(id="", name="", image_id="", image=""))
     for found in _ACTION.finditer(tag):
-        if found[1].rstrip() not in _TAG_FIELDS:
-            valid = ", ".join(f".{name}" for name in _TAG_FIELDS)
+        if (action := found[1].rstrip()) not in fields and not _TAG_LABEL.fullmatch(action):
+            valid = ", ".join(f".{name}" for name in fields) + ', index .ContainerLabels "NAME"'
             return f"{found.group(0)} is not understood; there are {valid}"
     return ""
 
@@ -201,6 +203,12 @@ def _selected(
 
 
 def _tag_field(name: str, source: LogSource) -> str:
+    if label := _TAG_LABEL.fullmatch(name):
+        return source.labels.get(label[1], "")[:_MAX_TAG_LABEL]
+    return _tag_fields(source).get(name, "")
+
+
+def _tag_fields(source: LogSource) -> Mapping[str, str]:
     image = source.image_id.removeprefix("sha256:")
     return {
         "ID": source.id[:_SHORT_ID_LENGTH],
@@ -210,4 +218,8 @@ def _tag_field(name: str, source: LogSource) -> str:
         "ImageFullID": source.image_id,
         "ImageName": source.image,
         "DaemonName": source.daemon,
-    }.get(name, "")
+        "ContainerID": source.id,
+        "ContainerName": f"/{source.name}",
+        "ContainerImageID": source.image_id,
+        "ContainerImageName": source.image,
+    }

@@ -126,6 +126,12 @@ def test_what_is_said_with_a_line() -> None:
     }
 
 
+def test_a_tag_may_name_labels() -> None:
+    tag = '{{index .ContainerLabels "tier"}}{{ index .ContainerLabels `no` }}{{.ContainerName}}'
+    assert logging_fault("local", {"tag": tag}) is None
+    assert log_details({"tag": tag}, LOGGED) == {"tag": "front/web"}
+
+
 def test_a_tag_is_a_template() -> None:
     tag = "{{.Name}}/{{ .ID }}/{{.ImageName}}/{{.ImageID}}"
     said = log_details({"tag": tag}, LOGGED)["tag"]
