@@ -64,7 +64,7 @@ def source_of(
     Raises:
         OSError: the server's name cannot be resolved.
     """
-    kind, device = options["type"], options["device"]
+    kind, device = options["type"] or "none", options["device"]
     mount_options = tuple(filter(None, options.get("o", "").split(",")))
     source = MountSource(type=kind, device=device, options=mount_options)
     if kind not in _NETWORK_TYPES:

@@ -235,7 +235,8 @@ def check_volume(name: str, driver: str, options: Mapping[str, str]) -> None:
                 field=f"DriverOpts.{option}",
             )
     for option in ("type", "device"):
-        if options and not options.get(option):
+        is_empty_type = option == "type" and option in options  # a bind needs none
+        if options and not (options.get(option) or is_empty_type):
             raise InvalidArgument(
                 f'volume {name}: missing required option: "{option}"',
                 field=f"DriverOpts.{option}",

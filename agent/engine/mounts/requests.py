@@ -64,7 +64,8 @@ def requested_mounts(config: ContainerConfig, host: HostConfig) -> list[Requeste
             raise InvalidArgument(f"Duplicate mount point: {each.destination}")
         found[each.destination] = each
     for destination in config.volumes or ():
-        clean = _clean_destination(destination, destination)
+        # Images say `VOLUME data`, or `VOLUME ['/data']`, which is no JSON and so a name.
+        clean = _clean_destination(f"/{destination}", destination)
         found.setdefault(
             clean,
             RequestedMount(
@@ -119,12 +120,14 @@ def mount_point(requested: RequestedMount, source: str, name: str) -> MountPoint
 
 def _bind(text: str) -> RequestedMount:
     parts = text.split(":")
-    if not 1 < len(parts) < 4 or not all(parts):
+    if len(parts) > 3 or not all(parts[:2]):
         raise InvalidArgument(
             f"invalid volume specification: '{text}'", field="HostConfig.Binds"
         )
+    if len(parts) == 1:
+        return RequestedMount(type="volume", destination=_clean_destination(text, text))
     source, target = parts[0], _clean_destination(parts[1], text)
-    modes = parts[2].split(",") if len(parts) == 3 else []
+    modes = parts[2].split(",") if len(parts) == 3 and parts[2] else []
     counts = [sum(mode in kind for mode in modes) for kind in _MODE_GROUPS]
     if max(counts) > 1 or sum(counts) < len(modes):
         raise InvalidArgument(f"invalid mode: {parts[2]}", field="HostConfig.Binds")
@@ -201,7 +204,7 @@ def _tmpfs_mount(mount: Mount) -> TmpfsMount:
 
 
 def _options(text: str) -> tuple[str, ...]:
-    return tuple(option for option in text.split(",") if option)
+    return tuple(option for option in text.split(",") if option not in ("", "defaults"))
 
 
 def _clean_destination(path: str, spec: str) -> str:

@@ -1,8 +1,12 @@
 """What is behind volumes with options: who mounts it, and what is said when that fails."""
 
+from pathlib import Path
+
 import pytest
 
 from agent.volume_sources import MountSource, source_of
+from agent.volumes import Volumes
+from shoal.common.clock import SystemClock
 
 
 def resolve(host: str) -> str:
@@ -57,3 +61,9 @@ def test_nobody_is_told_a_password() -> None:
     assert found.mask_passwords(said) == (
         "mount: bad option 'password=********' (********) of //user:********@nas.lan/a"
     )
+
+
+def test_a_bind_needs_no_type(tmp_path: Path) -> None:
+    options = {"type": "", "device": "/a", "o": "bind"}
+    kept = Volumes(tmp_path, SystemClock()).ensure("v", options=options)
+    assert source_of(kept.options, resolve).type == "none"

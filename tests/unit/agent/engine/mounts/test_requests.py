@@ -18,3 +18,12 @@ def test_one_mode_of_each_kind() -> None:
     for modes in ("ro,rw", "ro,ro", "z,Z", "slave,rslave", "cached,consistent", "ro,", "x"):
         with pytest.raises(InvalidArgument, match=f"invalid mode: {modes}"):
             bind(f"/a:/b:{modes}")
+
+
+def test_loose_forms_that_docker_takes() -> None:
+    assert bind("/a:/b:") == bind("/a:/b")
+    assert bind("/b") == requests.RequestedMount(type="volume", destination="/b")
+    image = ContainerConfig(volumes={"data": {}, "../up": {}})
+    found = requests.requested_mounts(image, HostConfig())
+    assert [each.destination for each in found] == ["/data", "/up"]
+    assert requests.tmpfs(HostConfig(tmpfs={"/t": "defaults,exec"}))[0].options == ("exec",)
