@@ -22,6 +22,7 @@ from agent.engine.networks.endpoint_settings import (
     network_kind_of,
     requested_networks,
 )
+from agent.engine.networks.published_ports import single_ports
 from agent.engine.records import JoinedNetwork, MountPoint, NetworkKind, Record, TmpfsMount
 from agent.engine.registry import Registry
 from agent.engine.request_validation import check
@@ -225,7 +226,12 @@ def _merged_config(
 ) -> ContainerConfig:
     config = image_defaults.merge(config_of(request), config_of_image(image))
     volumes = config.volumes if image_volumes else None
-    return replace(config, labels={**config.labels, **labels}, volumes=volumes)
+    return replace(
+        config,
+        labels={**config.labels, **labels},
+        volumes=volumes,
+        exposed_ports=single_ports(config.exposed_ports),
+    )
 
 
 def _with_hostname(

@@ -16,6 +16,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.numbers import parse_integer_in_range
 
 _HOST_PORTS = re.compile(r"(\d{1,5})?(?:-(\d{1,5}))?", re.ASCII)
+_MAX_EXPOSED = 65535
 
 
 def port_bindings(
@@ -42,9 +43,9 @@ def port_bindings(
                 )
             )
     if host.publish_all_ports:
-        for key in config.exposed_ports:
-            if key not in host.port_bindings:
-                protocol, port = parse_port(key)
+        bound = set(map(parse_port, host.port_bindings))
+        for protocol, port in dict.fromkeys(map(parse_port, config.exposed_ports)):
+            if (protocol, port) not in bound:
                 found.append(
                     PortBinding(protocol=protocol, container_port=port, host_ip=address)
                 )
@@ -53,13 +54,31 @@ def port_bindings(
 
 def parse_port(key: str) -> tuple[Protocol, int]:
     """Parse `80/tcp` or `80`."""
-    port, _, protocol = key.partition("/")
+    port, _, protocol = key.lower().partition("/")
     number = parse_integer_in_range(port, 1, 65535)
     if number is None:
         raise InvalidArgument(f'invalid port specification: "{key}"')
     if (protocol or "tcp") not in ("tcp", "udp", "sctp"):
         raise InvalidArgument(f'invalid port specification: "{key}": unknown protocol')
     return cast("Protocol", protocol or "tcp"), number
+
+
+def single_ports(exposed: Mapping[str, Mapping[str, str]]) -> Mapping[str, Mapping[str, str]]:
+    """Return exposed ports one by one. Images and clients also say `80-82`, `53/UDP` or `0`."""
+    found: dict[str, Mapping[str, str]] = {}
+    for key, value in exposed.items():
+        span, slash, protocol = key.lower().partition("/")
+        if "-" in span:
+            first, last = (parse_port(end + slash + protocol)[1] for end in span.split("-", 1))
+            if last < first or len(found) + last - first > _MAX_EXPOSED:
+                raise InvalidArgument(
+                    f'invalid port specification: "{key}": a range goes upwards, and all'
+                    f" together have at most {_MAX_EXPOSED} ports"
+                )
+            found |= {f"{port}/{protocol or 'tcp'}": {} for port in range(first, last + 1)}
+        elif span != "0":
+            found[key.lower()] = value
+    return found
 
 
 def ports_by_key(

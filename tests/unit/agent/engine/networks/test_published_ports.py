@@ -67,3 +67,14 @@ def test_a_network_may_say_where_ports_are_published() -> None:
         ContainerConfig(), HostConfig(port_bindings=asked), "192.0.2.1"
     )
     assert [each.host_ip for each in found] == ["192.0.2.1", "127.0.0.1"]
+
+
+def test_exposed_ranges_and_capitals() -> None:
+    exposed = published_ports.single_ports({"80-81": {}, "53/UDP": {}, "0/tcp": {}})
+    assert list(exposed) == ["80/tcp", "81/tcp", "53/udp"]
+    host = HostConfig(publish_all_ports=True, port_bindings={"53/UDP": (Asked(),)})
+    bound = published_ports.port_bindings(ContainerConfig(exposed_ports=exposed), host)
+    assert [each.container_port for each in bound] == [53, 80, 81]
+    for wrong in ({"81-80"}, {"80-x"}, {"1-60000", "1-60000/udp"}):
+        with pytest.raises(InvalidArgument, match="invalid port specification"):
+            published_ports.single_ports({key: {} for key in wrong})
