@@ -62,7 +62,8 @@ def resolv_conf_with_names(inherited: str, host: HostConfig) -> str:
     is set unless the user sets it, so that a name is first looked up as it is.
     """
     _, search, options = _parse(inherited)
-    options = list(host.dns_options) or [o for o in options if not o.startswith("ndots:")]
+    own = " ".join(host.dns_options).split()
+    options = own or [o for o in options if not o.startswith("ndots:")]
     if not any(option.startswith("ndots:") for option in options):
         options.append("ndots:0")
     return _resolv_conf([RESOLVER], list(host.dns_search) or search, options)
@@ -94,9 +95,9 @@ def _parse(text: str) -> tuple[list[str], list[str], list[str]]:
 
 def _resolv_conf(servers: Iterable[str], search: list[str], options: list[str]) -> str:
     lines = [f"nameserver {server}" for server in servers]
-    if search and search != ["."]:
+    if any(search) and search != ["."]:
         lines.append("search " + " ".join(search))
-    if options:
+    if any(options):
         lines.append("options " + " ".join(options))
     return "\n".join([*lines, ""])
 

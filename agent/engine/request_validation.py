@@ -123,10 +123,10 @@ def _check_device(device: DeviceMapping, path: str) -> None:
 def _check_dns(host: HostConfig) -> None:
     """Check DNS settings and `--add-host`."""
     container_settings.check_name_servers(host.dns, "HostConfig.Dns", ENGINE_WORDING)
-    container_settings.check_single_words(
+    container_settings.check_resolver_words(
         host.dns_search, "HostConfig.DnsSearch", ENGINE_WORDING
     )
-    container_settings.check_single_words(
+    container_settings.check_resolver_words(
         host.dns_options, "HostConfig.DnsOptions", ENGINE_WORDING
     )
     for number, entry in enumerate(host.extra_hosts or ()):

@@ -48,6 +48,8 @@ _WHOLE_NAMES = {
     "signing_ca_key": "SigningCAKey",
     "external_cas": "ExternalCAs",
 }
+STRING_OR_LIST = frozenset({"CapAdd", "CapDrop", "Shell"})
+"""Lists for which Docker takes a single string, too: docker-py passes on `cap_add="KILL"`."""
 
 
 @lru_cache(maxsize=4096)
@@ -159,6 +161,8 @@ def _struct_folder(model: type[msgspec.Struct]) -> Folder:
             if known is None or item is None:
                 continue
             name, inner = known
+            if name in STRING_OR_LIST and isinstance(item, str):
+                item = [item]
             folder = ready.get(name)
             if folder is None:  # on first use, because types may contain themselves
                 folder = ready[name] = _folder(inner)

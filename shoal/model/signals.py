@@ -10,7 +10,7 @@ TERM = int(signal.SIGTERM)
 
 
 def parse(text: str, default: int = TERM) -> int:
-    """Parse `9`, `KILL`, `sigkill` or `SIGRTMIN+3`; an empty text is the default."""
+    """Parse `9`, `KILL`, `sigkill`, `SIGRTMIN+3` or `RTMAX-1`; an empty text is the default."""
     if not text:
         return default
     if (number := parse_integer_in_range(text, 1, signal.NSIG - 1)) is not None:
@@ -23,6 +23,9 @@ def parse(text: str, default: int = TERM) -> int:
         and (further := parse_integer_in_range(offset if plus else "0", 0, room)) is not None
     ):
         return int(signal.SIGRTMIN) + further
+    base, _, offset = name.partition("-")
+    if base == "RTMAX" and (back := parse_integer_in_range(offset, 0, room)) is not None:
+        return int(signal.SIGRTMAX) - back
     try:
         return int(signal.Signals[f"SIG{name}"])
     except KeyError as error:

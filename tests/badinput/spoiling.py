@@ -12,6 +12,8 @@ from typing import Any
 import msgspec
 from msgspec import Raw, inspect
 
+from shoal.model.json_names import STRING_OR_LIST
+
 Steps = tuple[str | int, ...]
 
 _KEY = "key"
@@ -57,7 +59,8 @@ def spoil(model: type[msgspec.Struct], good: Any) -> Iterator[Spoiled]:
     """All bodies that differ from `good` in one place."""
     for steps, kind in _places(inspect.type_info(model), ()):
         for value in _wrong(kind):
-            yield _spoiled(good, steps, value, wrong=True, named=True)
+            is_list = isinstance(value, str) and not STRING_OR_LIST.isdisjoint(steps[-1:])
+            yield _spoiled(good, steps, value, wrong=not is_list, named=not is_list)
         for value in _strange(kind):
             yield _spoiled(good, steps, value, wrong=False)
         for raw in _NO_NUMBERS if _takes_numbers(kind) else ():

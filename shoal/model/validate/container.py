@@ -91,8 +91,8 @@ def _check_name_resolution(spec: ContainerSpec) -> None:
         container_settings.check_name_servers(
             dns.nameservers, f"{path}.Nameservers", SWARM_WORDING
         )
-        container_settings.check_single_words(dns.search, f"{path}.Search", SWARM_WORDING)
-        container_settings.check_single_words(dns.options, f"{path}.Options", SWARM_WORDING)
+        container_settings.check_resolver_words(dns.search, f"{path}.Search", SWARM_WORDING)
+        container_settings.check_resolver_words(dns.options, f"{path}.Options", SWARM_WORDING)
 
 
 def _check_privileges(privileges: Privileges) -> None:

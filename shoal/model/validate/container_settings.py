@@ -21,8 +21,7 @@ from shoal.model.validate.spec_errors import Wording, invalid
 HOST_GATEWAY = "host-gateway"
 """Used with `--add-host` in place of an address: the host, as the container reaches it."""
 
-_LABEL = r"[A-Za-z0-9_](?:[A-Za-z0-9_.-]*[A-Za-z0-9_])?"
-_EXTRA_HOST_NAME = re.compile(_LABEL, re.ASCII)
+_EXTRA_HOST_NAMES = re.compile(r"[\w*][\w.* -]*", re.ASCII)  # a line may have several
 _HOSTNAME = re.compile(r"[!\"$-~]+")  # allowed in /etc/hosts; the kernel allows any name
 _MAX_HOSTNAME = 64  # limit of the kernel
 _MIN_INTERVAL = 1_000_000  # ns
@@ -141,7 +140,7 @@ def check_capabilities(names: Iterable[str], path: str, wording: Wording) -> Non
 
 def check_extra_host(name: str, address: str, path: str, wording: Wording) -> None:
     """Refuse an invalid entry of `--add-host`."""
-    if not _EXTRA_HOST_NAME.fullmatch(name):
+    if not _EXTRA_HOST_NAMES.fullmatch(name):
         raise wording.invalid(path, f'bad format for add-host: "{name}" is no host name')
     if address != HOST_GATEWAY and not _is_address(address):
         raise wording.invalid(path, f'invalid IP address in add-host: "{address}"')
@@ -157,11 +156,11 @@ def check_name_servers(servers: Iterable[str], path: str, wording: Wording) -> N
             )
 
 
-def check_single_words(words: Iterable[str], path: str, wording: Wording) -> None:
-    """Refuse search domains or options of resolv.conf that are not one word each."""
+def check_resolver_words(words: Iterable[str], path: str, wording: Wording) -> None:
+    """Refuse search domains or options that do not fit into a line of resolv.conf."""
     for position, word in enumerate(words):
-        if not (word and word.isascii() and word.isprintable()) or " " in word:
-            raise wording.invalid(f"{path}[{position}]", f"{word!r} is not one word")
+        if not (word.isascii() and word.isprintable()):
+            raise wording.invalid(f"{path}[{position}]", f"{word!r} must be one line of ASCII")
 
 
 def check_sysctls(names: Iterable[str], path: str, wording: Wording) -> None:

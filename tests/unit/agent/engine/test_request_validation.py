@@ -28,6 +28,11 @@ def test_a_plain_request_passes() -> None:
     run(Host={"LogConfig": {"Type": "none"}}, Hostname="-a@b_-")
 
 
+def test_loose_forms_that_docker_takes() -> None:
+    run(Host={"ExtraHosts": ["a b.example.:192.0.2.1"], "CapDrop": "ALL"}, StopSignal="RTMAX-1")
+    run(Host={"DnsSearch": ["", "a.example b.example"], "DnsOptions": ["ndots:1 rotate"]})
+
+
 @pytest.mark.parametrize(
     ("said", "message"),
     [
@@ -65,6 +70,8 @@ def test_a_plain_request_passes() -> None:
         ({"Host": {"IOMaximumIOps": 1}}, "QoS maximum IOPs"),
         ({"Host": {"Isolation": "hyperv"}}, "linux only supports 'default'"),
         ({"Host": {"Dns": ["x"]}}, "invalid IP address: x"),
+        ({"Host": {"DnsSearch": ["a\nb"]}}, "must be one line"),
+        ({"Host": {"ExtraHosts": ["a\nb:192.0.2.1"]}}, "bad format for add-host"),
         ({"Host": {"SecurityOpt": ["x"]}}, "security-opt"),
         ({"Host": {"Runtime": "x"}}, "runtime name: x"),
         ({"Host": {"LogConfig": {"Type": "x y"}}}, "no log driver named 'x y' is registered"),
