@@ -10,6 +10,7 @@ from manager.apps.recorder import VersionRecorder
 from manager.control.list_filters import SERVICE_FILTERS, TaskCounts, count_tasks, list_services
 from manager.control.lookup import find_service
 from manager.control.services import ServiceUpdate
+from manager.control.spec_defaults import as_swarm_reads
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.versions import Version
@@ -61,14 +62,14 @@ class ServiceHandlers:
         )
 
     async def create(self, call: Call) -> web.StreamResponse:
-        spec = await call.body(ServiceSpec)
+        spec = as_swarm_reads(await call.body(ServiceSpec))
         auth = call.request.headers.get(_AUTH, "")
         await self._versions.before_write(spec)
         service_id = await self._backend.operations.services.create(spec, auth)
         return call.json({"ID": service_id, "Warnings": _warnings(spec)}, 201)
 
     async def update(self, call: Call) -> web.StreamResponse:
-        spec = await call.body(ServiceSpec)
+        spec = as_swarm_reads(await call.body(ServiceSpec))
         request = ServiceUpdate(
             spec=spec,
             version=version_of(call),

@@ -87,6 +87,7 @@ def list_tasks(view: View, filters: Filters) -> list[Task]:
 def _filtered_tasks(view: View, filters: Filters) -> list[Task]:
     services = {find_service(view, text).id for text in filters.get("service")}
     nodes = {find_node(view, text).id for text in filters.get("node")}
+    filters = filters.in_lower_case("desired-state")
     desired = {_DESIRED[text] for text in filters.one_of("desired-state", _DESIRED)}
     up_to_date = filters.boolean("_up-to-date")
     source: Iterable[Task] = view.tasks()
@@ -135,6 +136,7 @@ def list_nodes(view: View, filters: Filters) -> list[Node]:
     """
     if not filters:
         return list(view.nodes())
+    filters = filters.in_lower_case("membership", "role")
     filters.one_of("membership", ("accepted", "pending"))
     filters.one_of("role", ("manager", "worker"))
     return [

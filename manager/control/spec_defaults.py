@@ -4,8 +4,9 @@ It adds only the values that Docker stores too. How orchestrators treat settings
 missing is in `shoal.model.defaults`.
 """
 
-import msgspec
+from msgspec.structs import replace
 
+from shoal.model.container import Mount
 from shoal.model.defaults import endpoint_of, is_host_port, job_size
 from shoal.model.objects import Endpoint
 from shoal.model.spec.service import (
@@ -24,12 +25,41 @@ _Target = tuple[str, str, int, str]
 """Name, protocol, target port and mode of a published port; several ports may share them."""
 
 
+def as_swarm_reads(spec: ServiceSpec) -> ServiceSpec:
+    """Return a client's spec with what Swarm takes in several spellings in a single one.
+
+    That is a protocol, publish mode, mount type or propagation in any case, a mount without a
+    type, which is a bind, and -1 for no limit of processes.
+    """
+    template, endpoint = spec.task_template, spec.endpoint_spec
+    if (container := template.container_spec) is not None:
+        container = replace(container, mounts=tuple(map(_mount, container.mounts)))
+    if (resources := template.resources) and resources.limits and resources.limits.pids == -1:
+        resources = replace(resources, limits=replace(resources.limits, pids=0))
+    if endpoint is not None:
+        ports = (
+            replace(
+                port, protocol=port.protocol.lower(), publish_mode=port.publish_mode.lower()
+            )
+            for port in endpoint.ports
+        )
+        endpoint = replace(endpoint, ports=tuple(ports))
+    template = replace(template, container_spec=container, resources=resources)
+    return replace(spec, task_template=template, endpoint_spec=endpoint)
+
+
+def _mount(mount: Mount) -> Mount:
+    if (bind := mount.bind_options) is not None:
+        bind = replace(bind, propagation=bind.propagation.lower())
+    return replace(mount, type=mount.type.lower() or "bind", bind_options=bind)
+
+
 def canonical_service(spec: ServiceSpec) -> ServiceSpec:
     """Return the spec with defaults for mode, replicas, runtime, updates and ports."""
     template = _template(spec.task_template)
     if not template.networks:
-        template = msgspec.structs.replace(template, networks=spec.networks)
-    return msgspec.structs.replace(
+        template = replace(template, networks=spec.networks)
+    return replace(
         spec,
         mode=_mode(spec.mode),
         networks=(),
@@ -43,7 +73,7 @@ def canonical_service(spec: ServiceSpec) -> ServiceSpec:
 def _update(config: UpdateConfig | None) -> UpdateConfig | None:
     if config is None:
         return None
-    return msgspec.structs.replace(
+    return replace(
         config,
         failure_action=config.failure_action or FailureAction.PAUSE.value,
         order=config.order or UpdateOrder.STOP_FIRST.value,
@@ -53,7 +83,7 @@ def _update(config: UpdateConfig | None) -> UpdateConfig | None:
 def _restart(policy: RestartPolicy | None) -> RestartPolicy | None:
     if policy is None:
         return None
-    return msgspec.structs.replace(
+    return replace(
         policy,
         condition=policy.condition or RestartCondition.ANY.value,
         max_attempts=policy.max_attempts or 0,
@@ -78,8 +108,8 @@ def _mode(mode: ServiceMode) -> ServiceMode:
 def _template(template: TaskSpec) -> TaskSpec:
     container = template.container_spec
     if container is not None and not container.isolation:
-        container = msgspec.structs.replace(container, isolation="default")
-    return msgspec.structs.replace(
+        container = replace(container, isolation="default")
+    return replace(
         template,
         container_spec=container,
         restart_policy=_restart(template.restart_policy),
@@ -95,7 +125,7 @@ def _endpoint(endpoint: EndpointSpec | None) -> EndpointSpec | None:
 
 
 def _port(port: PortConfig) -> PortConfig:
-    return msgspec.structs.replace(
+    return replace(
         port, protocol=port.protocol or "tcp", publish_mode=port.publish_mode or "ingress"
     )
 
@@ -118,8 +148,8 @@ def updated_endpoint(spec: ServiceSpec, before: Endpoint) -> Endpoint:
         if port.published_port or is_host_port(port):
             known.append(port)
         elif numbers := had.get(_target(port)):
-            known.append(msgspec.structs.replace(port, published_port=numbers.pop(0)))
-    return msgspec.structs.replace(before, ports=tuple(known))
+            known.append(replace(port, published_port=numbers.pop(0)))
+    return replace(before, ports=tuple(known))
 
 
 def _target(port: PortConfig) -> _Target:

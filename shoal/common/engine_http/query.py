@@ -60,6 +60,11 @@ class Filters:
         """Return these filters with additional values for a key."""
         return Filters({**self._values, key: (*self.get(key), *values)})
 
+    def in_lower_case(self, *keys: str) -> "Filters":
+        """Return these filters with the values of some keys in lower case."""
+        lowered = {key: tuple(map(str.lower, self.get(key))) for key in keys if key in self}
+        return Filters(self._values | lowered)
+
     def exact(self, key: str, *candidates: str) -> bool:
         """Whether the key was not given, or one of its values equals a candidate."""
         return key not in self._values or any(c in self._values[key] for c in candidates)

@@ -48,10 +48,10 @@ def check_service(spec: ServiceSpec) -> None:
             " runs it anew",
         )
     if spec.update_config is not None:
-        _check_update(spec.update_config, "UpdateConfig", tuple(FailureAction))
+        _check_update(spec.update_config, "UpdateConfig")
     if spec.rollback_config is not None:
-        actions = (FailureAction.PAUSE, FailureAction.CONTINUE)
-        _check_update(spec.rollback_config, "RollbackConfig", actions)
+        # Stack files repeat `rollback` here. As in Swarm, a rollback that fails pauses then.
+        _check_update(spec.rollback_config, "RollbackConfig")
     if spec.endpoint_spec is not None:
         check_endpoint(spec.endpoint_spec)
 
@@ -95,7 +95,7 @@ def check_mode(mode: ServiceMode) -> None:
             raise invalid(f"Mode.{path}", f"must be between 0 and {MAX_REPLICAS}, not {count}")
 
 
-def _check_update(config: UpdateConfig, path: str, actions: tuple[FailureAction, ...]) -> None:
+def _check_update(config: UpdateConfig, path: str) -> None:
     for name, value in (
         ("Parallelism", config.parallelism),
         ("Delay", config.delay),
@@ -112,7 +112,7 @@ def _check_update(config: UpdateConfig, path: str, actions: tuple[FailureAction,
             f" {config.max_failure_ratio}",
         )
     message = "unrecognized update failure action {}: it"
-    _check_choice(config.failure_action, f"{path}.FailureAction", actions, message)
+    _check_choice(config.failure_action, f"{path}.FailureAction", tuple(FailureAction), message)
     message = "unrecognized update order {}: it"
     _check_choice(config.order, f"{path}.Order", tuple(UpdateOrder), message)
 

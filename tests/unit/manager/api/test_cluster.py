@@ -69,6 +69,7 @@ async def test_tasks_as_docker_prints_them(tmp_path: Path) -> None:
             ('{"node":["w1"],"service":["web"]}', [2]),
             ('{"service":{"web":true}}', [1, 2]),
             ('{"desired-state":["shutdown"]}', []),
+            ('{"desired-state":["Running"]}', [1, 2]),
             ('{"name":["web.2"]}', [2]),
             ('{"id":["t1"]}', [1]),
             ('{"_up-to-date":["true"]}', [1, 2]),

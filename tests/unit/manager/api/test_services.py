@@ -68,6 +68,21 @@ async def test_blocks_that_are_begun_are_completed(tmp_path: Path) -> None:
         assert full["UpdateConfig"]["Monitor"] == 5_000_000_000
 
 
+async def test_spellings_that_swarm_takes(tmp_path: Path) -> None:
+    mount = {"Source": "/a", "Target": "/a", "BindOptions": {"Propagation": "RSLAVE"}}
+    template = {
+        "ContainerSpec": {"Image": "a", "Mounts": [mount, {"Type": "Volume", "Target": "/b"}]},
+        "Resources": {"Limits": {"Pids": -1}},
+    }
+    ports = {"Ports": [{"TargetPort": 53, "Protocol": "UDP", "PublishMode": "Host"}]}
+    async with manager_api(tmp_path) as (_, client):
+        await created(client, body(TaskTemplate=template, EndpointSpec=ports))
+        spec = (await client.get("/services/web"))["Spec"]
+    mounts = spec["TaskTemplate"]["ContainerSpec"]["Mounts"]
+    assert [each["Type"] for each in mounts] == ["bind", "volume"]
+    assert spec["EndpointSpec"]["Ports"][0]["Protocol"] == "udp"
+
+
 async def test_keys_in_any_case_nulls_and_unknown_keys(tmp_path: Path) -> None:
     spec = {
         "name": "web",

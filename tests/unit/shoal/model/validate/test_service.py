@@ -63,7 +63,7 @@ def spec_with(path: str, value: Any) -> ServiceSpec:
         (f"{C}.Configs", [{"ConfigID": "x"}], f"{C}.Configs[0]"),
         ("UpdateConfig.Order", "x", "UpdateConfig.Order"),
         ("UpdateConfig.MaxFailureRatio", 1.5, "UpdateConfig.MaxFailureRatio"),
-        ("RollbackConfig.FailureAction", "rollback", "RollbackConfig.FailureAction"),
+        ("RollbackConfig.FailureAction", "x", "RollbackConfig.FailureAction"),
         ("EndpointSpec", {"Mode": "dnsrr", "Ports": [OPEN]}, "EndpointSpec.Ports[0]"),
         ("EndpointSpec.Ports", [TAKEN, TAKEN], "EndpointSpec.Ports[1].PublishedPort"),
         ("EndpointSpec.Ports", [{"TargetPort": 0}], "EndpointSpec.Ports[0].TargetPort"),
@@ -119,6 +119,7 @@ def test_a_full_spec_passes() -> None:
         (f"{C}.Mounts", [{"Type": "volume", "Source": "v", "Target": "/a"}]),
         ("TaskTemplate.Resources.Limits", {"NanoCPUs": 1_000_000, "MemoryBytes": 4 << 20}),
         ("TaskTemplate.Resources", swap(-1)),
+        ("RollbackConfig.FailureAction", "rollback"),
         ("EndpointSpec.Ports", [{"TargetPort": 5060, "Protocol": "sctp"}]),
     ):
         check_service(spec_with(path, value))
