@@ -93,6 +93,7 @@ class LocalNetworks:
                 except (PermissionDenied, NotFound):
                     continue  # a container has just joined it, or another client removed it
                 removed.append(network.name)
+        self._networks.publish_prune()
         return removed
 
     def _matches(self, shown: Json, filters: Filters) -> bool:

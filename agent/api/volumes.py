@@ -121,6 +121,7 @@ class VolumeHandlers:
                     await self._delete(volume.name)
                     deleted.append(volume.name)
                     freed += size
+        self._engine.events.publish("volume", "prune", "", {"reclaimed": str(freed)})
         return call.json({"VolumesDeleted": deleted or None, "SpaceReclaimed": freed})
 
     async def _delete(self, name: str) -> None:

@@ -97,7 +97,8 @@ def _matches(view: ContainerView, filters: Filters) -> bool:
     health = view.health.status if view.health else "none"
     exited = record.state.status == "exited" and record.state.started_at is not None
     checks = (
-        filters.prefix("id", record.id),
+        # An empty id, from a script's variable, must not hand `docker rm` all containers.
+        "id" not in filters or record.id.startswith(tuple(filter(None, filters.get("id")))),
         filters.pattern("name", record.name, "/" + record.name, *view.aliases),
         filters.labels(record.config.labels),
         filters.exact("status", record.state.status),

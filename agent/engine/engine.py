@@ -476,7 +476,11 @@ class Engine:
     async def prune(self, filters: Filters) -> tuple[list[str], int]:
         """Remove all stopped containers; return their ids and the space that this frees."""
         pruning = PruneFilters(filters, self._clock.now())
-        return await container_prune.prune(self.registry, pruning, self.lifecycle, self._sizes)
+        ids, freed = await container_prune.prune(
+            self.registry, pruning, self.lifecycle, self._sizes
+        )
+        self.events.publish("container", "prune", "", {"reclaimed": str(freed)})
+        return ids, freed
 
     async def attach(self, container: Container) -> Attachment:
         """Return the container's stdio. If it does not run yet, wait for its start."""

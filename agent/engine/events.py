@@ -158,8 +158,11 @@ def _concerns(event: Event, kind: str, filters: Filters) -> bool:
         return filters.exact(kind, image, _untagged(image))
     if event.type != kind:
         return False
-    names = (name, _untagged(name)) if kind == "image" else (name,)
-    return filters.exact(kind, event.actor, *names) or filters.prefix(kind, event.actor)
+    if filters.prefix(kind, event.actor):
+        return True
+    if kind == "image":
+        return filters.exact(kind, name, _untagged(name))
+    return filters.prefix(kind, name)  # `container=web` is how people follow a service's tasks
 
 
 def _untagged(image: str) -> str:

@@ -278,6 +278,10 @@ class HostNetworks:
             "network", action, network_id, {"name": name, "type": kind} | attributes
         )
 
+    def publish_prune(self) -> None:
+        """Publish that unused networks have been removed."""
+        self._events.publish("network", "prune", "", {"reclaimed": "0"})
+
     @property
     def mesh(self) -> MeshPart:
         """This host's part of the gateway network."""

@@ -135,7 +135,10 @@ def matches(filters: Filters, recorded: RecordedEvent) -> bool:
         filters.exact("type", message.kind)
         and filters.exact("event", message.action)
         and filters.exact("scope", "swarm")
-        and (not wanted or filters.exact(message.kind, message.actor, name))
+        and (
+            not wanted
+            or any(filters.prefix(message.kind, one) for one in (message.actor, name))
+        )
         and filters.labels(message.attributes)
     )
 

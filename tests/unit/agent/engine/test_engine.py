@@ -113,3 +113,8 @@ async def test_a_prune_goes_on_after_a_container_that_cannot_be_removed(
     deleted, _ = await engine.prune(Filters({}))
     assert [each[0] for each in deleted] == ["b", "c"]
     assert [each.record.name for each in engine.registry] == ["a"]
+    assert engine.events.past()[-1].action == "prune"
+
+
+async def test_an_empty_id_names_no_container(engine: Engine) -> None:
+    assert not list(await engine.list_containers(Filters({"id": ("",)}), include_stopped=True))

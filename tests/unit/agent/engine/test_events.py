@@ -47,3 +47,9 @@ def test_health_checks_are_no_changes_of_the_inventory() -> None:
     for action in ("create", "exec_create: true", "exec_die", "health_status: healthy"):
         bus.publish("container", action, "c")
     assert bus.inventory_changes == 1
+
+
+def test_the_beginning_of_a_name_is_enough() -> None:
+    event = published("container", "c", name="web.1.abc")
+    assert matches(event, Filters({"container": ("web",)}))
+    assert not matches(event, Filters({"container": ("abc",)}))
