@@ -11,6 +11,7 @@ from agent.building.request import BuildOutput, BuildRequest
 from agent.images.image import Image, platform_of
 from agent.images.platforms import Platform, fits, parse_platform
 from agent.images.progress import run_with_progress
+from agent.images.pull import check_platform
 from agent.images.store import ImageStore
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import NotFound
@@ -99,6 +100,8 @@ class BaseImages:
             auth = await self._request.credentials(registry)
         pull = partial(self._images.pull, name, auth, platform or None)
         image = await run_with_progress(pull, output.pull_progress)
+        if platform:
+            check_platform(image, name, parse_platform(platform))
         self._pulled[name, platform] = image
         return image
 

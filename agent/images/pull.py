@@ -330,9 +330,16 @@ class Pull:
 
 def check_platform(image: Image, name: str, wanted: Platform) -> None:
     """Refuse an image that is not for the requested platform."""
+    if mismatch := platform_mismatch(image, name, wanted):
+        raise NotFound(mismatch)
+
+
+def platform_mismatch(image: Image, name: str, wanted: Platform) -> str:
+    """Say that an image is not for the requested platform; "" if it is."""
     own = platform_of(image)
-    if not fits(own, wanted):
-        raise NotFound(
-            f"image with reference {name} was found but its platform ({own}) does not match "
-            f"the specified platform ({wanted})"
-        )
+    if fits(own, wanted):
+        return ""
+    return (
+        f"image with reference {name} was found but its platform ({own}) does not match "
+        f"the specified platform ({wanted})"
+    )

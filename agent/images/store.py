@@ -50,7 +50,7 @@ from agent.images.name_guard import NameGuard
 from agent.images.other_hosts import OtherHosts
 from agent.images.platforms import Platform
 from agent.images.progress import run_concurrently
-from agent.images.pull import Puller, check_platform
+from agent.images.pull import Puller, platform_mismatch
 from agent.images.registry.endpoints import NO_PEERS, Peers
 from agent.images.removal import decide_removal
 from agent.images.settings import ImageSettings
@@ -340,8 +340,8 @@ class ImageStore:
             await registry_pull.finish(target)
         is_same = [one.id for one in previous if one is not None] == [image.id]
         status = "Image is up to date for" if is_same else "Downloaded newer image for"
-        if platform:
-            check_platform(image, name, wanted)
+        if platform and (mismatch := platform_mismatch(image, name, wanted)):
+            progress(Progress(status=f"WARNING: {mismatch}"))
         progress(Progress(status=f"Digest: {target.named_digest}"))
         progress(Progress(status=f"Status: {status} {reference.familiar}"))
         return image

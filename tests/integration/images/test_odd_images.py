@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 
+from agent.images.image import Progress
 from agent.images.manifest import DOCKER_CONFIG, DOCKER_LAYER, DOCKER_LIST, DOCKER_MANIFEST
 from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
-from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.errors import InvalidArgument
 from tests.integration.images.small_registry import Registry
 from tests.unit.agent.images.crafting import config_of, entry, packed, sha, tar
 
@@ -101,8 +102,9 @@ async def test_entries_for_any_or_an_older_machine(
     docker_list(registry, "multi", (sha(b"other"), other), (digest, platform))
     image = await store.pull(f"{host}/x:multi", platform="linux/amd64")
     assert (image.architecture, image.manifest_digest) == ("386", digest)
-    with pytest.raises(NotFound):
-        await store.pull(f"{host}/x:1", platform="linux/arm64")
+    steps: list[Progress] = []
+    await store.pull(f"{host}/x:1", platform="linux/arm64", progress=steps.append)
+    assert any("(linux/386) does not match" in each.status for each in steps)
 
 
 async def test_a_command_that_is_one_string(

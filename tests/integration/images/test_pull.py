@@ -170,8 +170,9 @@ async def test_refusals(store: ImageStore, host: str, registry: Registry) -> Non
         await store.pull(f"{host}/x:1")
     assert store.list() == ()
     registry.blobs = oci_image(LAYER)[1]
-    with pytest.raises(NotFound, match="does not match the specified platform"):
-        await store.pull(f"{host}/x:1", platform="linux/arm64")
+    steps: list[Progress] = []
+    await store.pull(f"{host}/x:1", platform="linux/arm64", progress=steps.append)
+    assert any(each.status.startswith("WARNING: image with reference") for each in steps)
     with pytest.raises(InvalidArgument, match="invalid reference format"):
         await store.pull("a//b")
 
