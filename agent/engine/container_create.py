@@ -26,6 +26,7 @@ from agent.engine.networks.published_ports import single_ports
 from agent.engine.records import JoinedNetwork, MountPoint, NetworkKind, Record, TmpfsMount
 from agent.engine.registry import Registry
 from agent.engine.request_validation import check
+from agent.engine.usable_defaults import usable_defaults
 from agent.images.image import Image, platform_of
 from agent.images.platforms import fits, parse_platform
 from agent.network.desired_state import Attachment
@@ -88,7 +89,7 @@ class ContainerCreator:
         """
         check_shared_network(request)
         image = self._images.find(request.image)
-        config = _merged_config(request, image, labels or {}, image_volumes=image_volumes)
+        config, left_out = await _merged_config(request, image, labels, volumes=image_volumes)
         host, warnings = await self._checked_host_config(config, request.host_config)
         command, tmpfs = image_defaults.command_line(config), requests.tmpfs(host)
         container_id = new_hex_id()
@@ -134,7 +135,7 @@ class ContainerCreator:
             raise
         self._registry.add(container)
         self._mount_points.release_claims(container_id)
-        return container, warnings + _warnings(request.host_config, image)
+        return container, left_out + warnings + _warnings(request.host_config, image)
 
     async def _create_mounts(
         self,
@@ -221,17 +222,24 @@ def config_of_image(image: Image) -> ContainerConfig:
     return msgspec.convert(values, ContainerConfig)
 
 
-def _merged_config(
-    request: ContainerCreate, image: Image, labels: Mapping[str, str], *, image_volumes: bool
-) -> ContainerConfig:
-    config = image_defaults.merge(config_of(request), config_of_image(image))
-    volumes = config.volumes if image_volumes else None
-    return replace(
-        config,
-        labels={**config.labels, **labels},
-        volumes=volumes,
-        exposed_ports=single_ports(config.exposed_ports),
-    )
+async def _merged_config(
+    request: ContainerCreate, image: Image, labels: Mapping[str, str] | None, *, volumes: bool
+) -> tuple[ContainerConfig, list[str]]:
+    """Return the request's configuration with the image's defaults, and warnings."""
+
+    def merge() -> tuple[ContainerConfig, list[str]]:
+        defaults, warnings = usable_defaults(config_of_image(image))
+        config = image_defaults.merge(config_of(request), defaults)
+        config = replace(
+            config,
+            labels={**config.labels, **(labels or {})},
+            volumes=config.volumes if volumes else None,
+            exposed_ports=single_ports(config.exposed_ports),
+        )
+        return config, warnings
+
+    size = len(msgspec.json.encode((request.exposed_ports, image.config)))
+    return await in_thread_if_large(size, merge)
 
 
 def _with_hostname(
