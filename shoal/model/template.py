@@ -35,7 +35,8 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     task_slot: str = "1"
 
 
-_ACTION = re.compile(r"\{\{-?(.*?)-?\}\}", re.DOTALL)
+_LITERAL = r'\s*+(?:"[^"]*+"|`[^`]*+`)\s*+'  # may hold braces: that is how to escape them
+_ACTION = re.compile(rf"\{{\{{-?({_LITERAL}|.*?)-?\}}\}}", re.DOTALL)
 _WORD = re.compile(r'"((?:[^"\\]|\\.)*)"|`([^`]*)`|(\S+)')
 _ESCAPE = re.compile(r'\\([nrt"\\])')
 _ESCAPED = {"n": "\n", "r": "\r", "t": "\t"}

@@ -56,6 +56,7 @@ CONTEXT = Context(
         ("{{.Service.Labels.tier}}", "front"),
         ('{{join "-" .Service.Name .Task.Slot "x"}}', "web-3-x"),
         ('{{"literal"}}', "literal"),
+        ('{{`{{.Other}}`}} {{ "}}" }}', "{{.Other}} }}"),
     ],
 )
 def test_placeholders(text: str, expanded: str) -> None:
