@@ -41,6 +41,7 @@ SOURCE_ADDRESS_OPTIONS = ("com.docker.network.host_ipv4", "com.docker.network.ho
 _ADDRESS_OPTIONS = {HOST_BINDING: 4, SOURCE_ADDRESS_OPTIONS[0]: 4, SOURCE_ADDRESS_OPTIONS[1]: 6}
 INTERFACE_PREFIX = "com.docker.network.container_iface_prefix"
 _GATEWAY_MODES = ("nat", "nat-unprotected", "routed", "isolated")
+_DEFAULT_BRIDGE = f"{BRIDGE_OPTION}default_bridge"
 _UNSUPPORTED = {
     f"{BRIDGE_OPTION}inhibit_ipv4": "the host always has the gateway's address",
     f"{BRIDGE_OPTION}trusted_host_interfaces": "publish the ports that others are to reach",
@@ -112,11 +113,16 @@ def _check_bridge(spec: NetworkSpec) -> None:
             _check_bridge_name(path, value)
         elif name in _UNSUPPORTED:
             raise Unimplemented(f"{path} is not supported: {_UNSUPPORTED[name]}")
-        elif name not in (ENABLE_IPV4, ENABLE_IPV6) and is_docker_network_option(name):
+        elif is_docker_network_option(name) and not _needs_no_check(name, value):
             known = (ICC, MASQUERADE, MTU, BRIDGE_NAME, INTERFACE_PREFIX, *GATEWAY_MODES)
             raise unknown_option(
                 path, "bridge", (*known, *_ADDRESS_OPTIONS, ENABLE_IPV4, ENABLE_IPV6)
             )
+
+
+def _needs_no_check(name: str, value: str) -> bool:
+    """People copy `default_bridge=false` from other networks, and it holds for theirs."""
+    return name in (ENABLE_IPV4, ENABLE_IPV6) or (name == _DEFAULT_BRIDGE and value in FALSE)
 
 
 def local_warnings(spec: NetworkSpec) -> tuple[str, ...]:

@@ -32,6 +32,7 @@ def spec(**more: Any) -> NetworkSpec:
         {"Driver": ""},
         {"Options": {ICC: "false", MASQUERADE: "0", "com.docker.network.driver.mtu": "1400"}},
         {"Options": {"com.docker.network.driver.mtu": "0"}},
+        {"Options": {f"{BRIDGE}default_bridge": "false"}},
         {"EnableIPv6": True, "Internal": True, "Attachable": True},
         {
             "Options": {
