@@ -62,15 +62,15 @@ class LogForwarding(TaskOwner):
             raise
 
     def send_rest(self, container: Container) -> None:
-        """Give a log plugin what it lacks of a container that does not run."""
-        if is_log_plugin(_driver(container)):
+        """Give a log server or plugin what it lacks of a container that does not run."""
+        if _is_forwarded(container):
             self._start_forwarder(container).set()
 
     @contextmanager
     def forwarding(self, container: Container) -> Iterator[None]:
         """Forward the container's log while the block lasts, and after it until all is sent."""
         driver = _driver(container)
-        if driver not in FORWARDING_DRIVERS and not is_log_plugin(driver):
+        if not _is_forwarded(container):
             yield
             return
         ended = self._start_forwarder(container)
@@ -121,6 +121,10 @@ class LogForwarding(TaskOwner):
             self._logs,
             self._rng,
         )
+
+
+def _is_forwarded(container: Container) -> bool:
+    return _driver(container) in FORWARDING_DRIVERS or is_log_plugin(_driver(container))
 
 
 def _driver(container: Container) -> str:
