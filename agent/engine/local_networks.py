@@ -21,6 +21,7 @@ from agent.engine.container_inspect import predefined_network_id
 from agent.engine.events import EventBus
 from agent.engine.networks import subnets
 from agent.engine.networks.config_only import check_configuration, with_configuration
+from agent.network.dns.upstream import is_address
 from agent.network.host_routes import HostRoutes
 from agent.network.local_networks import LocalNetwork, Pool, interface_type
 from shoal.common.clock import Clock
@@ -180,7 +181,8 @@ class HostNetworks:
             used_subnets += self._cluster_subnets()
             if not parent_of(spec):
                 used_subnets += host_routes.own
-            pools = subnets.choose_pools(spec, spec.name, used_subnets, host_routes.others)
+            reached = (*host_routes.others, *self._cluster_hosts())
+            pools = subnets.choose_pools(spec, spec.name, used_subnets, reached)
             used_numbers = {each.network.number for each in self._user_networks.values()}
             number = next(n for n in range(1, len(used_numbers) + 2) if n not in used_numbers)
             network = _network(spec, network_id, number, pools)
@@ -291,6 +293,13 @@ class HostNetworks:
         """Return the subnets of the cluster's networks that this host knows."""
         networks = self.assignments().networks.values()
         return [subnet.subnet for each in networks for subnet in each.subnets]
+
+    def _cluster_hosts(self) -> list[str]:
+        """Return the cluster's hosts: no route shows the address of one behind a router."""
+        assignments = self.assignments()
+        managers = (each.address.rpartition(":")[0] for each in assignments.managers.managers)
+        addresses = (*(peer.address for peer in assignments.mesh.peers), *managers)
+        return list(filter(is_address, addresses))
 
     async def _delete(self, user_network: UserNetwork) -> None:
         try:

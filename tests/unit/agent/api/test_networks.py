@@ -19,11 +19,14 @@ from shoal.model.assignment import (
     Backend,
     IngressPort,
     IngressSet,
+    ManagerAddress,
+    ManagerSet,
     MeshPart,
     Peer,
     Subnet,
 )
 from shoal.model.ids import NetworkID, NodeID
+from shoal.model.spec.network import NetworkSpec
 from tests.unit.agent.api.network_host import (
     BACK,
     TASK,
@@ -331,3 +334,17 @@ async def test_prunes_at_the_same_time_share_the_networks(tmp_path: Path) -> Non
         answers = [each.result() for each in prunes]
         assert [status for status, _ in answers] == [200, 200]
         assert sorted(n for _, body in answers for n in body["NetworksDeleted"] or ()) == made
+
+
+async def test_a_bridge_keeps_clear_of_hosts_behind_a_router(tmp_path: Path) -> None:
+    peer = Peer(node_id=NodeID("w1"), address="172.18.5.5", subnet="10.64.4.0/22")
+    managers = tuple(
+        ManagerAddress(node_id=NodeID("m"), address=each)
+        for each in ("172.19.5.5:2377", "[fd00::1]:2377", "manager.lan:2377")
+    )
+    async with host(tmp_path, Membership(node="n1")) as found:
+        found.networks.assignments = lambda: Assignments(
+            mesh=MeshPart(peers=(peer,)), managers=ManagerSet(managers=managers)
+        )
+        network = await found.networks.create(NetworkSpec(name="app", driver="bridge"))
+    assert network.network.pools[0].subnet == "172.20.0.0/16"
