@@ -67,7 +67,7 @@ class VolumeTransferHandlers:
             hold = volume_moves.new_hold(self._memory, request, name, self._backend.clock.now())
             reason = f"volume {', '.join(hold.volumes)} held"
             changes = () if call.flag("check") else (Create(hold),)
-            return Group(changes, reason), HoldStatus(id=name, stopped=False)
+            return Group(changes, reason), volume_moves.status_of(self._memory, hold)
 
         return call.json(await self._write(decide), 201)
 
@@ -77,9 +77,7 @@ class VolumeTransferHandlers:
             until = self._backend.clock.now() + HOLD_TIME
             is_due = until - hold.until > HOLD_TIME / 3  # clients ask far more often
             changes = (Update(replace(hold, until=until)),) if is_due else ()
-            return Group(changes, "hold renewed"), HoldStatus(
-                id=hold.name, stopped=hold.stopped
-            )
+            return Group(changes, "hold renewed"), volume_moves.status_of(self._memory, hold)
 
         return call.json(await self._write(decide))
 

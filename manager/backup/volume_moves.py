@@ -12,12 +12,19 @@ from manager.scheduler.volume_holds import mounted_volumes, users_of
 from manager.scheduler.volume_hosts import pinned_volumes
 from manager.view import View
 from shoal.model.changes import Delete, Group, Update
+from shoal.model.defaults import longest_stop_time
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
 from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.volume_locations import VolumeClaim
-from shoal.model.volume_transfer import HOLD_TIME, HoldRequest, VolumeHold, VolumePlace
+from shoal.model.volume_transfer import (
+    HOLD_TIME,
+    HoldRequest,
+    HoldStatus,
+    VolumeHold,
+    VolumePlace,
+)
 
 MAX_VOLUMES = 100
 
@@ -26,22 +33,33 @@ def places_of(view: View, volume: str) -> Iterator[VolumePlace]:
     for node in view.nodes():
         claims, report = _claims(view, (volume,), node.id), report_of(view, node.id)
         if claims or volume in (*report.local, *report.other):
+            late = list(_late(view, volume, node.id, claims))
             yield VolumePlace(
                 node_id=node.id,
                 hostname=name_of(node),
                 is_claimed=bool(claims),
-                waiting=tuple(_waiting(view, volume, node.id, claims)),
+                waiting=tuple(
+                    f"{task.service_spec.name}: {task.status.err or task.status.message}"
+                    for task in late
+                ),
+                is_starting=all(map(_is_starting, late)),
             )
 
 
-def _waiting(view: View, volume: str, node: NodeID, claims: list[VolumeClaim]) -> Iterator[str]:
+def _is_starting(task: Task) -> bool:
+    """Whether its agent works on it. A crash loop's tasks are held for the restart delay."""
+    is_worked_on = TaskState.PREPARING <= task.status.state <= TaskState.STARTING
+    return is_worked_on and task.desired_state > TaskState.READY and not task.status.err
+
+
+def _late(view: View, volume: str, node: NodeID, claims: list[VolumeClaim]) -> Iterator[Task]:
     for task in (*view.tasks_of_node(node), *_pending(view, claims)):
         is_late = task.wanted and task.status.state not in (
             TaskState.RUNNING,
             TaskState.COMPLETE,
         )
         if is_late and volume in mounted_volumes(view, task, node):
-            yield f"{task.service_spec.name}: {task.status.err or task.status.message}"
+            yield task
 
 
 def _pending(view: View, claims: list[VolumeClaim]) -> list[Task]:
@@ -124,6 +142,12 @@ def find_hold(view: View, name: str) -> VolumeHold:
             "the hold on the volume has expired, and its services run where they did"
         )
     return hold
+
+
+def status_of(view: View, hold: VolumeHold) -> HoldStatus:
+    users = (task for node in hold.nodes for task in users_of(view, hold.volumes, node))
+    times = (longest_stop_time(task.service_spec).total_seconds() for task in users)
+    return HoldStatus(id=hold.name, stopped=hold.stopped, stop_seconds=max(times, default=0))
 
 
 def stopped_hold(view: View, name: str) -> VolumeHold:

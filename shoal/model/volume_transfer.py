@@ -37,12 +37,16 @@ class VolumeUse(FullJSON, frozen=True, kw_only=True):
 
 
 class VolumePlace(FullJSON, frozen=True, kw_only=True):
-    """A host that has a volume. `waiting` says why tasks that belong there do not run yet."""
+    """A host that has a volume. `waiting` says why tasks that belong there do not run yet.
+
+    `is_starting`: they only get their images, or wait for their health checks.
+    """
 
     node_id: str
     hostname: str
     is_claimed: bool
     waiting: tuple[str, ...]
+    is_starting: bool = False
 
 
 class HoldRequest(SwarmJSON, frozen=True, kw_only=True):
@@ -54,10 +58,14 @@ class HoldRequest(SwarmJSON, frozen=True, kw_only=True):
 
 
 class HoldStatus(FullJSON, frozen=True, kw_only=True):
-    """The answer to creating and renewing a hold."""
+    """The answer to creating and renewing a hold.
+
+    `stop_seconds`: how long the tasks that still use the volumes may take to stop.
+    """
 
     id: str
     stopped: bool
+    stop_seconds: float = 0
 
 
 class VolumeHold(KeyedObject, frozen=True, kw_only=True, gc=False):

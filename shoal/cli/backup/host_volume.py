@@ -35,7 +35,8 @@ ON_A_MANAGER = (
     " --context with a certificate from `shoal access add NAME --role admin`"
 )
 _POLL_SECONDS = 0.25
-_START_SECONDS = 300
+_PATIENCE_SECONDS = 300
+"""For tasks that get no further, and beyond the time that they may take to stop."""
 
 
 class _Swarm(SwarmJSON, frozen=True, kw_only=True):
@@ -115,18 +116,20 @@ class HostVolume(Struct, frozen=True):
             raise FailedPrecondition(f"the hook in {container.name} ended with status {code}")
 
     async def wait_for_services(self) -> None:
-        loop = asyncio.get_running_loop()
-        deadline, said = loop.time() + _START_SECONDS, set[str]()
+        """Pulls and health checks have limits of their own, so they are waited for."""
+        loop, said = asyncio.get_running_loop(), set[str]()
+        begun = loop.time()
         while self.node:
             places = await places_of(self.client, self.name)
-            waiting = [why for one in places if one.node_id == self.node for why in one.waiting]
+            here = [one for one in places if one.node_id == self.node]
+            waiting = [why for one in here for why in one.waiting]
             if not waiting:
                 return
-            if loop.time() > deadline:
+            if not here[0].is_starting and loop.time() > begun + _PATIENCE_SECONDS:
                 raise Unavailable(
                     f"{self.title} is in place, but this does not run: {waiting[0]}"
                 )
-            if loop.time() > deadline - _START_SECONDS + 5 and waiting[0] not in said:
+            if loop.time() > begun + 5 and waiting[0] not in said:
                 print(f"Waiting for {waiting[0]}", file=sys.stderr)
                 said.add(waiting[0])
             await asyncio.sleep(_POLL_SECONDS)
@@ -171,7 +174,7 @@ async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterato
     try:
         with first_error():
             async with asyncio.TaskGroup() as group:
-                renewing = group.create_task(_renew(client, path, stopped))
+                renewing = group.create_task(_renew(client, path, stopped, hold.stop_seconds))
                 await stopped.wait()
                 yield path
                 renewing.cancel()
@@ -184,7 +187,9 @@ async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterato
         raise
 
 
-async def _renew(client: Client, path: str, stopped: asyncio.Event) -> None:
+async def _renew(
+    client: Client, path: str, stopped: asyncio.Event, stop_seconds: float
+) -> None:
     loop = asyncio.get_running_loop()
     begun = renewed = loop.time()
     while True:
@@ -195,6 +200,6 @@ async def _renew(client: Client, path: str, stopped: asyncio.Event) -> None:
         except Unavailable:  # a change of the leader must not end a long copy
             if loop.time() - renewed > HOLD_TIME.seconds:
                 raise
-        if not stopped.is_set() and loop.time() - begun > _START_SECONDS:
+        if not stopped.is_set() and loop.time() - begun > stop_seconds + _PATIENCE_SECONDS:
             raise Unavailable("the volume's tasks do not stop, or the leader is not upgraded")
         await asyncio.sleep(2 if stopped.is_set() else _POLL_SECONDS)

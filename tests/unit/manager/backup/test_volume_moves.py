@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.backup.volume_moves import finish, new_hold, stopped_hold
+from manager.backup.volume_moves import finish, new_hold, places_of, status_of, stopped_hold
 from manager.loops.table import TABLE
 from manager.store.tables import Tables
 from shoal.model.changes import Decision
@@ -65,6 +65,15 @@ def test_the_service_follows_a_finished_move() -> None:
         new_hold(view, MOVE, "second", at(0))
     settle(view, Decision(groups=(finish(view, stopped_hold(view, "h")),)))
     assert lead(view) == ["n2"]
+
+
+def test_the_client_learns_how_long_tasks_may_take() -> None:
+    view = cluster()
+    assert status_of(view, new_hold(view, MOVE, "h", at(0))).stop_seconds == 15
+    service = make_service(spec=SPEC)
+    for desired, is_starting in ((TaskState.RUNNING, True), (TaskState.READY, False)):
+        view.put(make_task("t1", service, state=TaskState.READY, desired_state=desired))
+        assert [place.is_starting for place in places_of(view, "data")] == [is_starting]
 
 
 def test_it_starts_where_it_was_if_the_client_dies() -> None:
