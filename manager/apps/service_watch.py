@@ -53,6 +53,14 @@ class ServiceWatch:
     def __init__(self, view: View, service: Service, now: datetime, timeout: timedelta) -> None:
         self._timeout = timeout
         self._old = {task.id for task in view.tasks_of_service(service.id) if task.ended}
+        self._old_stop_time = max(
+            (
+                longest_stop_time(task.service_spec)
+                for task in view.tasks_of_service(service.id)
+                if not task.ended
+            ),
+            default=timedelta(),
+        )
         self._crashed: dict[TaskID, Task] = {}
         self._seen: set[tuple[object, TaskState, str]] = set()
         self._progress_at = now
@@ -118,7 +126,8 @@ class ServiceWatch:
             limit = self._timeout or _time_to_unblock(view, service, blocked)
             return Trouble(trouble_of(blocked), blocked) if waited >= limit else None
         rule = update_rule(service.spec)
-        limit = self._timeout or rule.deadline + longest_stop_time(service.spec)
+        stop_time = max(longest_stop_time(service.spec), self._old_stop_time)
+        limit = self._timeout or rule.deadline + stop_time
         limit += rule.delay + (rule.monitor if self.tasks.is_ready else timedelta())
         # A health check ends its own wait, and a job that runs takes as long as it takes.
         is_busy = any(task.status.state >= TaskState.STARTING for task in self.tasks.coming)

@@ -2,7 +2,7 @@
 
 `slow` takes 30 s to become healthy, `crash` fails after a second, `job` completes after ten,
 `stuck` is prepared for ever, and `hung` starts for ever. `modern` is rejected as by an agent of
-an earlier version. Any other image runs.
+an earlier version. `lingering` takes 500 s to stop. Any other image runs.
 """
 
 import asyncio
@@ -153,7 +153,8 @@ class AppCluster:
             ):
                 continue
             if not task.wanted:
-                self._agents.create_task(self._live(task, ((1, TaskState.SHUTDOWN),)))
+                seconds = 500 if image_of(task.service_spec).startswith("lingering") else 1
+                self._agents.create_task(self._live(task, ((seconds, TaskState.SHUTDOWN),)))
             elif task.desired_state > TaskState.READY and task.id not in self._started:
                 self._started.add(task.id)
                 name = image_of(task.service_spec).partition(":")[0]

@@ -166,3 +166,11 @@ async def test_old_tasks_that_still_serve_are_counted(shop: AppCluster) -> None:
 async def test_a_host_that_is_too_old_for_an_option(shop: AppCluster) -> None:
     (failure,) = (await shop.deploy(project(web="modern"))).failures
     assert "too old for shoal.run.publish: upgrade it" in failure.message
+
+
+@simulated
+async def test_an_old_task_has_the_grace_period_of_its_own_version(shop: AppCluster) -> None:
+    old = {"image": "lingering", "stop_grace_period": "10m"}
+    await shop.deploy(project(db=old))
+    new = {"image": "db", "deploy": {"update_config": {"order": "stop-first"}}}
+    assert (await shop.deploy(project(db=new))).succeeded
