@@ -42,6 +42,7 @@ class HostPlugins:
         clock: Clock,
     ) -> None:
         self._state = state
+        self.files = files
         self.registry = PluginRegistry(locations)
         self.records = VolumeRecords(state / "plugin-volumes", files, local)
         self.children = MountChildren()

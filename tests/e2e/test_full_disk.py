@@ -1,10 +1,12 @@
 """A host whose disk is full: what has happened counts, and what makes room always works."""
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from tests.e2e.cluster import eventually
+from tests.e2e.plugins.test_managed import directory
 from tests.e2e.small_disk import SmallDisk, small_disk
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
@@ -19,7 +21,7 @@ def disk(images: None) -> Iterator[SmallDisk]:
         yield host
 
 
-def test_a_full_disk(disk: SmallDisk) -> None:
+def test_a_full_disk(disk: SmallDisk, tmp_path: Path) -> None:
     def docker(*words: str) -> str:
         return disk.docker("m1", *words)
 
@@ -30,12 +32,15 @@ def test_a_full_disk(disk: SmallDisk) -> None:
         docker("run", "-d", "--name", name, "busybox", "sh", "-c", WAITS)
     docker("run", "--name", "old", "busybox", "true")
     docker("volume", "create", "unused")
+    docker("plugin", "create", "greeter", directory(tmp_path, "1"))
+    docker("plugin", "enable", "greeter")
     docker("tag", "busybox", "another")
     disk.await_running("m1", "stays", 1)
     disk.await_running("m1", "goes", 1)
     stays = disk.containers_on("m1", "stays")
 
     disk.fill()
+    docker("plugin", "disable", "greeter")
     docker("kill", "-s", "TERM", "ends")
     eventually(lambda: disk.state("ends"), lambda state: state == '"exited" 3')
     docker("stop", "stopped")
@@ -51,6 +56,7 @@ def test_a_full_disk(disk: SmallDisk) -> None:
     disk.restart_agent()
     assert disk.containers_on("m1", "stays") == stays
     assert disk.node_state("m1", "m1") == "Ready"
+    docker("plugin", "rm", "greeter")
 
     disk.make_room()
     unwritten = disk.run_directory("m1") / "unwritten"

@@ -72,7 +72,7 @@ class ManagedPlugins:
                 if not (directory / _RECORD).exists():
                     await self._processes.erase(directory, self._settings.run / directory.name)
                     continue
-                content = (directory / _RECORD).read_bytes()
+                content = self.host.files.read(directory / _RECORD)
                 await self._adopt(msgspec.json.decode(content, type=PluginRecord))
             except (OSError, ClusterError, msgspec.MsgspecError) as error:
                 _log.error("plugin not restored", directory=str(directory), reason=str(error))
@@ -173,7 +173,7 @@ class ManagedPlugins:
                 )
             if not force:
                 self.check_unused(record)
-            await self._save(replace(record, enabled=False))
+            await self._save(replace(record, enabled=False), frees=True)
             await self._stop(record)
             self.publish(record, "disable")
 
@@ -185,7 +185,7 @@ class ManagedPlugins:
                     raise Conflict(f"plugin {record.name} is enabled: disable it first")
             await self._stop(record)
             layout = Layout(self._settings, record)
-            (layout.state / _RECORD).unlink()
+            self.host.files.remove(layout.state / _RECORD)
             del self._records[record.id]
             self.host.volumes.survey.forget_plugin(record.name)
             self._announce()
@@ -216,11 +216,14 @@ class ManagedPlugins:
         async with self._lock(self.find(text).name):
             yield self.find(text)
 
-    async def _save(self, record: PluginRecord) -> None:
+    async def _save(self, record: PluginRecord, *, frees: bool = False) -> None:
+        """With `frees` it works on a full disk too: disabling comes before a removal."""
+        save = self.host.files.keep if frees else self.host.files.write
+
         def write() -> None:
             directory = self._settings.state / record.id
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)  # settings hold passwords
-            replace_synced(directory / _RECORD, msgspec.json.encode(record))
+            save(directory / _RECORD, msgspec.json.encode(record), replace_synced)
             sync_directory(self._settings.state)
 
         await asyncio.to_thread(write)
