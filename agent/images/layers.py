@@ -7,7 +7,6 @@ id; `<hex>.json` beside the directory holds the layer's size.
 
 import asyncio
 import os
-import tempfile
 import weakref
 from collections.abc import Mapping
 from pathlib import Path
@@ -19,6 +18,7 @@ from agent.images.blobs import BlobStore, sync_directory, sync_file_system, writ
 from agent.images.written_files import WrittenFiles, move_files
 from agent.tree_removal import remove_tree, temporary_directory
 from shoal.common.child_processes import child_process, isolated_python
+from shoal.common.random_values import new_hex_id
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import Internal, InvalidArgument, ResourceExhausted
 
@@ -92,9 +92,9 @@ class LayerStore:
         """Delete a layer. No overlay may use it any more."""
         path = self.path(diff_id)
         if path.is_dir():
-            trash = Path(tempfile.mkdtemp(dir=self._tmp)) / "layer"
+            trash = self._tmp / new_hex_id()  # no new directory: the disk may be full
             path.rename(trash)  # atomic: a half-deleted layer must not keep its name
-            remove_tree(trash.parent)
+            remove_tree(trash)
         self._size_file(diff_id).unlink(missing_ok=True)
 
     async def ensure_unpacked(self, diff_id: str, blob: str) -> None:

@@ -6,7 +6,9 @@ import io
 import os
 import stat
 import struct
+import subprocess
 import tarfile
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -293,3 +295,17 @@ async def test_a_tar_of_gnu_tar_with_sparse_file(bench: Bench, tmp_path: Path) -
     path = await bench.unpack(plain)
     assert (path / "holes").read_bytes() == bytes(1_000_000) + b"end"
     assert io.BytesIO(plain).getbuffer().nbytes < 100_000
+
+
+async def test_a_layer_is_deleted_on_a_full_disk(tmp_path: Path) -> None:
+    run = partial(subprocess.run, check=True)
+    run(["mount", "-t", "tmpfs", "-o", "nr_inodes=20", "none", tmp_path])
+    try:
+        bench, plain = Bench(tmp_path), tar(entry("file", b"x"))
+        await bench.unpack(plain)
+        for number in range(os.statvfs(tmp_path).f_ffree):
+            (tmp_path / str(number)).touch()
+        bench.layers.delete(sha(plain))
+        bench.assert_nothing_left()
+    finally:
+        run(["umount", tmp_path])
