@@ -62,7 +62,7 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Volumes:
-    """All volumes of this host. `report` is what managers are told about them."""
+    """All volumes of this host."""
 
     def __init__(self, directory: Path, clock: Clock) -> None:
         self._directory = directory
@@ -72,7 +72,17 @@ class Volumes:
         remove_tree_if_possible(directory / _STAGING)
         self._volumes = {volume.name: volume for volume in _load(directory)}
         self._others: Sequence[tuple[Volume, bool]] = ()
-        self.report = _report(self._volumes.values(), self._others)
+        self._changes = 0
+        self._reported = (-1, VolumeReport())
+        self._half_removed = list(directory.glob(f"{_REMOVED}*"))  # by a crash
+
+    @property
+    def report(self) -> VolumeReport:
+        """What managers are told. Made on request, since that takes a look at every volume."""
+        changes = self._changes  # read first: a thread may change the volumes meanwhile
+        if self._reported[0] != changes:
+            self._reported = changes, _report(list(self._volumes.values()), self._others)
+        return self._reported[1]
 
     def __iter__(self) -> Iterator[Volume]:
         return iter(sorted(self._volumes.values(), key=lambda volume: volume.name))
@@ -84,7 +94,7 @@ class Volumes:
         """Report the volumes of plugins too, each with whether only this host has its data."""
         with self._lock:
             self._others = others
-            self.report = _report(self._volumes.values(), self._others)
+            self._changes += 1
 
     def get(self, name: str) -> Volume:
         """Return a volume by name.
@@ -119,7 +129,7 @@ class Volumes:
             if name not in self._volumes:
                 check_volume(name, driver, options or {})
                 self._volumes[name] = self._make(name, labels, options or {})
-                self.report = _report(self._volumes.values(), self._others)
+                self._changes += 1
             if claimed_by:
                 self._claims.setdefault(claimed_by, set()).add(name)
             return self._volumes[name]
@@ -187,12 +197,12 @@ class Volumes:
             self.check_unused(name, users_of)
             if self._volumes.pop(name, None) is None:
                 raise NotFound(f"get {name}: no such volume")
-            self.report = _report(self._volumes.values(), self._others)
+            self._changes += 1
             (directory / _RECORD).unlink(missing_ok=True)
             with contextlib.suppress(OSError):  # it is gone, or something is mounted there
                 directory = directory.rename(self._directory / f"{_REMOVED}{new_hex_id()}")
-        # Also delete those that were renamed before a crash.
-        for removed in (directory, *self._directory.glob(f"{_REMOVED}*")):
+            earlier, self._half_removed = self._half_removed, []
+        for removed in (directory, *earlier):
             remove_tree_if_possible(removed)
 
     def check_unused(self, name: str, users_of: UsersOf) -> None:
@@ -204,7 +214,9 @@ class Volumes:
 
 
 def _report(local: Iterable[Volume], others: Iterable[tuple[Volume, bool]]) -> VolumeReport:
-    own = ((each, is_on_local_disk("local", each.options)) for each in local)
+    own = (
+        (each, is_on_local_disk("local", each.options)) for each in local if not each.anonymous
+    )
     named = [pair for pair in (*own, *others) if not pair[0].anonymous]
     newest = sorted(named, key=lambda pair: (pair[0].created_at, pair[0].name))[-MAX_REPORTED:]
     is_local = {volume.name: is_here for volume, is_here in newest}

@@ -73,3 +73,23 @@ def test_what_is_deleted_by_hand_can_be_removed(volumes: Volumes, tmp_path: Path
     shutil.rmtree(tmp_path / "volumes" / "v")
     volumes.remove("v")
     assert not list(volumes)
+
+
+def test_one_volume_costs_nothing_for_the_others(
+    volumes: Volumes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    volumes.ensure("kept")
+    assert "kept" in volumes.report.local
+    with monkeypatch.context() as patch:
+        patch.setattr("agent.volumes.is_on_local_disk", None)
+        patch.setattr(Path, "glob", None)
+        volumes.remove(volumes.ensure().name)
+        volumes.ensure("new")
+    assert volumes.report.local == ("kept", "new")
+
+
+def test_a_removal_completes_one_that_a_crash_has_interrupted(tmp_path: Path) -> None:
+    (tmp_path / ".removed-1" / "_data").mkdir(parents=True)
+    volumes = Volumes(tmp_path, SystemClock())
+    volumes.remove(volumes.ensure().name)
+    assert not list(tmp_path.iterdir())
