@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from shoal.model.errors import Unavailable
 
 _NOTICED_SECONDS = 3.0
-_MOUNT_SECONDS = 120.0
+MOUNT_SECONDS = 120.0
 _STOP_SECONDS = 0.25
 _listeners: ContextVar[Sequence[Callable[[str], None]]] = ContextVar("delays", default=())
 _waits: dict[object, tuple[asyncio.Task[object], Sequence[object]]] = {}
@@ -74,7 +74,7 @@ def delayed_by(reason: str) -> Iterator[None]:
 
 @asynccontextmanager
 async def mount_deadline(
-    mounts: Sequence[str], seconds: float = _MOUNT_SECONDS
+    mounts: Sequence[str], seconds: float = MOUNT_SECONDS
 ) -> AsyncIterator[None]:
     """Limit the wait for a child process that may touch these remote mounts, if any."""
     if not mounts:

@@ -6,6 +6,8 @@ If the package's helper (`mount.nfs`, `mount.cifs`) is installed, it is used, be
 supports more options. Called by `volumes`; blocking.
 """
 
+import ctypes
+import os
 import re
 import shutil
 import socket
@@ -16,15 +18,34 @@ from pathlib import Path
 import msgspec
 from typing_extensions import override
 
+from agent.delays import MOUNT_SECONDS
 from shoal.common.masked_urls import mask_passwords
 from shoal.common.programs import run_program
 from shoal.model.errors import InvalidArgument
 
 MASK = "********"
 _PASSWORD_OPTIONS = frozenset({"pass", "passwd", "password", "password2", "secret"})
-_NETWORK_TYPES = ("nfs", "nfs4", "cifs", "smb3")
+_CIFS_TYPES = ("cifs", "smb3")
+_NETWORK_TYPES = ("nfs", "nfs4", *_CIFS_TYPES)
+_OPTION = re.compile(r"[^,]+")
+_CIFS_OPTION = re.compile(r"(?i:pass\w*)=(?:[^,]|,,)*|[^,]+")
+"""A comma in a password is written twice."""
+_FLAGS = {
+    "rw": 0,
+    "ro": 1,
+    "nosuid": 2,
+    "nodev": 4,
+    "noexec": 8,
+    "sync": 16,
+    "noatime": 1024,
+    "nodiratime": 2048,
+    "relatime": 1 << 21,
+}
+_libc = ctypes.CDLL(None, use_errno=True)
 _SERVER = re.compile(r"(?:(?P<share>//)(?:[^/@]*@)?)?(?P<host>\[[^\]]+\]|[^:/]+)(?=[:/])")
 _UNSAFE = re.compile(r"[\s\\#]")
+_MOUNT_SECONDS = MOUNT_SECONDS - 10
+"""A server may have to wake its disks. But mount(8) has to end before its caller gives up."""
 
 Resolve = Callable[[str], str]
 """Returns the address of a host name."""
@@ -50,7 +71,8 @@ class MountSource(msgspec.Struct, frozen=True, kw_only=True):
         for option in self.options:
             name, _, value = option.partition("=")
             if name.lower() in _PASSWORD_OPTIONS and value:
-                text = text.replace(value, MASK)
+                for part in filter(None, value.split(",,")):
+                    text = text.replace(part, MASK)
         return mask_passwords(text, MASK)
 
 
@@ -65,7 +87,8 @@ def source_of(
         OSError: the server's name cannot be resolved.
     """
     kind, device = options["type"] or "none", options["device"]
-    mount_options = tuple(filter(None, options.get("o", "").split(",")))
+    pattern = _CIFS_OPTION if kind in _CIFS_TYPES else _OPTION
+    mount_options: tuple[str, ...] = tuple(pattern.findall(options.get("o", "")))
     source = MountSource(type=kind, device=device, options=mount_options)
     if kind not in _NETWORK_TYPES:
         return source
@@ -94,6 +117,25 @@ def mount(volume: str, options: Mapping[str, str], mountpoint: Path) -> None:
             f" address: {error}",
             field="Options",
         ) from error
+    has_comma = any(",," in option for option in source.options)
+    mount_source = _mount_by_kernel if has_comma else _mount_by_program
+    if reason := mount_source(source, mountpoint):
+        raise InvalidArgument(
+            f"failed to mount local volume {volume}: {source}: {reason}", field="Options"
+        )
+
+
+def _mount_by_kernel(source: MountSource, mountpoint: Path) -> str:
+    """Return why it failed, or "". mount(8) would make one comma out of a password's two."""
+    flags = sum({_FLAGS[option] for option in source.options if option in _FLAGS})
+    data = ",".join(option for option in source.options if option not in _FLAGS)
+    words = map(os.fsencode, (source.device, str(mountpoint), source.type))
+    failed = _libc.mount(*words, flags, data.encode())
+    return os.strerror(ctypes.get_errno()) if failed else ""
+
+
+def _mount_by_program(source: MountSource, mountpoint: Path) -> str:
+    """Return why it failed, or ""."""
     # In a file, because every user of the host can read command lines.
     words = (
         source.device,
@@ -105,13 +147,13 @@ def mount(volume: str, options: Mapping[str, str], mountpoint: Path) -> None:
         table.write(" ".join(map(_escaped, words)) + " 0 0\n")
         table.flush()
         internal = ("--internal-only",) if source.without_helper else ()
-        answer = run_program(["mount", *internal, "--fstab", table.name, "--", str(mountpoint)])
-    if answer.status != 0:
-        # Only the first line: the second one just points to dmesg.
-        reason, _, _ = source.mask_passwords(answer.output).partition("\n")
-        raise InvalidArgument(
-            f"failed to mount local volume {volume}: {source}: {reason}", field="Options"
-        )
+        command = ["mount", *internal, "--fstab", table.name, "--", str(mountpoint)]
+        answer = run_program(command, seconds=_MOUNT_SECONDS)
+    if answer.status == 0:
+        return ""
+    # Only the first line: the second one just points to dmesg.
+    reason, _, _ = source.mask_passwords(answer.output).partition("\n")
+    return reason or f"mount ended with status {answer.status}"
 
 
 def address_of(host: str) -> str:

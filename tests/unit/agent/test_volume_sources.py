@@ -1,12 +1,15 @@
 """What is behind volumes with options: who mounts it, and what is said when that fails."""
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from agent import volume_sources
 from agent.volume_sources import MountSource, source_of
 from agent.volumes import Volumes
 from shoal.common.clock import SystemClock
+from shoal.common.programs import ProgramResult
 
 
 def resolve(host: str) -> str:
@@ -67,3 +70,28 @@ def test_a_bind_needs_no_type(tmp_path: Path) -> None:
     options = {"type": "", "device": "/a", "o": "bind"}
     kept = Volumes(tmp_path, SystemClock()).ensure("v", options=options)
     assert source_of(kept.options, resolve).type == "none"
+
+
+def test_a_doubled_comma_belongs_to_the_password() -> None:
+    found = source("cifs", "//nas.lan/a", "username=u,,password=s3,,cret,,,vers=3.0")
+    assert found.options == ("username=u", "password=s3,,cret,,", "vers=3.0", "addr=192.0.2.7")
+    assert "cret" not in f"{found} {found.mask_passwords('bad option cret')}"
+
+
+def test_a_server_may_take_a_minute_to_wake_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    def run_program(_: object, seconds: float = 10) -> ProgramResult:
+        return ProgramResult(0 if seconds > 60 else 124, "")
+
+    monkeypatch.setattr(volume_sources, "run_program", run_program)
+    volume_sources.mount("v", {"type": "nfs", "device": "192.0.2.7:/a"}, Path("/v"))
+
+
+def test_such_a_password_reaches_the_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
+    libc = Mock()
+    libc.mount.return_value = 0
+    monkeypatch.setattr(volume_sources, "_libc", libc)
+    options = {"type": "cifs", "device": "//192.0.2.7/a", "o": "ro,pass=a,,b,nodev"}
+    volume_sources.mount("v", options, Path("/v"))
+    libc.mount.assert_called_once_with(
+        b"//192.0.2.7/a", b"/v", b"cifs", 1 | 4, b"pass=a,,b,addr=192.0.2.7"
+    )
