@@ -40,6 +40,7 @@ from agent.config import AgentConfig
 from agent.delays import cancel_waits
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.engine import Engine, EngineSettings
+from agent.engine.grace_periods import grace_at_shutdown
 from agent.engine.limits import Machine
 from agent.image_garbage_collection import ImageGarbageCollector, disk_usage_percent
 from agent.image_removal import ImageRemoval
@@ -72,12 +73,14 @@ from shoal.common.random_values import new_hex_id
 from shoal.common.supervisor_client import SupervisorClient
 from shoal.common.supervisor_messages import MACHINE_SHUTDOWN_SIGNAL, STOP_CONTAINERS_SECONDS
 from shoal.model.audit import HOST_AUDIT_PATH
+from shoal.model.errors import ClusterError
 from shoal.model.resources import parse_generic_resources
 
 log = structlog.get_logger(__name__)
 
 _NO_CONTROL = -1
 _END_SECONDS = 8.0
+_AFTER_GRACE_SECONDS = 20.0  # for SIGKILL to work, and for plugins to stop
 _RECURSIVE_READ_ONLY = (5, 12)
 _INITS = ("/usr/bin/tini-static", "/usr/sbin/docker-init", "/usr/bin/docker-init")
 
@@ -121,11 +124,16 @@ async def _run(config: AgentConfig, control_fd: int) -> None:
         await stopping.wait()
         shutting_down = machine_shutdown.is_set()
         log.info("agent stops", containers="stopped too" if shutting_down else "keep running")
-        limit = _END_SECONDS + (STOP_CONTAINERS_SECONDS if shutting_down else 0)
-        loop.call_later(limit, os._exit, 1)  # a part that hangs must not keep the agent alive
         if shutting_down:
             await stop_containers()
+        else:
+            _end_after(_END_SECONDS)
         cancel_waits()
+
+
+def _end_after(seconds: float) -> None:
+    """A part that hangs must not keep the agent alive."""
+    asyncio.get_running_loop().call_later(seconds, os._exit, 1)
 
 
 async def _serve(
@@ -190,7 +198,7 @@ async def _serve(
     if supervisor is not None:
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
-    return partial(_stop_containers, engine, running["membership"])
+    return partial(_stop_containers, engine, supervisor, running["membership"])
 
 
 async def _api_server(
@@ -253,11 +261,21 @@ def _start_background(
     return running
 
 
-async def _stop_containers(engine: Engine, membership: "asyncio.Task[None]") -> None:
+async def _stop_containers(
+    engine: Engine, supervisor: SupervisorClient | None, membership: "asyncio.Task[None]"
+) -> None:
     """Leave the cluster's session first: managers must not place replacements on this host."""
     membership.cancel()
+    graces = (grace_at_shutdown(each) for each in engine.registry if each.state.running)
+    seconds = max(STOP_CONTAINERS_SECONDS, max(graces, default=0) + _AFTER_GRACE_SECONDS)
+    _end_after(seconds + _END_SECONDS)
+    if supervisor is not None and seconds > STOP_CONTAINERS_SECONDS:
+        try:
+            await supervisor.need_time(seconds)
+        except ClusterError as error:
+            log.warning("shutdown may not wait for containers", reason=str(error))
     await asyncio.wait([membership], timeout=_END_SECONDS / 2)
-    await engine.stop_for_shutdown(int(STOP_CONTAINERS_SECONDS))
+    await engine.stop_for_shutdown()
     if (plugins := engine.managed_plugins.loaded) is not None:
         await plugins.stop_for_shutdown()
 

@@ -10,7 +10,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from agent.engine.container import Container
-from agent.engine.lifecycle import DEFAULT_GRACE_PERIOD, Lifecycle
+from agent.engine.grace_periods import grace_period
+from agent.engine.lifecycle import Lifecycle
 from agent.network.inbound_connections import count_inbound
 from shoal.model.defaults import DRAIN_FRACTION
 
@@ -21,9 +22,7 @@ async def stop(
     lifecycle: Lifecycle, container: Container, pre_stop: Callable[[], Awaitable[None]]
 ) -> None:
     """Stop the container when its connections have ended or their time is over. Idempotent."""
-    timeout = container.record.config.stop_timeout
-    grace = DEFAULT_GRACE_PERIOD if timeout is None else timeout
-    deadline = asyncio.get_running_loop().time() + grace * DRAIN_FRACTION
+    deadline = asyncio.get_running_loop().time() + grace_period(container) * DRAIN_FRACTION
     await wait_for_connections(container, deadline)
     await pre_stop()
     await lifecycle.stop(container)

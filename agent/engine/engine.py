@@ -198,10 +198,10 @@ class Engine:
         """Close the engine. Containers go on running."""
         await self._stack.__aexit__(kind, error, trace)
 
-    async def stop_for_shutdown(self, seconds: int) -> None:
+    async def stop_for_shutdown(self) -> None:
         """Stop all containers because the host is shutting down."""
         self.network_endpoints.cluster = None  # no manager can release addresses any more
-        await self.lifecycle.stop_for_shutdown(self.registry, seconds)
+        await self.lifecycle.stop_for_shutdown(self.registry)
 
     # -- the start of the agent ---------------------------------------------------------------
 

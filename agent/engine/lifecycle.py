@@ -18,6 +18,7 @@ from agent.engine.container import Container
 from agent.engine.container_remove import ContainerRemover
 from agent.engine.container_start import ContainerStarter
 from agent.engine.events import EventBus
+from agent.engine.grace_periods import grace_at_shutdown, grace_period
 from agent.health.health_check import ended_health
 from agent.runtime.runtime import Exit, Runtime
 from shoal.common.background import TaskOwner
@@ -28,7 +29,6 @@ from shoal.model.states import ENDED_BY_SHUTDOWN, EXIT_CODE_LOST
 
 log = structlog.get_logger(__name__)
 
-DEFAULT_GRACE_PERIOD = 10
 _KILL_SECONDS = 20.0
 _ALREADY_ENDED = (Conflict, NotFound)
 """Errors of the runtime when a container has ended by itself, or is being cleaned up."""
@@ -103,7 +103,7 @@ class Lifecycle(TaskOwner):
             return False
         signum = signals.parse(signal or container.record.config.stop_signal)
         await self._terminate(
-            container, signum, _grace(container) if seconds is None else seconds
+            container, signum, grace_period(container) if seconds is None else seconds
         )
         self.publish(container, "stop")
         return True
@@ -185,8 +185,8 @@ class Lifecycle(TaskOwner):
             container.cancel_restart.set()
         return True
 
-    async def stop_for_shutdown(self, containers: Iterable[Container], limit: int) -> None:
-        """Stop all running containers, each after its grace period or `limit` seconds at most.
+    async def stop_for_shutdown(self, containers: Iterable[Container]) -> None:
+        """Stop all running containers, each after its `grace_at_shutdown` at most.
 
         They do not count as stopped by a user, so their restart policies apply after the boot.
         """
@@ -194,12 +194,12 @@ class Lifecycle(TaskOwner):
         async with asyncio.TaskGroup() as group:
             for each in containers:
                 if each.state.running:
-                    group.create_task(self._stop_before_shutdown(each, limit))
+                    group.create_task(self._stop_before_shutdown(each))
 
-    async def _stop_before_shutdown(self, container: Container, limit: int) -> None:
-        signum, grace = (signals.parse(container.record.config.stop_signal), _grace(container))
+    async def _stop_before_shutdown(self, container: Container) -> None:
+        signum = signals.parse(container.record.config.stop_signal)
         try:
-            await self._terminate(container, signum, min(grace, limit) if grace >= 0 else limit)
+            await self._terminate(container, signum, grace_at_shutdown(container))
         except ClusterError as error:
             log.warning(
                 "not stopped before shutdown", container=container.id, reason=str(error)
@@ -448,12 +448,6 @@ class Lifecycle(TaskOwner):
         self._events.publish(
             "container", action, container.id, container.event_attributes | attributes
         )
-
-
-def _grace(container: Container) -> int:
-    """Return the seconds from stop signal to SIGKILL; -1 for no limit."""
-    requested = container.record.config.stop_timeout
-    return DEFAULT_GRACE_PERIOD if requested is None else requested
 
 
 def _check_exists(container: Container) -> None:

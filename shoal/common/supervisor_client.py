@@ -15,6 +15,7 @@ from shoal.common.supervisor_messages import (
     MAX_MESSAGE,
     DropDescriptor,
     KeepDescriptor,
+    NeedTime,
     NumberedRequest,
     Ready,
     Reply,
@@ -71,6 +72,10 @@ class SupervisorClient:
     async def ready(self) -> None:
         """Report that this host can be used, for systemd and others that wait for it."""
         await self._ask(Ready())
+
+    async def need_time(self, seconds: float) -> None:
+        """Have the supervisor and systemd wait so long for containers to stop."""
+        await self._ask(NeedTime(seconds))
 
     async def keep_descriptor(
         self, name: str, descriptor: int, *, over_restarts: bool = False

@@ -16,7 +16,9 @@ MACHINE_SHUTDOWN_SIGNAL: signal.Signals = getattr(signal, "SIGPWR", signal.SIGUS
 STOP_CONTAINERS_FILE = "stop-containers"
 """With this file in the run directory, a stop of the host counts as such a shutdown."""
 STOP_CONTAINERS_SECONDS = 90.0
-"""The longest time for stopping them, whatever their grace periods are."""
+"""The time for stopping them, unless the agent asks for more (`NeedTime`)."""
+MAX_STOP_CONTAINERS_SECONDS = 1500.0
+"""systemd forces a reboot or power-off that has not happened after half an hour."""
 
 # Must fit into the kernel's default socket buffer (212,992 bytes).
 MAX_MESSAGE = 65536
@@ -63,6 +65,12 @@ class Ready(msgspec.Struct, frozen=True, tag=True):
     """Report that this host can be used: the API's socket answers. Only the agent may."""
 
 
+class NeedTime(msgspec.Struct, frozen=True, tag=True):
+    """While the machine shuts down: the agent's containers may take so long to stop."""
+
+    seconds: float
+
+
 class KeepDescriptor(msgspec.Struct, frozen=True, tag=True):
     """Keep the descriptor sent with this message under a name, replacing an earlier one.
 
@@ -95,6 +103,7 @@ Request = (
     | StopEtcd
     | Status
     | Ready
+    | NeedTime
     | KeepDescriptor
     | DropDescriptor
     | TakeDescriptors

@@ -23,9 +23,9 @@ def has_systemd() -> bool:
     return Path("/run/systemd/system").is_dir()
 
 
-def systemctl(*words: str) -> str:
+def systemctl(*words: str, seconds: float = _SECONDS) -> str:
     """Run `systemctl` and return its output; FailedPrecondition if it fails."""
-    result = run_program(("systemctl", *words), seconds=_SECONDS)
+    result = run_program(("systemctl", *words), seconds=seconds)
     if result.status:
         raise FailedPrecondition(
             f"`systemctl {' '.join(words)}` failed: {result.output}\n"

@@ -94,6 +94,11 @@ class Child:
             self._next_tick = self._clock.monotonic() + limit
             signal.pidfd_send_signal(self.pidfd, number)
 
+    def postpone_kill(self, seconds: float) -> None:
+        """Let a program that is stopping live for so long from now."""
+        if self._stopping:
+            self._next_tick = self._clock.monotonic() + seconds
+
     @property
     def deadline(self) -> float | None:
         """The monotonic time at which `tick` must be called next."""

@@ -13,8 +13,7 @@ import structlog
 
 from shoal.common.clock import Clock
 from shoal.common.config import HostConfig
-from shoal.common.supervisor_messages import STOP_CONTAINERS_FILE, STOP_CONTAINERS_SECONDS, Pids
-from shoal.supervisor.child import STOP_SECONDS
+from shoal.common.supervisor_messages import STOP_CONTAINERS_FILE, Pids
 from shoal.supervisor.desired_processes import save_pids
 from shoal.supervisor.processes import Processes, Programs
 from shoal.supervisor.request_handler import RequestHandler
@@ -23,8 +22,6 @@ from shoal.supervisor.systemd import Systemd
 _log = structlog.get_logger("shoal.supervisor")
 
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
-_STOP_ALL_SECONDS = STOP_CONTAINERS_SECONDS + 4 * STOP_SECONDS
-"""For stopping the containers and then three child processes, with a margin."""
 
 
 class Supervisor:
@@ -125,8 +122,6 @@ class Supervisor:
             for_good = (
                 self._stop_containers_file.exists() or self._systemd.is_machine_stopping()
             )
-            if for_good:
-                self._systemd.extend_timeout(_STOP_ALL_SECONDS)
             self._stop_children(is_machine_stopping=for_good)
 
     def _stop_children(self, *, is_machine_stopping: bool = False) -> None:

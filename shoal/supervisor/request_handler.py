@@ -18,6 +18,7 @@ from shoal.common.supervisor_messages import (
     STOP_CONTAINERS_SECONDS,
     DropDescriptor,
     KeepDescriptor,
+    NeedTime,
     NumberedRequest,
     Ready,
     Reply,
@@ -41,6 +42,8 @@ from shoal.supervisor.processes import Processes
 from shoal.supervisor.systemd import Systemd
 
 SendReply = Callable[[str], None]
+_CHILDREN_SECONDS = 4 * STOP_SECONDS
+"""For stopping three child processes, with a margin."""
 
 
 class RequestHandler:
@@ -70,6 +73,8 @@ class RequestHandler:
         If the machine shuts down, the agent first stops its containers.
         """
         self._shutting_down = True
+        if is_machine_stopping:
+            self._systemd.extend_timeout(STOP_CONTAINERS_SECONDS + _CHILDREN_SECONDS)
         manager, agent, etcd = (
             self._processes.manager,
             self._processes.agent,
@@ -101,8 +106,8 @@ class RequestHandler:
                 self._change_processes(request, reply)
             case Status():
                 reply("")
-            case Ready():
-                self._systemd.notify_ready()
+            case Ready() | NeedTime():
+                self._tell_systemd(request)
                 reply("")
             case KeepDescriptor():
                 reply(self._keep_descriptor(request, descriptors[0]))
@@ -119,6 +124,13 @@ class RequestHandler:
             case _:
                 assert_never(request)
 
+    def _tell_systemd(self, request: Ready | NeedTime) -> None:
+        if isinstance(request, Ready):
+            self._systemd.notify_ready()
+            return
+        self._systemd.extend_timeout(request.seconds + _CHILDREN_SECONDS)
+        self._processes.agent.postpone_kill(request.seconds + STOP_SECONDS)
+
     def _keep_descriptor(self, request: KeepDescriptor, descriptor: int) -> str:
         if request.over_restarts:
             self._systemd.store_descriptor(request.name, descriptor)
@@ -134,8 +146,8 @@ class RequestHandler:
     def _refuse(
         self, channel: ControlChannel, call: NumberedRequest, descriptors: list[int]
     ) -> str:
-        if self._shutting_down:
-            return "the host process is shutting down"
+        if self._shutting_down != isinstance(call.request, NeedTime):
+            return f"the host process is {'' if self._shutting_down else 'not '}shutting down"
         keeps = isinstance(call.request, KeepDescriptor)
         if len(descriptors) != int(keeps):
             return f"{type(call.request).__name__} came with {len(descriptors)} descriptors"

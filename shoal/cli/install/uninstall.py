@@ -20,7 +20,11 @@ from shoal.cli.install.steps import Step, add_plan_arguments, carry_out
 from shoal.cli.sandbox import cgroups, mounts, processes
 from shoal.common.config import HostConfig
 from shoal.common.programs import run_program
-from shoal.common.supervisor_messages import STOP_CONTAINERS_FILE, STOP_CONTAINERS_SECONDS, Pids
+from shoal.common.supervisor_messages import (
+    MAX_STOP_CONTAINERS_SECONDS,
+    STOP_CONTAINERS_FILE,
+    Pids,
+)
 from shoal.common.systemd_unit import (
     UNIT,
     has_systemd,
@@ -83,13 +87,14 @@ def _command_line(pid: int) -> list[str]:
 
 def _stop(config: HostConfig) -> None:
     request = Path(config.run, STOP_CONTAINERS_FILE)
+    seconds = MAX_STOP_CONTAINERS_SECONDS + 60  # and the daemons after them
     request.touch()
     try:
         if has_systemd() and unit_files.unit_program() is not None:
-            systemctl("stop", UNIT)
+            systemctl("stop", UNIT, seconds=seconds)
         if pid := _supervisor(config):
             processes.send_signal(pid, signal.SIGTERM)
-            if not processes.wait_until_ended([pid], 2 * STOP_CONTAINERS_SECONDS):
+            if not processes.wait_until_ended([pid], seconds):
                 raise FailedPrecondition(f"the host process {pid} does not end")
     finally:
         request.unlink(missing_ok=True)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from shoal.common.supervisor_messages import STOP_CONTAINERS_FILE
 from tests.integration.supervisor.running import RunningHost, gone, host
 
 pytestmark = pytest.mark.root
@@ -180,6 +181,23 @@ def test_the_agent_hears_whether_the_machine_stops_too(
             running.end()
             assert [line["cause"] for line in running.events("child exited")] == [cause]
         assert (systemd.recv(100) if said else b"").startswith(said)
+
+
+def test_the_agent_gets_the_time_that_its_containers_need(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(str(tmp_path / "notify"))
+        systemd.settimeout(10)
+        with host(tmp_path / "host") as running:
+            assert "not shutting down" in running.ask("agent", {"need_time": 600})["error"]
+            Path(running.config.run, STOP_CONTAINERS_FILE).touch()
+            running.process.terminate()
+            assert systemd.recv(100) == b"EXTEND_TIMEOUT_USEC=130000000"
+            assert running.ask("agent", {"need_time": 600}) == {}
+            assert systemd.recv(100) == b"EXTEND_TIMEOUT_USEC=640000000"
+            running.ask("agent", {"exit": 0})
 
 
 def test_kept_descriptors_outlive_the_agent(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from typing import Any
 
 from shoal.common.config import HostConfig
 from shoal.common.supervisor_client import SupervisorClient
+from shoal.common.supervisor_messages import MACHINE_SHUTDOWN_SIGNAL
 from shoal.model.errors import ClusterError
 
 
@@ -26,7 +27,8 @@ async def _serve(config: HostConfig, name: str, control: SupervisorClient) -> in
         order = json.loads(await reader.readline())
         if "exit" in order:
             done.set_result(order["exit"])
-        writer.write(json.dumps(await _do(control, order)).encode() + b"\n")
+        do = _need_time if "need_time" in order else _do
+        writer.write(json.dumps(await do(control, order)).encode() + b"\n")
         await writer.drain()
         writer.close()
 
@@ -35,6 +37,16 @@ async def _serve(config: HostConfig, name: str, control: SupervisorClient) -> in
     server = await asyncio.start_unix_server(answer, path)
     async with server:
         return await done
+
+
+async def _need_time(control: SupervisorClient, order: dict[str, Any]) -> dict[str, Any]:
+    """From now on it outlives the signal of a shutdown, as an agent does."""
+    asyncio.get_running_loop().add_signal_handler(MACHINE_SHUTDOWN_SIGNAL, lambda: None)
+    try:
+        await control.need_time(order["need_time"])
+    except ClusterError as error:
+        return {"error": str(error)}
+    return {}
 
 
 async def _do(control: SupervisorClient, order: dict[str, Any]) -> dict[str, Any]:

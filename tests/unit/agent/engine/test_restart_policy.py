@@ -6,9 +6,11 @@ from pathlib import Path
 import pytest
 
 from agent.engine import restart_policy
+from agent.engine.grace_periods import grace_at_shutdown
 from agent.runtime.task_controller import RuntimeFailure
-from shoal.model.container import HostConfig, RestartPolicy
+from shoal.model.container import ContainerConfig, HostConfig, RestartPolicy
 from shoal.model.errors import ResourceExhausted
+from tests.containers import make_container, make_record
 from tests.unit.agent.engine.test_task_containers import Bench
 
 
@@ -69,7 +71,7 @@ async def test_what_ends_with_the_machine_runs_again_after_the_boot_and_not_befo
     bench.container.change(host_config=HostConfig(restart_policy=policy))
     async with bench.lifecycle:
         await bench.controller.start()
-        await bench.lifecycle.stop_for_shutdown([bench.container], 90)
+        await bench.lifecycle.stop_for_shutdown([bench.container])
         state = bench.container.state
         assert (state.status, state.exit_code) == ("exited", 0)
         assert bench.process.launched == 1
@@ -77,3 +79,11 @@ async def test_what_ends_with_the_machine_runs_again_after_the_boot_and_not_befo
         # Though it ended well, its task has not done its work.
         with pytest.raises(RuntimeFailure, match="ended when its host was shut down"):
             await bench.controller.wait()
+
+
+@pytest.mark.parametrize(("asked", "given"), [(None, 10), (180, 180), (-1, 90), (7200, 1500)])
+def test_a_shutdown_gives_the_grace_period_as_far_as_systemd_waits(
+    tmp_path: Path, asked: int | None, given: int
+) -> None:
+    record = make_record(config=ContainerConfig(stop_timeout=asked))
+    assert grace_at_shutdown(make_container(tmp_path, record)) == given
