@@ -17,11 +17,14 @@ from msgspec.structs import replace
 from manager.store.codec import encode_object
 from manager.store.kv import KV, Compacted
 from manager.store.memory import Memory
+from shoal.model.access.records import EndedSession
+from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import Mode, job_size, mode_of, replicas_of
 from shoal.model.errors import ResourceExhausted, Unavailable, Unimplemented
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
 from shoal.model.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
+from shoal.model.volume_transfer import VolumeHold
 
 _log = structlog.get_logger(__name__)
 
@@ -52,6 +55,8 @@ _KINDS: dict[type[StoredObject], str] = {
     Secret: "secret",
     Config: "config",
 }
+_ALWAYS_ALLOWED = (LastBackup, VolumeHold, EndedSession)
+"""Small records, few or short-lived, without which nobody could back up or log out."""
 
 
 class Growth(Struct, frozen=True):
@@ -173,7 +178,7 @@ def growth_of(memory: Memory, group: Group) -> Growth | None:
 def _growth(memory: Memory, change: Change) -> Growth:
     """Return what a change adds; size 0 if it is always allowed."""
     stored = change.object
-    if type(stored) not in _KINDS and not isinstance(stored, KeyedObject):
+    if not isinstance(stored, (*_KINDS, KeyedObject)) or isinstance(stored, _ALWAYS_ALLOWED):
         return Growth("", 0)
     before = memory.find(stored.id)
     had = len(encode_object(before)) if before is not None else 0

@@ -3,12 +3,19 @@
 import pytest
 
 from manager.control.services import ServiceUpdate
+from manager.control.store_quota import growth_of
 from manager.store import kv
+from manager.store.memory import Memory
+from shoal.model.access.records import EndedSession
+from shoal.model.backup import LastBackup
+from shoal.model.changes import Create, Group
 from shoal.model.errors import ResourceExhausted
+from shoal.model.objects import EPOCH, KeyedObject
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import Replicated, ServiceMode, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, TaskSpec
 from shoal.model.store_usage import MIB, within_disk
+from shoal.model.volume_transfer import VolumeHold
 from tests.unit.manager.api.manager_api import MANAGER2, Manager, running_manager
 
 pytestmark = pytest.mark.looptime
@@ -102,3 +109,16 @@ async def test_a_full_disk_is_not_blamed_on_the_quota() -> None:
         made.memory.set_usage(MANAGER2, within_disk(await made.kv.usage(), free=0))
         with pytest.raises(ResourceExhausted, match="the disk of manager m2 is too full: free"):
             await made.operations.services.create(service(1))
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        LastBackup(id=LastBackup.id_for("manual"), root_ca=""),
+        VolumeHold(id=VolumeHold.id_for("a"), volumes=("data",), until=EPOCH),
+        EndedSession(id=EndedSession.id_for("a"), expires=EPOCH),
+    ],
+    ids=lambda record: record.table,
+)
+def test_a_full_store_allows_a_backup_and_a_logout(record: KeyedObject) -> None:
+    assert growth_of(Memory(), Group((Create(record),), "")) is None
