@@ -20,6 +20,7 @@ from shoal.common.clock import Clock
 from shoal.common.mountinfo import is_mounted
 from shoal.common.programs import run_program
 from shoal.common.random_values import new_hex_id
+from shoal.common.synced_files import replace_synced, sync_directory
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unimplemented
 from shoal.model.local_volumes import is_on_local_disk
 from shoal.model.volume_locations import MAX_REPORTED, VolumeReport
@@ -159,10 +160,8 @@ class Volumes:
             options=dict(options),
         )
         Path(volume.mountpoint).mkdir(parents=True, mode=0o755, exist_ok=True)
-        record = self._directory / name / _RECORD
-        temporary = record.with_suffix(".new")
-        temporary.write_bytes(msgspec.json.encode(volume))
-        temporary.replace(record)
+        replace_synced(self._directory / name / _RECORD, msgspec.json.encode(volume))
+        sync_directory(self._directory)
         return volume
 
     def mount(self, volume: Volume) -> None:
@@ -260,5 +259,6 @@ def _load(directory: Path) -> Iterator[Volume]:
         return
     for each in directory.iterdir():
         record = each / _RECORD
-        if record.is_file():
-            yield msgspec.json.decode(record.read_bytes(), type=Volume)
+        # A power cut could leave an earlier version's record empty; a use writes it anew.
+        if record.is_file() and (content := record.read_bytes()):
+            yield msgspec.json.decode(content, type=Volume)

@@ -13,7 +13,6 @@ from agent.buildkit.cache_options import INLINE, REGISTRY, CachePlace
 from agent.buildkit.client_session import ClientSession
 from agent.buildkit.progress import BuildProgress
 from agent.images import manifest as documents
-from agent.images.blobs import write_synced
 from agent.images.image import Image
 from agent.images.manifest import Descriptor
 from agent.images.manifest_formats import ManifestFormat
@@ -21,6 +20,7 @@ from agent.images.progress import run_with_progress
 from agent.images.push import Pusher, index_of
 from agent.images.single_image_archive import packed_image
 from agent.images.store import ImageStore
+from shoal.common.synced_files import write_synced
 from shoal.model.errors import ClusterError
 
 

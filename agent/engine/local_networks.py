@@ -7,7 +7,6 @@ records. Called by the API and when a container is created.
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
@@ -26,6 +25,7 @@ from agent.network.host_routes import HostRoutes
 from agent.network.local_networks import LocalNetwork, Pool, interface_type
 from shoal.common.clock import Clock
 from shoal.common.random_values import new_hex_id
+from shoal.common.synced_files import replace_synced
 from shoal.model.assignment import Assignments, MeshPart
 from shoal.model.errors import (
     AlreadyExists,
@@ -355,11 +355,7 @@ def _file(directory: Path, user_network: UserNetwork) -> Path:
 def _save(directory: Path, user_network: UserNetwork) -> None:
     file = _file(directory, user_network)
     file.parent.mkdir(parents=True, exist_ok=True)
-    new_file = file.with_suffix(".new")
-    with new_file.open("wb") as output:
-        output.write(msgspec.json.encode(user_network))
-        os.fsync(output.fileno())
-    new_file.rename(file)
+    replace_synced(file, msgspec.json.encode(user_network))
 
 
 def _load(directory: Path) -> list[UserNetwork]:

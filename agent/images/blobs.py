@@ -10,6 +10,7 @@ import os
 from pathlib import Path
 from typing import IO
 
+from shoal.common.synced_files import sync_directory
 from shoal.model.errors import NotFound
 
 _CHUNK = 1 << 20
@@ -101,31 +102,6 @@ def digest_of_file(content: IO[bytes]) -> str:
     while chunk := content.read(_CHUNK):
         digest.update(chunk)
     return "sha256:" + digest.hexdigest()
-
-
-def write_synced(file: Path, content: bytes) -> None:
-    """Write a file that only its owner may read, and wait until it is on disk."""
-    with open(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as target:
-        target.write(content)
-        target.flush()
-        os.fsync(target.fileno())
-
-
-def replace_synced(file: Path, content: bytes) -> None:
-    """Replace a file atomically: after a crash it has the old content or the new."""
-    fresh = file.with_name(file.name + ".new")
-    write_synced(fresh, content)
-    fresh.rename(file)
-    sync_directory(file.parent)
-
-
-def sync_directory(directory: Path) -> None:
-    """Wait until a rename or a new entry of the directory is on disk."""
-    handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(handle)
-    finally:
-        os.close(handle)
 
 
 def sync_file_system(directory: Path) -> None:

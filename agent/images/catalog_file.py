@@ -5,9 +5,9 @@ from pathlib import Path
 
 import structlog
 
-from agent.images.blobs import replace_synced
 from agent.images.catalog import Catalog, decode_catalog, encode_catalog, with_inferred_origins
 from agent.state_files import StateFiles
+from shoal.common.synced_files import replace_synced
 
 _log = structlog.get_logger(__name__)
 

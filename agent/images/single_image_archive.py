@@ -12,13 +12,13 @@ import msgspec
 
 from agent.images import manifest as documents
 from agent.images.archive_writer import ImageArchive, ImageContent, SelectedImage
-from agent.images.blobs import write_synced
 from agent.images.catalog import ImageRecord
 from agent.images.image import Image
 from agent.images.manifest import Descriptor, Manifest
 from agent.images.manifest_formats import ManifestFormat, reformat
 from agent.images.push import compress, link_blobs
 from agent.images.store import ImageStore
+from shoal.common.synced_files import write_synced
 
 
 class PackedImage(msgspec.Struct, frozen=True):

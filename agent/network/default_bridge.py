@@ -13,6 +13,7 @@ from agent.network.host_routes import read_host_routes
 from agent.network.link_plan import kernel_names
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel
+from shoal.common.synced_files import replace_synced
 from shoal.model.addresses import AnyNetwork
 from shoal.model.routes import find_avoiding_routes
 
@@ -28,9 +29,7 @@ def load_or_choose(state: Path, prefix: str, *, fresh: bool) -> str:
         return file.read_text().strip()
     chosen = choose_subnet(_reachable_subnets(prefix)) if fresh else DEFAULT_SUBNET
     state.mkdir(parents=True, exist_ok=True)
-    new = file.with_suffix(".new")
-    new.write_text(f"{chosen}\n")
-    new.rename(file)
+    replace_synced(file, f"{chosen}\n".encode(), 0o644)
     return chosen
 
 

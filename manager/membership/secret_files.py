@@ -5,7 +5,6 @@ or encrypted with the cluster's unlock key (`shoal.common.data_key_files`). The 
 is in `shoal.common.identity`.
 """
 
-import os
 import threading
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from shoal.common.data_key_files import (
     unlocked_key_path,
 )
 from shoal.common.restore_request import unfinished_restore_path
+from shoal.common.synced_files import replace_synced
 from shoal.common.unlock_key import parse_unlock_key
 from shoal.model.errors import Internal, NotFound, Unauthenticated, Unavailable
 
@@ -132,10 +132,4 @@ class ManagerFiles:
 def _save(path: Path, data: bytes) -> None:
     """Write the file atomically and to disk, readable only by root."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    fresh = path.with_name(path.name + ".new")
-    descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-    with open(descriptor, "wb") as file:
-        file.write(data)
-        file.flush()
-        os.fsync(file.fileno())
-    fresh.replace(path)
+    replace_synced(path, data)

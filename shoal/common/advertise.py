@@ -22,6 +22,7 @@ import structlog
 from shoal.common.config import HostConfig
 from shoal.common.join_wire import DEFAULT_MANAGER_PORT, split_address
 from shoal.common.swarm_ports import BESIDE_SWARM, USUAL, beside_swarm, is_swarm_here
+from shoal.common.synced_files import replace_synced
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _log = structlog.get_logger(__name__)
@@ -142,10 +143,7 @@ def choose_addresses(config: HostConfig, wanted: RequestedAddresses) -> HostConf
 
 
 def _save(config: HostConfig, chosen: Advertised) -> None:
-    path = _file_path(config)
-    fresh = path.with_name(_FILE + ".new")
-    fresh.write_bytes(msgspec.json.encode(chosen))
-    fresh.replace(path)
+    replace_synced(_file_path(config), msgspec.json.encode(chosen), 0o644)
 
 
 def replace_lost_address(config: HostConfig) -> None:

@@ -29,6 +29,7 @@ from shoal.common.certificates import (
     public_key_bytes,
     trust_fingerprint,
 )
+from shoal.common.synced_files import sync_directory, write_synced
 from shoal.model.errors import Internal, InvalidArgument, NotFound, Unauthenticated
 from shoal.model.ids import ClusterID, NodeID
 
@@ -177,12 +178,12 @@ class IdentityStore:
         staged = self._directory / _STAGED
         shutil.rmtree(staged, ignore_errors=True)
         staged.mkdir(mode=0o700)
-        _write(staged / KEY_FILE, identity.key_pem, 0o600)
-        _write(staged / CERTIFICATE_FILE, identity.certificate_pem, 0o644)
-        _write(staged / ROOTS_FILE, identity.roots_pem, 0o644)
-        _sync_directory(staged)
+        write_synced(staged / KEY_FILE, identity.key_pem, 0o600)
+        write_synced(staged / CERTIFICATE_FILE, identity.certificate_pem, 0o644)
+        write_synced(staged / ROOTS_FILE, identity.roots_pem, 0o644)
+        sync_directory(staged)
         staged.rename(self._directory / _READY)
-        _sync_directory(self._directory)
+        sync_directory(self._directory)
         self._finish_commit()
 
     def _finish_commit(self) -> None:
@@ -192,25 +193,9 @@ class IdentityStore:
         for name in (KEY_FILE, ROOTS_FILE, CERTIFICATE_FILE):
             with suppress(FileNotFoundError):  # moved before a crash, or by another process
                 (ready / name).replace(self._directory / name)
-        _sync_directory(self._directory)
+        sync_directory(self._directory)
         with suppress(FileNotFoundError):
             ready.rmdir()
-
-
-def _write(path: Path, content: bytes, mode: int) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-
-
-def _sync_directory(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 class CurrentIdentity:

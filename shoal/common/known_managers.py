@@ -9,6 +9,8 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.common.synced_files import replace_synced
+
 _FILE = "managers.json"
 
 
@@ -21,9 +23,7 @@ def save_managers(state: str, managers: Sequence[str]) -> None:
         return
     path = Path(state) / _FILE
     path.parent.mkdir(parents=True, exist_ok=True)
-    fresh = path.with_name(_FILE + ".new")
-    fresh.write_bytes(msgspec.json.encode(tuple(managers)))
-    fresh.replace(path)
+    replace_synced(path, msgspec.json.encode(tuple(managers)), 0o644)
 
 
 def load_managers(state: str) -> tuple[str, ...]:

@@ -14,7 +14,6 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from agent.images.blobs import replace_synced, sync_directory
 from agent.plugins.host import HostPlugins
 from agent.plugins.kinds import VOLUME_DRIVER
 from agent.plugins.managed.config import kept_settings, parse_settings
@@ -25,6 +24,7 @@ from agent.plugins.managed.record import Content, PluginRecord
 from agent.plugins.registry import Installed
 from shoal.common.backoff import Backoff
 from shoal.common.random_values import new_hex_id
+from shoal.common.synced_files import replace_synced, sync_directory
 from shoal.model.errors import AlreadyExists, ClusterError, Conflict, InvalidArgument, NotFound
 from shoal.model.log_options import DRIVERS
 from shoal.model.plugins import COPIED, REVISION, note, short_name

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from shoal.common.random_values import new_hex_id
+from shoal.common.synced_files import sync_directory
 from shoal.common.uninterrupted import open_in_thread
 from shoal.model.errors import FailedPrecondition
 
@@ -58,11 +59,7 @@ def _finish(file: BinaryIO, partial: Path, path: Path) -> None:
     file.flush()
     os.fsync(file.fileno())
     partial.replace(path)
-    directory = os.open(path.parent, os.O_RDONLY)
-    try:
-        os.fsync(directory)
-    finally:
-        os.close(directory)
+    sync_directory(path.parent)
 
 
 @contextmanager

@@ -1,0 +1,42 @@
+"""Files without which a host does not start are on disk before they get their names."""
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from agent.network.default_bridge import load_or_choose
+from agent.volumes import Volumes
+from shoal.common.clock import SystemClock
+from shoal.common.known_managers import save_managers
+
+WRITERS: dict[str, Callable[[Path], object]] = {
+    "volume": lambda state: Volumes(state, SystemClock()).ensure("data"),
+    "managers": lambda state: save_managers(str(state), ["192.0.2.1:2377"]),
+    "bridge": lambda state: load_or_choose(state, "zz", fresh=False),
+}
+
+
+@pytest.mark.parametrize("what", WRITERS)
+def test_a_record_is_synced_whole(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str
+) -> None:
+    synced: dict[int, int] = {}
+
+    def fsync(descriptor: int) -> None:
+        synced[os.fstat(descriptor).st_ino] = os.fstat(descriptor).st_size
+
+    monkeypatch.setattr(os, "fsync", fsync)
+    WRITERS[what](tmp_path)
+    [file] = [each for each in tmp_path.rglob("*") if each.is_file()]
+    assert synced.get(file.stat().st_ino) == file.stat().st_size
+    assert file.parent.stat().st_ino in synced
+
+
+def test_a_volume_whose_record_an_earlier_version_lost_keeps_its_data(tmp_path: Path) -> None:
+    data = Path(Volumes(tmp_path, SystemClock()).ensure("data").mountpoint, "file")
+    data.write_text("kept")
+    (tmp_path / "data" / "volume.json").write_bytes(b"")
+    assert Volumes(tmp_path, SystemClock()).ensure("data").mountpoint == str(data.parent)
+    assert data.read_text() == "kept"
