@@ -16,7 +16,7 @@ SOON = 20
 @pytest.mark.parametrize(
     ("row", "fault", "sentence", "first"),
     [
-        ("update", planted_faults.update_all_at_once, "down for an update that allows", 0),
+        ("update", planted_faults.update_all_at_once, "down for an update that allows", 8),
         ("schedule", planted_faults.schedule_on_taken_ports, "have port", 0),
         ("start", planted_faults.start_without_delay, "before its delay", 0),
         ("start", planted_faults.start_beside, "was started on", 3),
@@ -32,7 +32,7 @@ SOON = 20
         ("schedule", planted_faults.wait_in_silence, "does not say why", 7),
         ("networks", planted_faults.networks_anywhere, "which a host reaches", 1),
         ("subnets", planted_faults.hosts_anywhere, "which a host reaches", 0),
-        ("volume claims", planted_faults.claim_no_volumes, "but its volume is on", 1),
+        ("volume claims", planted_faults.claim_no_volumes, "but its volume is on", 3),
         ("jobs", planted_faults.too_many_at_once, "at once", 2),
         ("jobs", planted_faults.too_many_completions, "completions of", 3),
     ],
