@@ -81,10 +81,10 @@ def check_disconnect(container: Container, assignments: Assignments, network: st
 
 
 def _is_of_service(container: Container, assignments: Assignments, text: str) -> bool:
-    """Whether a network, given by name or id, is one that the container's service is on."""
+    """Whether a network, given by name or start of its id, is one of the service's."""
     attached = {each.network for each in container.record.attachments}
     networks = (each for each in assignments.networks.values() if each.id in attached)
-    return any(text in (each.id, each.name) for each in networks)
+    return any(text == each.name or each.id.startswith(text) for each in networks)
 
 
 def is_ending(container: Container, assignments: Assignments) -> bool:

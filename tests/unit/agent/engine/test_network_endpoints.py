@@ -369,8 +369,9 @@ async def test_a_tasks_container_joins_more_networks_and_leaves_those_alone(cell
     assert [each.network for each in again] == [red.id, "w1"]
     with pytest.raises(PermissionDenied, match="already attached to network back"):
         await cell.endpoints.connect(container, "back", PLAIN)
-    with pytest.raises(PermissionDenied, match="--network-rm back"):
-        await cell.endpoints.disconnect(container, "back")
+    for text in ("back", "n1", "n"):
+        with pytest.raises(PermissionDenied, match=f"--network-rm {text}"):
+            await cell.endpoints.disconnect(container, text)
     await cell.endpoints.disconnect(container, "red")
     assert networks(container.record.endpoint) == ["n1", GWBRIDGE, "w1"]
     await cell.end(container)
