@@ -107,7 +107,12 @@ class ImageHandlers:
 
     async def inspect(self, call: Call) -> web.StreamResponse:
         image = self._find_image(call, since=(1, 49))
-        return call.json(_inspected(image, call.version))
+        # It asks for the newest version, but recreates containers by a field that 1.45 lacks.
+        is_compose_1 = call.request.headers.get("User-Agent", "").startswith(
+            "docker-compose/1."
+        )
+        version = min(call.version, (1, 44)) if is_compose_1 else call.version
+        return call.json(_inspected(image, version))
 
     async def history(self, call: Call) -> web.StreamResponse:
         rows = [

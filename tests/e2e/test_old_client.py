@@ -58,6 +58,14 @@ def test_containers(docker: Docker) -> None:
     docker("rm", "-f", "old")
 
 
+def test_compose_1_finds_what_it_needs_to_recreate_a_container(cluster: Cluster) -> None:
+    """Debian 12's docker-compose asks for the newest API version, and reads an older one."""
+    socket = cluster.hosts["m1"]["docker_host"].removeprefix("unix://")
+    ask = ["curl", "-sf", "--unix-socket", socket, "http://d/v1.50/images/busybox/json", "-A"]
+    assert b'"ContainerConfig"' in subprocess.check_output([*ask, "docker-compose/1.29.2"])
+    assert b'"ContainerConfig"' not in subprocess.check_output([*ask, "compose/v2.40.3"])
+
+
 def test_services(docker: Docker) -> None:
     quick = (
         "--update-monitor",
