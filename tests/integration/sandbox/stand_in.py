@@ -47,7 +47,8 @@ def forked(work: object) -> int:
     return pid
 
 
-def agent(args: argparse.Namespace) -> None:
+def agent(args: argparse.Namespace, recorded: int) -> None:
+    os.read(recorded, 1)  # a real agent, too, answers only after its pid is in the file
     container = os.fork()
     if container == 0:
         os.setsid()
@@ -70,13 +71,15 @@ def main() -> None:
     args = parser.parse_args()
     if (args.state.parent.parent / "refuse").exists():
         sys.exit("the stand-in was told to refuse")
+    recorded, announce = os.pipe()
     pids = {
         "host": os.getpid(),
-        "agent": forked(lambda: agent(args)),
+        "agent": forked(lambda: agent(args, recorded)),
         "manager": forked(signal.pause),
         "etcd": forked(signal.pause),
     }
     (args.run / "pids.json").write_text(json.dumps(pids))
+    os.write(announce, b".")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     while True:
         signal.pause()
