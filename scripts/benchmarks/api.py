@@ -25,7 +25,7 @@ from tests.upgrade.versions import earlier
 
 HERE = Path(__file__).parent
 IMAGE = "demo/sleep:1"
-ROUNDS = 3
+ROUNDS = 9
 UNSCHEDULABLE = {"Constraints": ["node.labels.nowhere==true"]}
 """Tasks stay pending, so that only the API is measured and no containers."""
 
@@ -97,7 +97,10 @@ def _fill(host: Host, services: int, tasks: int) -> None:
 def _compare(
     sockets: Mapping[str, str], seconds: float, clients: int, *asked: str
 ) -> dict[str, Any]:
-    """Return medians of several rounds. A ratio is above 1 if Shoal is slower."""
+    """Return medians of several rounds. A ratio is above 1 if Shoal is slower.
+
+    Ratios are taken within each round, since a machine's speed drifts within seconds.
+    """
     rounds = [
         {name: _measure(at, seconds / ROUNDS, clients, *asked) for name, at in sockets.items()}
         for _ in range(ROUNDS)
@@ -108,8 +111,11 @@ def _compare(
     )
 
     def ratio(to: str) -> float:
-        is_create = asked[0] == "POST"
-        return round(rate[to] / rate["shoal"] if is_create else p50["shoal"] / p50[to], 2)
+        if asked[0] == "POST":
+            ratios = [one[to]["a_second"] / one["shoal"]["a_second"] for one in rounds]
+        else:
+            ratios = [one["shoal"]["p50_ms"] / one[to]["p50_ms"] for one in rounds]
+        return round(median(ratios), 2)
 
     return {
         "a_second": round(rate["shoal"], 1),
