@@ -13,7 +13,8 @@ import structlog
 
 from manager.api.agent_http import read_response_head, request_head
 from manager.api.backend import AgentConnector
-from manager.membership.etcd_member import EtcdMembership, manager_info, peer_url
+from manager.membership.etcd_flags import peer_url
+from manager.membership.etcd_member import EtcdMembership, manager_info
 from manager.membership.members_service import ManagerList
 from manager.store.commit import Commit
 from manager.store.kv import KV

@@ -12,13 +12,8 @@ from typing import NoReturn, TypeVar
 
 import structlog
 
-from manager.membership.etcd_member import (
-    AddedLearner,
-    EtcdMember,
-    MemberAPI,
-    Peer,
-    manager_info,
-)
+from manager.membership.etcd_flags import Peer
+from manager.membership.etcd_member import AddedLearner, EtcdMember, MemberAPI, manager_info
 from manager.membership.secret_files import ManagerFiles
 from proto import ca_pb2, ca_pb2_grpc, members_pb2, members_pb2_grpc
 from shoal import __version__

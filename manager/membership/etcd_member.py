@@ -15,9 +15,16 @@ from typing import Protocol
 import structlog
 from msgspec import Struct, structs
 
+from manager.membership.etcd_flags import (
+    DATA_DIRECTORY,
+    Peer,
+    PeerTLS,
+    etcd_argv,
+    initial_flags,
+    peer_url,
+)
 from manager.store.kv import KV, Status
 from manager.store.kv import Member as RaftMember
-from manager.store.raft_log import SNAPSHOT_ENTRIES
 from shoal.common.clock import Clock
 from shoal.common.config import HostConfig
 from shoal.common.etcd_known_bugs import Version
@@ -31,12 +38,9 @@ from shoal.model.errors import (
 )
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import ManagerInfo
-from shoal.model.units import parse_size
 
 _log = structlog.get_logger("manager.membership.etcd_member")
 
-_CLIENT_URL = "unix://localhost:2379"
-_DATA = "data"
 _FORCE_NEW_CLUSTER = "--force-new-cluster"
 # GOGC: etcd needs less memory than with Go's default of 100, and others use the host too.
 # GOMAXPROCS: with more processors, each tick of etcd would wake idle threads on them.
@@ -47,21 +51,6 @@ _POLL_SECONDS = 0.02
 _RETRY_SECONDS = 0.25
 # A joining manager asks for its promotion four times a second; after this silence it is gone.
 _LEARNER_SECONDS = 60.0
-
-
-class PeerTLS(Struct, frozen=True):
-    """Paths of the files for connections between etcd members, from etcd's own CA."""
-
-    cert: str
-    key: str
-    ca: str
-
-
-class Peer(Struct, frozen=True):
-    """A member, as in etcd's flag `--initial-cluster`."""
-
-    name: str
-    url: str
 
 
 class AddedLearner(Struct, frozen=True):
@@ -106,15 +95,6 @@ class EtcdHost(Protocol):
     async def status(self) -> Reply: ...
 
 
-def peer_url(address: str, port: int) -> str:
-    """Return the URL at which other members reach the etcd of a host."""
-    return f"https://[{address}]:{port}" if ":" in address else f"https://{address}:{port}"
-
-
-_STABLE_FLAGS: Version = (3, 6)
-"""In etcd 3.6, flags lost their prefix `experimental-`; 3.7 refuses the old names."""
-
-
 def manager_info(config: HostConfig, member: int) -> ManagerInfo:
     """Return the addresses of this host's manager, and the id of its member."""
     return ManagerInfo(
@@ -122,58 +102,6 @@ def manager_info(config: HostConfig, member: int) -> ManagerInfo:
         join_addr=f"{config.address}:{config.join_port}",
         member=f"{member:x}",
     )
-
-
-def etcd_argv(
-    config: HostConfig,
-    node: NodeID,
-    cluster: ClusterID,
-    tls: PeerTLS,
-    initial: Sequence[str],
-    version: Version = (),
-) -> tuple[str, ...]:
-    """Return etcd's command line. `initial` are the flags that only the first start reads."""
-    url = peer_url(config.address, config.etcd_port)
-    skip_san = "peer-skip-client-san-verification"
-    if version < _STABLE_FLAGS:
-        skip_san = f"experimental-{skip_san}"
-    return (
-        config.etcd,
-        f"--name={node}",
-        f"--data-dir={_DATA}",
-        f"--listen-client-urls={_CLIENT_URL}",
-        f"--advertise-client-urls={_CLIENT_URL}",
-        f"--listen-peer-urls={url}",
-        f"--initial-advertise-peer-urls={url}",
-        f"--initial-cluster-token={cluster}",
-        f"--peer-cert-file={tls.cert}",
-        f"--peer-key-file={tls.key}",
-        f"--peer-trusted-ca-file={tls.ca}",
-        "--peer-client-cert-auth=true",
-        # etcd's own CA is proof enough; a host may connect from any of its addresses.
-        f"--{skip_san}=true",
-        "--max-txn-ops=4096",
-        "--max-request-bytes=4194304",
-        "--auto-compaction-mode=periodic",
-        "--auto-compaction-retention=10m",
-        f"--quota-backend-bytes={parse_size(config.store_quota)}",
-        # Entries since the last snapshot stay in memory; the default of etcd 3.4 is 100,000.
-        f"--snapshot-count={SNAPSHOT_ENTRIES}",
-        "--heartbeat-interval=100",
-        "--election-timeout=500",
-        # A member that reaches the others but not the leader must not start an election.
-        "--pre-vote=true",
-        "--logger=zap",
-        "--log-outputs=stderr",
-        "--log-level=warn",
-        *initial,
-    )
-
-
-def initial_flags(state: str, peers: Sequence[Peer]) -> tuple[str, ...]:
-    """Return the flags for a first start; `state` is "new" or "existing"."""
-    listed = ",".join(f"{peer.name}={peer.url}" for peer in peers)
-    return (f"--initial-cluster-state={state}", f"--initial-cluster={listed}")
 
 
 def removal_refusal(
@@ -343,7 +271,7 @@ class EtcdMember:
     @property
     def has_data(self) -> bool:
         """Whether this host has etcd data: it was a member and was not purged since."""
-        return (Path(self._config.state) / "etcd" / _DATA / "member").exists()
+        return (Path(self._config.state) / "etcd" / DATA_DIRECTORY / "member").exists()
 
     async def create(self) -> Status:
         """Start a cluster with this one member. Return when it accepts writes."""

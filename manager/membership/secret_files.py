@@ -8,7 +8,7 @@ is in `shoal.common.identity`.
 import threading
 from pathlib import Path
 
-from manager.membership.etcd_member import PeerTLS
+from manager.membership.etcd_flags import PeerTLS
 from manager.store.encryption import Sealer
 from shoal.common.config import HostConfig
 from shoal.common.data_key_files import (

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from manager.membership.etcd_member import EtcdMember, EtcdMembership, PeerTLS
+from manager.membership.etcd_flags import PeerTLS
+from manager.membership.etcd_member import EtcdMember, EtcdMembership
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import Put
 from shoal.common.clock import SystemClock

@@ -8,13 +8,14 @@ from unittest.mock import Mock
 
 import pytest
 
+from manager.membership.etcd_flags import PeerTLS
 from manager.membership.etcd_join import (
     STANDING_SECONDS,
     MemberRemoved,
     RemoteMemberAPI,
     watch_for_removal,
 )
-from manager.membership.etcd_member import AddedLearner, EtcdMember, PeerTLS
+from manager.membership.etcd_member import AddedLearner, EtcdMember
 from manager.membership.secret_files import ManagerFiles
 from manager.store.simulated import SimulatedEtcd
 from shoal.common.config import HostConfig

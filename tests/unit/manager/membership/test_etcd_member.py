@@ -2,14 +2,8 @@
 
 import pytest
 
-from manager.membership.etcd_member import (
-    Peer,
-    PeerTLS,
-    etcd_argv,
-    initial_flags,
-    peer_url,
-    removal_refusal,
-)
+from manager.membership.etcd_flags import Peer, PeerTLS, etcd_argv, initial_flags, peer_url
+from manager.membership.etcd_member import removal_refusal
 from manager.store.kv import Member
 from shoal.common.config import HostConfig
 from shoal.model.ids import ClusterID, NodeID

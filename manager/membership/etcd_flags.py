@@ -1,0 +1,88 @@
+"""The command line of this host's etcd. Pure."""
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from manager.store.raft_log import SNAPSHOT_ENTRIES
+from shoal.common.config import HostConfig
+from shoal.common.etcd_known_bugs import Version
+from shoal.model.ids import ClusterID, NodeID
+from shoal.model.units import parse_size
+
+_CLIENT_URL = "unix://localhost:2379"
+DATA_DIRECTORY = "data"
+_STABLE_FLAGS: Version = (3, 6)
+"""In etcd 3.6, flags lost their prefix `experimental-`; 3.7 refuses the old names."""
+
+
+class PeerTLS(Struct, frozen=True):
+    """Paths of the files for connections between etcd members, from etcd's own CA."""
+
+    cert: str
+    key: str
+    ca: str
+
+
+class Peer(Struct, frozen=True):
+    """A member, as in etcd's flag `--initial-cluster`."""
+
+    name: str
+    url: str
+
+
+def peer_url(address: str, port: int) -> str:
+    """Return the URL at which other members reach the etcd of a host."""
+    return f"https://[{address}]:{port}" if ":" in address else f"https://{address}:{port}"
+
+
+def etcd_argv(
+    config: HostConfig,
+    node: NodeID,
+    cluster: ClusterID,
+    tls: PeerTLS,
+    initial: Sequence[str],
+    version: Version = (),
+) -> tuple[str, ...]:
+    """Return etcd's command line. `initial` are the flags that only the first start reads."""
+    url = peer_url(config.address, config.etcd_port)
+    skip_san = "peer-skip-client-san-verification"
+    if version < _STABLE_FLAGS:
+        skip_san = f"experimental-{skip_san}"
+    return (
+        config.etcd,
+        f"--name={node}",
+        f"--data-dir={DATA_DIRECTORY}",
+        f"--listen-client-urls={_CLIENT_URL}",
+        f"--advertise-client-urls={_CLIENT_URL}",
+        f"--listen-peer-urls={url}",
+        f"--initial-advertise-peer-urls={url}",
+        f"--initial-cluster-token={cluster}",
+        f"--peer-cert-file={tls.cert}",
+        f"--peer-key-file={tls.key}",
+        f"--peer-trusted-ca-file={tls.ca}",
+        "--peer-client-cert-auth=true",
+        # etcd's own CA is proof enough; a host may connect from any of its addresses.
+        f"--{skip_san}=true",
+        "--max-txn-ops=4096",
+        "--max-request-bytes=4194304",
+        "--auto-compaction-mode=periodic",
+        "--auto-compaction-retention=10m",
+        f"--quota-backend-bytes={parse_size(config.store_quota)}",
+        # Entries since the last snapshot stay in memory; the default of etcd 3.4 is 100,000.
+        f"--snapshot-count={SNAPSHOT_ENTRIES}",
+        "--heartbeat-interval=100",
+        "--election-timeout=500",
+        # A member that reaches the others but not the leader must not start an election.
+        "--pre-vote=true",
+        "--logger=zap",
+        "--log-outputs=stderr",
+        "--log-level=warn",
+        *initial,
+    )
+
+
+def initial_flags(state: str, peers: Sequence[Peer]) -> tuple[str, ...]:
+    """Return the flags for a first start; `state` is "new" or "existing"."""
+    listed = ",".join(f"{peer.name}={peer.url}" for peer in peers)
+    return (f"--initial-cluster-state={state}", f"--initial-cluster={listed}")
