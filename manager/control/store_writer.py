@@ -35,7 +35,9 @@ T = TypeVar("T")
 Decide = Callable[[], tuple[Group, T]]
 """Reads memory and returns the changes and the result for the caller. It must not await."""
 
-ATTEMPTS = 6
+_PAUSES = (0.0, 0.2, 0.8, 2.0, 4.0, 0.0)
+"""After each attempt that the store did not take: a single manager's etcd may be restarting."""
+ATTEMPTS = len(_PAUSES)
 SHOW_SECONDS = 3.0
 
 TOO_BUSY = "the objects of this request change too often to write it; try again"
@@ -83,7 +85,7 @@ class StoreWriter:
             ResourceExhausted: the store has no room for it.
         """
         last_error = Unavailable(TOO_BUSY, retry_after=1.0)
-        for _ in range(ATTEMPTS):
+        for attempt in range(ATTEMPTS):
             await self._barrier.wait()
             group, answer = (
                 decide() if size <= LARGE_BYTES else await self._memory.read_in_thread(decide)
@@ -104,6 +106,7 @@ class StoreWriter:
                 except Unavailable as error:
                     _log.info("write failed, retrying", reason=str(error))
                     last_error = error
+                    await asyncio.sleep(_PAUSES[attempt])
                     continue
             await self._wait_for_memory(outcome.revision)
             if not outcome.conflicts:

@@ -5,10 +5,12 @@ from typing_extensions import override
 
 from manager.control.store_writer import StoreWriter
 from manager.store import kv
+from manager.store.read_barrier import ReadBarrier
 from manager.store.simulated import SimulatedKV
 from shoal.common.random_values import SystemIds
 from shoal.model.changes import Create, Group, Update
 from shoal.model.errors import AlreadyExists, Unavailable
+from shoal.model.ids import ServiceID
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec, TaskSpec
 from tests.builders import make_service
@@ -70,6 +72,17 @@ async def test_an_answer_that_hangs_is_not_waited_for() -> None:
         identity = await made.operations.services.create(SPEC)
         assert loop.time() - begun < 1.5
         assert made.memory.service(identity) is not None
+
+
+async def test_a_write_waits_while_the_only_member_restarts() -> None:
+    async with running_manager() as made:
+        store = made.etcd.client()
+        barrier = ReadBarrier(store, made.memory.wait_for, lambda: True)
+        writer = StoreWriter(store, made.memory, barrier, SystemIds())
+        store.reachable = False
+        asyncio.get_running_loop().call_later(2.0, setattr, store, "reachable", True)
+        await writer.write(lambda: (Group((Create(make_service("s1")),)), None))
+        assert made.memory.service(ServiceID("s1")) is not None
 
 
 class Refusing(SimulatedKV):
