@@ -37,6 +37,7 @@ from manager.store.etcd import connect
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.upgrade.format_follower import follow_format
+from manager.upgrade.snapshot_follower import follow_snapshot_interval
 from shoal.common import log
 from shoal.common.advertise import with_advertised_addresses
 from shoal.common.background_loops import LoopSupervisor
@@ -259,6 +260,8 @@ class Manager:
             group.create_task(
                 follow_format(self._config, manager.memory, kv, member), name="format"
             )
+            follow = partial(follow_snapshot_interval, manager.memory, kv, member)
+            group.create_task(keep("snapshot interval", follow), name="snapshot interval")
             async with EngineServer(router, identify=forwarded_caller) as server:
                 await server.serve_unix(private_socket(self._config), mode=0o600)
                 self._ready.set()

@@ -17,6 +17,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.model.errors import Unavailable
 from shoal.model.spec.cluster import ClusterSpec, UnlockRequest
+from shoal.model.validate.cluster import raft_warnings
 
 ALREADY_IN_SWARM = (
     'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and'
@@ -95,7 +96,7 @@ class SwarmHandlers:
         )
         warned = [
             *warnings(nodes, operations.memory.store_usages),
-            *(f"WARNING: {each}" for each in conflicts),
+            *(f"WARNING: {each}" for each in (*conflicts, *raft_warnings(cluster.spec.raft))),
         ]
         if late := overdue(operations.memory, self._backend.clock.now()):
             warned.append(f"WARNING: {late}")

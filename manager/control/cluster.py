@@ -28,7 +28,7 @@ from shoal.model.changes import Group, Update
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.objects import Cluster, Node
 from shoal.model.spec.cluster import ClusterSpec
-from shoal.model.validate.cluster import check_cluster, check_raft
+from shoal.model.validate.cluster import check_cluster
 from shoal.model.validate.spec_errors import failed_precondition, out_of_sequence
 
 
@@ -93,7 +93,6 @@ class ClusterSettings:
             cluster = self.cluster()
             if version != cluster.version:
                 raise out_of_sequence()
-            check_raft(spec.raft, cluster.spec.raft)
             present = open_secrets(self._sealer, cluster.id, cluster.sealed)
             secrets = self._rotated_secrets(cluster, present, spec, rotate)
             changed, secrets = self._with_new_ca(cluster, spec, secrets)

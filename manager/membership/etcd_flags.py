@@ -11,6 +11,7 @@ from shoal.model.ids import ClusterID, NodeID
 from shoal.model.units import parse_size
 
 _CLIENT_URL = "unix://localhost:2379"
+_SNAPSHOT_FLAG = "--snapshot-count="
 DATA_DIRECTORY = "data"
 _STABLE_FLAGS: Version = (3, 6)
 """In etcd 3.6, flags lost their prefix `experimental-`; 3.7 refuses the old names."""
@@ -43,6 +44,7 @@ def etcd_argv(
     tls: PeerTLS,
     initial: Sequence[str],
     version: Version = (),
+    snapshot_entries: int = SNAPSHOT_ENTRIES,
 ) -> tuple[str, ...]:
     """Return etcd's command line. `initial` are the flags that only the first start reads."""
     url = peer_url(config.address, config.etcd_port)
@@ -70,7 +72,7 @@ def etcd_argv(
         "--auto-compaction-retention=10m",
         f"--quota-backend-bytes={parse_size(config.store_quota)}",
         # Entries since the last snapshot stay in memory; the default of etcd 3.4 is 100,000.
-        f"--snapshot-count={SNAPSHOT_ENTRIES}",
+        f"{_SNAPSHOT_FLAG}{snapshot_entries}",
         "--heartbeat-interval=100",
         "--election-timeout=500",
         # A member that reaches the others but not the leader must not start an election.
@@ -80,6 +82,12 @@ def etcd_argv(
         "--log-level=warn",
         *initial,
     )
+
+
+def snapshot_entries_of(argv: Sequence[str]) -> int:
+    """Return after how many entries an etcd with this command line takes a snapshot."""
+    found = [flag for flag in argv if flag.startswith(_SNAPSHOT_FLAG)]
+    return int(found[0].removeprefix(_SNAPSHOT_FLAG)) if found else SNAPSHOT_ENTRIES
 
 
 def initial_flags(state: str, peers: Sequence[Peer]) -> tuple[str, ...]:

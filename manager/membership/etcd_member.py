@@ -1,4 +1,4 @@
-"""The etcd member of this host: command line, start, join as a learner, promotion, removal.
+"""The etcd member of this host: start, join as a learner, promotion, removal.
 
 The host's supervisor (`shoal.supervisor`) runs the etcd process and keeps it when the manager
 restarts. `EtcdMember` is the member of this host. `EtcdMembership` changes the list of members,
@@ -22,6 +22,7 @@ from manager.membership.etcd_flags import (
     etcd_argv,
     initial_flags,
     peer_url,
+    snapshot_entries_of,
 )
 from manager.store.kv import KV, Status
 from manager.store.kv import Member as RaftMember
@@ -283,9 +284,10 @@ class EtcdMember:
         await self._run(initial_flags("new", (Peer(self._node, self._url),)))
         return await self._wait_for_status(lambda status: status.leader != 0)
 
-    async def start(self, min_etcd: Version = ()) -> Status:
+    async def start(self, min_etcd: Version = (), snapshot_entries: int = 0) -> Status:
         """Start this host's member; restart it for new flags, or to reach version `min_etcd`.
 
+        Without `snapshot_entries` it keeps the number that it has.
         Return when it answers, with or without a quorum. If it is still a learner
         (`is_learner`), call `finish_joining` next.
         """
@@ -294,8 +296,12 @@ class EtcdMember:
                 f"{self._config.state}/etcd holds no data: this host is no member of the "
                 f"replicated store and has to join again"
             )
-        await self._run(await self._initial(), min_etcd=min_etcd)
+        await self._run(await self._initial(), (), min_etcd, snapshot_entries)
         return await self._wait_for_status(lambda _: True)
+
+    async def snapshot_entries(self) -> int:
+        """Return after how many entries it takes a snapshot."""
+        return snapshot_entries_of((await self._host.status()).etcd_argv)
 
     async def recover(self) -> Status:
         """Make this host the only member, with its data, when the quorum is lost for good.
@@ -344,12 +350,22 @@ class EtcdMember:
         await self._host.stop_etcd(purge_state=purge_state)
 
     async def _run(
-        self, initial: Sequence[str], once: Sequence[str] = (), min_etcd: Version = ()
+        self,
+        initial: Sequence[str],
+        once: Sequence[str] = (),
+        min_etcd: Version = (),
+        snapshot_entries: int = 0,
     ) -> None:
-        previous = next(iter((await self._host.status()).etcd_argv), "")
+        before = (await self._host.status()).etcd_argv
+        previous, entries = (
+            next(iter(before), ""),
+            snapshot_entries or snapshot_entries_of(before),
+        )
         etcd = await asyncio.to_thread(choose_etcd, self._config, previous, min_etcd)
         config = structs.replace(self._config, etcd=etcd.path)
-        argv = etcd_argv(config, self._node, self._cluster, self._tls, initial, etcd.version)
+        argv = etcd_argv(
+            config, self._node, self._cluster, self._tls, initial, etcd.version, entries
+        )
         await self._host.start_etcd(argv, _ENVIRONMENT, once)
 
     async def _initial(self) -> tuple[str, ...]:

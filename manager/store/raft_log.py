@@ -18,7 +18,7 @@ from shoal.model.errors import ClusterError
 _log = structlog.get_logger(__name__)
 
 SNAPSHOT_ENTRIES = 10_000
-"""The number of entries between two snapshots (`--snapshot-count`)."""
+"""The number of entries between two snapshots, unless the cluster's spec has another."""
 
 KEPT_ENTRIES = 5_000
 """The number of entries before a snapshot that etcd keeps for slow members."""

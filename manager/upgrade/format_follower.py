@@ -5,10 +5,9 @@ import asyncio
 import structlog
 
 from manager.membership.etcd_member import EtcdMember
-from manager.membership.port_probe import is_listening
 from manager.store.kv import KV
 from manager.store.memory import Memory
-from manager.upgrade.restart_turn import RestartTurn
+from manager.upgrade.restart_turn import turn_for_etcd
 from shoal import __version__
 from shoal.common.background_loops import in_own_task
 from shoal.common.config import HostConfig
@@ -45,10 +44,8 @@ async def _apply(config: HostConfig, wanted: Format, kv: KV, member: EtcdMember)
     newest = await asyncio.to_thread(newest_format, config)
     running = find_version((await kv.status()).version)[:2]
     if running < wanted.etcd <= newest.etcd:
-        turn = RestartTurn(kv, is_listening, lambda why: _log.info("etcd waits", reason=why))
-        async with turn.taken():
+        async with turn_for_etcd(kv):
             status = await member.start(wanted.etcd)
-            await turn.wait_for_member()
         _log.info("etcd upgraded", version=status.version)
         running = find_version(status.version)[:2]
     current = Format(wanted.state, running)

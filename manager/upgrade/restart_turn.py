@@ -9,7 +9,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import NamedTuple
 
-from manager.membership.port_probe import Probe
+import structlog
+
+from manager.membership.port_probe import Probe, is_listening
 from manager.store import keys
 from manager.store.codec import decode
 from manager.store.kv import KV, CreateRevisionIs, Get, Put, RangeResult
@@ -17,6 +19,8 @@ from manager.store.lease import HeldLease, LeaseSettings, grant
 from shoal.common.background_loops import stoppable_group
 from shoal.model.errors import Unavailable
 from shoal.model.objects import Node, NodeReport
+
+_log = structlog.get_logger(__name__)
 
 PATIENCE_SECONDS = 180.0
 """How long to wait for one and the same thing."""
@@ -147,3 +151,12 @@ class RestartTurn:
         manager = decode(record[0].value, Node).manager if record else None
         serves = manager is not None and await self._is_listening(manager.addr)
         return _Manager(hostname, serves, session[0].mod_revision if session else 0)
+
+
+@asynccontextmanager
+async def turn_for_etcd(kv: KV) -> AsyncIterator[None]:
+    """Hold the turn while the block restarts this host's member, and until it has caught up."""
+    turn = RestartTurn(kv, is_listening, lambda why: _log.info("etcd waits", reason=why))
+    async with turn.taken():
+        yield
+        await turn.wait_for_member()

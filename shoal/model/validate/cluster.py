@@ -25,11 +25,9 @@ MIN_HEARTBEAT = 500_000_000  # ns
 MAX_HEARTBEAT = 60_000_000_000
 MIN_CERTIFICATE_LIFE = 3_600_000_000_000  # ns
 
-_SNAPSHOTS = "the managers' store (etcd) takes its snapshots and removes old ones by itself"
 _TICKS = "the managers' store (etcd) beats every 100 ms and elects another leader after 500 ms"
 _WITHOUT_EFFECT = {
-    "snapshot_interval": _SNAPSHOTS,
-    "keep_old_snapshots": _SNAPSHOTS,
+    "keep_old_snapshots": "the managers' store (etcd) removes old snapshots by itself",
     "log_entries_for_slow_followers": "the managers' store (etcd) keeps its last 5,000 entries",
     "election_tick": _TICKS,
     "heartbeat_tick": _TICKS,
@@ -43,6 +41,7 @@ def check_cluster(spec: ClusterSpec) -> None:
         raise invalid("Name", f'swarm spec must be named "default", not "{spec.name}"')
     check_label_names(spec.labels, "Labels", SWARM_WORDING)
     _check_heartbeat(spec.dispatcher.heartbeat_period)
+    _check_raft(spec.raft)
     _check_ca(spec.ca_config)
     driver = spec.task_defaults.log_driver
     if driver is not None:
@@ -58,9 +57,7 @@ def check_init(request: InitRequest) -> None:
         raise invalid("DataPathPort", f"must be 1024 to 49151, not {request.data_path_port}")
     default = Cluster(id=ClusterID(""))
     check_pools(request.default_addr_pool, request.subnet_size or default.subnet_size)
-    spec = with_cluster_defaults(request.spec)
-    check_cluster(spec)
-    check_raft(spec.raft, RaftConfig())
+    check_cluster(with_cluster_defaults(request.spec))
 
 
 def _check_heartbeat(period: int) -> None:
@@ -76,22 +73,23 @@ def _check_heartbeat(period: int) -> None:
         )
 
 
-def check_raft(wanted: RaftConfig, present: RaftConfig) -> None:
-    """Refuse changes of Raft settings: etcd does not follow them.
-
-    The present values, the defaults and zeros are accepted, because clients send the whole
-    spec.
-    """
+def _check_raft(raft: RaftConfig) -> None:
     for field in msgspec.structs.fields(RaftConfig):
-        number = getattr(wanted, field.name) or 0
-        path = f"Raft.{field.encode_name}"
-        if number < 0:
-            raise invalid(path, f"must not be negative: {number}")
-        default, present_number = field.default_factory(), getattr(present, field.name)
-        if number not in (0, default, present_number):
-            raise unimplemented(
-                path, f"{_WITHOUT_EFFECT[field.name]}, so it cannot be set to {number}"
-            )
+        if (number := getattr(raft, field.name) or 0) < 0:
+            raise invalid(f"Raft.{field.encode_name}", f"must not be negative: {number}")
+
+
+def raft_warnings(raft: RaftConfig) -> list[str]:
+    """Return a sentence for each Raft setting that has been changed and has no effect.
+
+    They are not refused, because programs that set up clusters send them.
+    """
+    return [
+        f"Raft.{field.encode_name} {number} has no effect: {_WITHOUT_EFFECT[field.name]}"
+        for field in msgspec.structs.fields(RaftConfig)
+        if field.name in _WITHOUT_EFFECT
+        and (number := getattr(raft, field.name)) not in (None, 0, field.default_factory())
+    ]
 
 
 def _check_ca(config: CAConfig) -> None:

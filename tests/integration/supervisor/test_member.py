@@ -203,6 +203,14 @@ async def test_a_restarted_manager_finds_its_member_running(
         assert {"GOGC=50", "GOMAXPROCS=1"} <= {*environment(etcd)}
         await one.member.start()
         assert one.running.wait_pid("etcd") == etcd
+        await one.member.start(snapshot_entries=5000)
+        etcd = one.running.wait_pid("etcd")
+        assert "--snapshot-count=5000" in command_line(etcd)
+        await one.member.start()
+        assert (one.running.wait_pid("etcd"), await one.member.snapshot_entries()) == (
+            etcd,
+            5000,
+        )
         await one.member.stop(purge_state=False)
         assert gone(etcd, 0)
         with pytest.raises(FailedPrecondition, match="an earlier cluster"):

@@ -217,7 +217,7 @@ async def test_the_cluster_and_its_tokens(tmp_path: Path) -> None:
         assert (await client.ask("POST", "/swarm/init", {}))[0] == 503
 
 
-async def test_settings_take_effect_or_are_refused_by_name(tmp_path: Path) -> None:
+async def test_settings_take_effect_or_are_named_in_a_warning(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
 
         async def update(**changes: Any) -> tuple[int, Any]:
@@ -226,15 +226,17 @@ async def test_settings_take_effect_or_are_refused_by_name(tmp_path: Path) -> No
             return await client.ask("POST", path, {**now["Spec"], **changes})
 
         for name, value in (
-            ("SnapshotInterval", 5000),
             ("KeepOldSnapshots", 3),
             ("LogEntriesForSlowFollowers", 10),
             ("ElectionTick", 20),
             ("HeartbeatTick", 2),
         ):
-            status, refusal = await update(Raft={name: value})
-            assert (status, f"Raft.{name}: " in refusal["message"]) == (501, True)
-        assert (await update(Raft={"SnapshotInterval": 0, "ElectionTick": 10}))[0] == 200
+            assert (await update(Raft={name: -1}))[0] == 400
+            assert (await update(Raft={name: value}))[0] == 200
+            said = str((await client.get("/internal/info"))["Warnings"])
+            assert f"Raft.{name} {value} has no effect: " in said
+        assert (await update(Raft={"SnapshotInterval": 5000, "ElectionTick": 10}))[0] == 200
+        assert "Raft." not in str((await client.get("/internal/info"))["Warnings"])
         assert (await update(CAConfig={"NodeCertExpiry": 7_200_000_000_000}))[0] == 200
         assert (await update(CAConfig={"NodeCertExpiry": 0}))[0] == 200
         kept = (await client.get("/swarm"))["Spec"]["CAConfig"]["NodeCertExpiry"]
