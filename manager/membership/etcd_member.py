@@ -357,10 +357,8 @@ class EtcdMember:
         snapshot_entries: int = 0,
     ) -> None:
         before = (await self._host.status()).etcd_argv
-        previous, entries = (
-            next(iter(before), ""),
-            snapshot_entries or snapshot_entries_of(before),
-        )
+        previous = next(iter(before), "")
+        entries = snapshot_entries or snapshot_entries_of(before)
         etcd = await asyncio.to_thread(choose_etcd, self._config, previous, min_etcd)
         config = structs.replace(self._config, etcd=etcd.path)
         argv = etcd_argv(

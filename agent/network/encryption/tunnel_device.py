@@ -188,10 +188,8 @@ class TunnelDevices:
             self._wireguard.create(name, wanted.mtu)
         self._sync_link(device, wanted)
         text, peers = peer_config(wanted.peers), _allowed_addresses(wanted)
-        if found is None or (found.private_key, found.port) != (
-            device.private_key,
-            device.port,
-        ):
+        own = device.private_key, device.port
+        if found is None or (found.private_key, found.port) != own:
             self._configured.pop(device.slot, None)
             self._wireguard.configure(name, wireguard_config(device, wanted.peers))
         elif found.peers != peers or self._configured.get(device.slot) != text:
