@@ -103,8 +103,6 @@ def bounded(entry: Entry) -> Entry:
 
 
 def _cut(text: str) -> str:
-    if text.isascii() and len(text) <= _MAX_TEXT_BYTES:
-        return text
     encoded = text[: _MAX_TEXT_BYTES + 1].encode(errors="replace")
     ending = "..." if len(encoded) > _MAX_TEXT_BYTES else ""
     return encoded[:_MAX_TEXT_BYTES].decode(errors="ignore") + ending

@@ -17,7 +17,6 @@ ClusterID = NewType("ClusterID", str)
 ContainerID = NewType("ContainerID", str)
 
 _ALPHABET = "0123456789abcdefghijklmnopqrstuvwxyz"
-_PAIRS = [first + second for first in _ALPHABET for second in _ALPHABET]
 ID_LENGTH = 25
 ID_BITS = 129
 
@@ -36,8 +35,8 @@ def id_from_bits(bits: int) -> str:
     >>> id_from_bits(35)
     '000000000000000000000000z'
     """
-    text = ""
-    for _ in range(ID_LENGTH // 2):
-        text = _PAIRS[bits % 36**2] + text
-        bits //= 36**2
-    return _ALPHABET[bits % 36] + text
+    digits = []
+    for _ in range(ID_LENGTH):
+        bits, digit = divmod(bits, 36)
+        digits.append(_ALPHABET[digit])
+    return "".join(reversed(digits))
