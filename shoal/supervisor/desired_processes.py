@@ -13,6 +13,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.common.supervisor_messages import Pids
+from shoal.common.synced_files import sync_directory
 from shoal.model.errors import FailedPrecondition
 
 _BLOCK_BYTES = 4096
@@ -80,8 +81,4 @@ def _replace(path: Path, content: bytes, *, durable: bool) -> None:
             os.fsync(file.fileno())
     next_file.replace(path)
     if durable:
-        directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+        sync_directory(path.parent)
