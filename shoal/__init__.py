@@ -2,6 +2,6 @@
 
 from shoal import asyncio_timeout_fix
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 asyncio_timeout_fix.patch_asyncio_timeout()  # before anything of Shoal waits

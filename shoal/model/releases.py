@@ -99,8 +99,13 @@ def series(version: str) -> tuple[int, int]:
 
 
 def are_adjacent(one: str, other: str) -> bool:
-    """Whether two versions work together: they are at most one minor version apart."""
-    (major, minor), (other_major, other_minor) = series(one), series(other)
+    """Whether two versions work together: they are at most one minor version apart.
+
+    0.1 counts as 0.2, which only added keys to its store. So 0.3 works with both.
+    """
+    (major, minor), (other_major, other_minor) = (
+        max(series(version), (0, 2)) for version in (one, other)
+    )
     return major == other_major and abs(minor - other_minor) <= 1
 
 

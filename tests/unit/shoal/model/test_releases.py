@@ -14,6 +14,13 @@ def manager(name: str, version: str = "0.2.0", newest: Format | None = NEW) -> N
     return NodeRelease(id=name, hostname=name, is_manager=True, version=version, member=member)
 
 
+def test_version_three_works_with_both_earlier_releases() -> None:
+    for earlier in ("0.1.0", "0.2.0"):
+        assert releases.admission_refusal("0.3.0", OLD, earlier, NEW) == ""
+        releases.check_peer("0.3.0", "0.3.1", "m1", earlier)
+        assert not releases.are_adjacent(earlier, "0.4.0")
+
+
 @pytest.mark.parametrize("other", ["0.9.0", "0.9.7", "0.10.0", "0.8.3", "0.10.0~rc1"])
 def test_versions_one_minor_apart_work_together(other: str) -> None:
     assert releases.are_adjacent("0.9.2", other)
