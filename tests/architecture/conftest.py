@@ -1,5 +1,5 @@
-"""The first version, which the checkout is compared with."""
+"""The released versions, which the checkout is compared with."""
 
-from tests.upgrade.versions import first
+from tests.upgrade.versions import first, release, second
 
-__all__ = ["first"]
+__all__ = ["first", "release", "second"]

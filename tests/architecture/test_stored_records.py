@@ -27,6 +27,7 @@ def rewritten(writer: Version, by: Version) -> Iterator[tuple[str, object, objec
     """Kinds that both know: each record as one writes it, and as the other does after it."""
     written = writer.run("stored.py", "write")
     before, after = records(written), records(by.run("stored.py", "rewrite", told=written))
+    assert writer is TODAY or after.keys() == before.keys(), "a stored kind is no longer read"
     for kind in after:
         for one, other in zip(before[kind], after[kind], strict=True):
             yield kind, one, other
@@ -36,9 +37,9 @@ def where(kind: str, sentences: Iterable[str]) -> set[str]:
     return {f"{kind}: {sentence.partition(':')[0]}" for sentence in sentences}
 
 
-def test_the_first_version_keeps_what_this_one_writes(first: Version) -> None:
+def test_a_release_keeps_the_records_of_this_version(release: Version) -> None:
     gone: set[str] = set()
-    for kind, before, after in rewritten(TODAY, by=first):
+    for kind, before, after in rewritten(TODAY, by=release):
         if kind.startswith(stored.STORE):
             gone |= where(kind, lost(before, after))
         else:  # a host's file may have more than it knows, and nothing that it reads otherwise
@@ -46,8 +47,8 @@ def test_the_first_version_keeps_what_this_one_writes(first: Version) -> None:
     assert gone == set(), "new data needs a key of its own: docs/design/versions.md"
 
 
-def test_this_version_keeps_what_the_first_writes(first: Version) -> None:
+def test_this_version_keeps_the_records_of_a_release(release: Version) -> None:
     gone: set[str] = set()
-    for kind, before, after in rewritten(first, by=TODAY):
+    for kind, before, after in rewritten(release, by=TODAY):
         gone |= where(kind, lost(before, after))
     assert gone == set()

@@ -1,4 +1,4 @@
-"""What could be said to the first version can be said to this one."""
+"""Every route, flag, setting, label and message of a release still exists."""
 
 import msgspec
 import pytest
@@ -8,6 +8,6 @@ from tests.upgrade.versions import TODAY, Version
 
 
 @pytest.mark.parametrize("script", ["routes.py", "vocabulary.py"])
-def test_nothing_that_could_be_said_is_gone(first: Version, script: str) -> None:
-    before, today = (msgspec.json.decode(each.run(script)) for each in (first, TODAY))
+def test_the_interfaces_of_a_release_still_exist(release: Version, script: str) -> None:
+    before, today = (msgspec.json.decode(version.run(script)) for version in (release, TODAY))
     assert list(lost(before, today)) == []

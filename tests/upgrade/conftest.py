@@ -1,5 +1,5 @@
-"""The first version, for every test here."""
+"""The released versions, for every test here."""
 
-from tests.upgrade.versions import first
+from tests.upgrade.versions import first, release, second
 
-__all__ = ["first"]
+__all__ = ["first", "release", "second"]

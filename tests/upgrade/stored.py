@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 from msgspec import inspect
 
+import shoal
 from manager.store.codec import encode, encode_object
 from manager.store.memory import _PARTS
 from shoal.model.objects import StoredObject
@@ -36,13 +37,33 @@ FILES = (
 )
 """What lies on a host's disk, is sealed, or names the leader: the structs it is read as."""
 
+SINCE_SECOND = (
+    "agent.building.cache_mounts:_Record",
+    "agent.engine.lifecycle_hooks:_Progress",
+    "agent.images.trust.image_trust:Evidence",
+    "agent.plugins.managed.lifecycle:PluginRecord",
+    "agent.plugins.volume_records:PluginVolume",
+    "agent.state_files:_PendingRecord",
+    "manager.alerts.delivery:ChannelSpec",
+    "manager.alerts.local_copy:LastKnown",
+    "manager.apps.kept_files:WrittenProject",
+    "manager.audit.stored_log:Entry",
+    "manager.backup.files:Credentials",
+    "manager.backup.snapshot:Header",
+    "manager.backup.snapshot:Record",
+    "shoal.common.release_files:LastStart",
+    "shoal.common.release_files:MemberFormat",
+    "shoal.common.restore_request:HostState",
+)
+"""The same for the files, sealed values and log entries that version 0.2.0 added."""
+
 FORMER_NAMES = {
     "agent.cluster.journal:Entry": "agent.journal:Entry",
     "agent.engine.local_networks:UserNetwork": "agent.engine.networks:UserNetwork",
     "manager.ca.cluster_secrets:ClusterSecrets": "manager.ca.sealed:ClusterSecrets",
     "shoal.supervisor.desired_processes:DesiredProcesses": "shoal.host.roles:Roles",
 }
-"""Names of `FILES` in the first version, where they differ."""
+"""Names of these structs in earlier versions, where they differ."""
 
 
 STORE = "shoal/"
@@ -52,11 +73,12 @@ STORE = "shoal/"
 def kinds() -> Mapping[str, Any]:
     """Everything that is stored, by a name for it."""
     found = {f"{STORE}{table}": kind for table, kind in _PARTS.items()}
-    return found | {name: _struct(name) for name in FILES}
+    files = FILES if shoal.__version__ == "0.1.0" else (*FILES, *SINCE_SECOND)
+    return found | {name: _struct(name) for name in files}
 
 
 def _struct(name: str) -> Any:
-    """Return the struct with this name, or with its name in the first version."""
+    """Return the struct with this name, or with its former name."""
     module, _, struct = name.partition(":")
     try:
         return getattr(importlib.import_module(module), struct)

@@ -16,6 +16,10 @@ from tests.e2e.cluster import ROOT
 
 FIRST = "5faa628"
 """The oldest commit whose clusters are taken over: its state format is 1."""
+SECOND = "1d9d592f"
+"""Version 0.2.0, which adds keys to that format."""
+RELEASES = (FIRST, SECOND)
+"""The commits that users have."""
 
 _PACKAGES = ("shoal", "manager", "agent", "proto")
 _COMMAND = """#!{python}
@@ -52,6 +56,20 @@ def first() -> Iterator[Version]:
         yield version
 
 
+@pytest.fixture(scope="session")
+def second() -> Iterator[Version]:
+    """Version 0.2.0, unpacked once for the whole run."""
+    with earlier(SECOND) as version:
+        yield version
+
+
+@pytest.fixture(params=["first", "second"], ids=RELEASES)
+def release(request: pytest.FixtureRequest) -> Version:
+    """Each version that users have."""
+    version: Version = request.getfixturevalue(request.param)
+    return version
+
+
 @contextmanager
 def earlier(commit: str) -> Iterator[Version]:
     """The programs of an earlier commit, with the libraries that this Python has.
@@ -70,7 +88,7 @@ def earlier(commit: str) -> Iterator[Version]:
     with tempfile.TemporaryDirectory(prefix="shoal-earlier-") as place:
         root = Path(place)
         packed = subprocess.run(
-            [*git, "archive", commit, *_PACKAGES, "scripts", "Makefile"],
+            [*git, "archive", commit, *_PACKAGES, "scripts", "tests", "Makefile"],
             check=True,
             capture_output=True,
         )
