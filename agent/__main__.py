@@ -53,6 +53,7 @@ from agent.network import default_bridge
 from agent.network.dns.container_dns import ContainerDns
 from agent.network.dns.service_discovery import DnsServiceDiscovery, OptionalDescriptorKeeper
 from agent.network.host_network import HostNetwork
+from agent.old_deploy_images import OldDeployImages
 from agent.plugins.settings import PluginSettings
 from agent.runtime.oci import cgroups
 from agent.runtime.oci.capabilities import from_mask
@@ -67,6 +68,7 @@ from shoal.common.config import HostConfig, load_config
 from shoal.common.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.log_limit import log_limit, record_new_host
 from shoal.common.mountinfo import filesystem_at, mounts
 from shoal.common.process_memory import STARTUP_SECONDS, StartupMemory
 from shoal.common.random_values import new_hex_id
@@ -102,6 +104,7 @@ def main(config: HostConfig, control_fd: int) -> None:
 def _configured(host: HostConfig) -> AgentConfig:
     config = AgentConfig(host=host)
     fresh = not config.containers.exists()
+    record_new_host(host)
     subnet = default_bridge.load_or_choose(config.state, config.link_prefix, fresh=fresh)
     return msgspec.structs.replace(config, local_subnet=subnet)
 
@@ -191,6 +194,7 @@ async def _serve(
         "network endpoints": endpoints.run(engine.network_endpoints),
         "API for managers": ManagersApi(membership, server).run(),
         "image garbage collection": _garbage_collector(config, images, engine, builds).run(),
+        "old images": OldDeployImages(images, ImageRemoval(images, engine.events)).run(),
         **observe_host(config, engine, gateway, router, clock),
     }
     running = _start_background(coroutines, background, stack)
@@ -367,6 +371,7 @@ def _host_features(
     return HostFeatures(
         cgroup_parent=config.cgroup_parent,
         cgroup_v2=hierarchies.v2,
+        log_limit=log_limit(config.host),
         init=_init(),
         capabilities=_capabilities(),
         recursive_read_only=_kernel_version() >= _RECURSIVE_READ_ONLY,

@@ -76,15 +76,18 @@ class ImageRemoval:
         return removed
 
     def _going_with(self, image: Image, name: str, *, force: bool) -> list[str]:
-        """Return the unpublished manifests that may go: of the image and unnamed parents."""
+        """Return the unpublished manifests that may go: of it, unnamed parents and stages."""
         is_id = image.id.removeprefix("sha256:").startswith(name.removeprefix("sha256:"))
         if (len(image.names) > 1 and not is_id) or (not force and self._store.is_used(image)):
             return []  # it only loses a name, or the store refuses
-        going = [image]
-        with contextlib.suppress(NotFound):
-            while going[-1].parent and not (parent := self._store.find(going[-1].parent)).names:
-                going.append(parent)
-        return [digest for each in going for digest in each.unpublished_manifests]
+        unnamed = {each.id: each for each in self._store.list() if not each.names}
+        digests, waiting = list[str](), [image]
+        while waiting:
+            going = waiting.pop()
+            digests += going.unpublished_manifests
+            origins = {going.parent, *going.stages} & unnamed.keys()
+            waiting += [unnamed.pop(origin) for origin in origins]
+        return digests
 
     async def _is_last(self, image: Image) -> bool:
         try:

@@ -282,7 +282,7 @@ class ActiveManager:
         add_DispatcherServicer_to_server(self._dispatcher, grpc_server)
         add_CAServicer_to_server(self._certificates, grpc_server)
         add_MembersServicer_to_server(self._admission, grpc_server)
-        images = ImageLocations(self._image_hosts, self.current, self._clock)
+        images = ImageLocations(self._image_hosts, self.current, self._clock, self.barrier.wait)
         add_ImagesServicer_to_server(images, grpc_server)
         listen_address = self._listen_address()
         bind(

@@ -49,6 +49,11 @@ class ImagesStub:
                 request_serializer=proto_dot_images__pb2.FindLastCopiesRequest.SerializeToString,
                 response_deserializer=proto_dot_images__pb2.FindLastCopiesResponse.FromString,
                 _registered_method=True)
+        self.FindNeeded = channel.unary_unary(
+                '/shoal.Images/FindNeeded',
+                request_serializer=proto_dot_images__pb2.FindNeededRequest.SerializeToString,
+                response_deserializer=proto_dot_images__pb2.FindNeededResponse.FromString,
+                _registered_method=True)
         self.CheckSharing = channel.unary_unary(
                 '/shoal.Images/CheckSharing',
                 request_serializer=proto_dot_images__pb2.CheckSharingRequest.SerializeToString,
@@ -87,6 +92,13 @@ class ImagesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FindNeeded(self, request, context):
+        """Which of these digests a service or a kept version of an app names.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CheckSharing(self, request, context):
         """Whether every host gets images from other hosts. Until then a service must not name an image
         by a digest that no registry has.
@@ -119,6 +131,11 @@ def add_ImagesServicer_to_server(servicer, server):
                     servicer.FindLastCopies,
                     request_deserializer=proto_dot_images__pb2.FindLastCopiesRequest.FromString,
                     response_serializer=proto_dot_images__pb2.FindLastCopiesResponse.SerializeToString,
+            ),
+            'FindNeeded': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindNeeded,
+                    request_deserializer=proto_dot_images__pb2.FindNeededRequest.FromString,
+                    response_serializer=proto_dot_images__pb2.FindNeededResponse.SerializeToString,
             ),
             'CheckSharing': grpc.unary_unary_rpc_method_handler(
                     servicer.CheckSharing,
@@ -212,6 +229,33 @@ class Images:
             '/shoal.Images/FindLastCopies',
             proto_dot_images__pb2.FindLastCopiesRequest.SerializeToString,
             proto_dot_images__pb2.FindLastCopiesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindNeeded(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/shoal.Images/FindNeeded',
+            proto_dot_images__pb2.FindNeededRequest.SerializeToString,
+            proto_dot_images__pb2.FindNeededResponse.FromString,
             options,
             channel_credentials,
             insecure,

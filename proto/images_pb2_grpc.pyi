@@ -41,6 +41,8 @@ class ImagesStub:
     """Which of these images would be lost if the calling node removed its copies: a service needs
     them, and no other host has them.
     """
+    FindNeeded: _grpc.UnaryUnaryMultiCallable[_images_pb2.FindNeededRequest, _images_pb2.FindNeededResponse]
+    """Which of these digests a service or a kept version of an app names."""
     CheckSharing: _grpc.UnaryUnaryMultiCallable[_images_pb2.CheckSharingRequest, _images_pb2.CheckSharingResponse]
     """Whether every host gets images from other hosts. Until then a service must not name an image
     by a digest that no registry has.
@@ -61,6 +63,8 @@ class ImagesAsyncStub(ImagesStub):
     """Which of these images would be lost if the calling node removed its copies: a service needs
     them, and no other host has them.
     """
+    FindNeeded: _aio.UnaryUnaryMultiCallable[_images_pb2.FindNeededRequest, _images_pb2.FindNeededResponse]  # type: ignore[assignment]
+    """Which of these digests a service or a kept version of an app names."""
     CheckSharing: _aio.UnaryUnaryMultiCallable[_images_pb2.CheckSharingRequest, _images_pb2.CheckSharingResponse]  # type: ignore[assignment]
     """Whether every host gets images from other hosts. Until then a service must not name an image
     by a digest that no registry has.
@@ -96,6 +100,14 @@ class ImagesServicer(metaclass=_abc_1.ABCMeta):
         """Which of these images would be lost if the calling node removed its copies: a service needs
         them, and no other host has them.
         """
+
+    @_abc_1.abstractmethod
+    def FindNeeded(
+        self,
+        request: _images_pb2.FindNeededRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_images_pb2.FindNeededResponse, _abc.Awaitable[_images_pb2.FindNeededResponse]]:
+        """Which of these digests a service or a kept version of an app names."""
 
     @_abc_1.abstractmethod
     def CheckSharing(

@@ -184,6 +184,11 @@ class NodeImages:
             return {}
         return {each.digest: tuple(each.services) for each in reply.copies}
 
+    async def needed_digests(self, digests: Collection[str]) -> set[str]:
+        """Implement `agent.images.other_hosts.ClusterImages`."""
+        request = images_pb2.FindNeededRequest(digests=digests)
+        return set((await self._ask(lambda stub: stub.FindNeeded, request)).digests)
+
     async def is_elsewhere(self, digest: str) -> bool:
         """Implement `agent.images.other_hosts.ClusterImages`."""
         try:

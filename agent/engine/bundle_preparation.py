@@ -54,6 +54,7 @@ class HostFeatures(msgspec.Struct, frozen=True, kw_only=True):
         capabilities: the capabilities that this host can grant.
         recursive_read_only: whether mounts below a read-only mount can be read-only too (Linux
             5.12).
+        log_limit: bytes of log that a container keeps by default; 0 for no limit.
         machine: its processors, memory nodes, limits and runtimes.
     """
 
@@ -62,6 +63,7 @@ class HostFeatures(msgspec.Struct, frozen=True, kw_only=True):
     init: str = ""
     capabilities: tuple[str, ...] = CAPABILITIES
     recursive_read_only: bool = True
+    log_limit: int = 0
     machine: Machine = Machine()
 
     @property

@@ -12,6 +12,7 @@ from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container, Directories
 from agent.engine.interfaces import Images
 from agent.engine.limits import without_unsupported
+from agent.engine.log_settings import with_log_defaults
 from agent.engine.mounts import requests
 from agent.engine.mounts.images_and_subpaths import images_by_owner
 from agent.engine.mounts.mount_points import MountPoints
@@ -41,7 +42,6 @@ from shoal.model.container import (
     ContainerCreate,
     EndpointSettings,
     HostConfig,
-    LogConfig,
     RestartPolicy,
 )
 from shoal.model.errors import InvalidArgument, NotFound
@@ -182,10 +182,7 @@ class ContainerCreator:
         return replace(
             requested,
             network_mode="bridge" if mode in ("", "default", "nat") else mode,
-            log_config=LogConfig(
-                type=requested.log_config.type or "json-file",
-                config=requested.log_config.config,
-            ),
+            log_config=with_log_defaults(requested.log_config, self._host_features.log_limit),
             restart_policy=RestartPolicy(
                 name=requested.restart_policy.name or "no",
                 maximum_retry_count=requested.restart_policy.maximum_retry_count,

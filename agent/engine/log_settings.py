@@ -2,15 +2,31 @@
 
 from agent.engine.records import Record
 from agent.logs.rotation import Rotation
-from shoal.model.container import HostConfig
+from shoal.model.container import HostConfig, LogConfig
 from shoal.model.log_forwarding import FORWARDING_DRIVERS
 from shoal.model.log_options import LogSource, is_log_plugin
-from shoal.model.numbers import parse_bool
+from shoal.model.numbers import parse_bool, parse_integer
 from shoal.model.units import parse_size
 
+_MIN_FILE_BYTES = 64 << 10
 _UNROTATED_DEFAULTS = ("", "1")
 _ROTATED_DEFAULTS = ("20m", "5")
 """Default `max-size` and `max-file` of Docker's `local` driver and of its log caches."""
+
+
+def with_log_defaults(requested: LogConfig, limit: int) -> LogConfig:
+    """Fill in the default driver, and divide the host's size limit among the log's files.
+
+    The result is stored with the container, as dockerd stores its `log-opts`. Other drivers
+    than `json-file` have limits of their own.
+    """
+    driver, options = requested.type or "json-file", requested.config
+    if driver == "json-file" and limit and "max-size" not in options:
+        files = options.get("max-file", _ROTATED_DEFAULTS[1])
+        size = max(limit // (parse_integer(files) or 1), _MIN_FILE_BYTES)
+        text = f"{size >> 20}m" if size % (1 << 20) == 0 else f"{size >> 10}k"
+        options = {**options, "max-size": text, "max-file": files}
+    return LogConfig(type=driver, config=options)
 
 
 def is_kept(host: HostConfig) -> bool:

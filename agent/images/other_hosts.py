@@ -31,6 +31,14 @@ class ClusterImages(Protocol):
         """
         ...
 
+    async def needed_digests(self, digests: Collection[str]) -> set[str]:
+        """Return the digests and image ids that a service or a kept version of an app names.
+
+        Raises:
+            ClusterError: no manager answers, or it has an earlier version.
+        """
+        ...
+
     async def is_elsewhere(self, digest: str) -> bool:
         """Whether another host has an image."""
         ...

@@ -5,6 +5,7 @@ the host of an image that is lost.
 """
 
 import asyncio
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from datetime import datetime
@@ -19,6 +20,7 @@ from manager.api import agent_http
 from manager.api.backend import AgentConnector
 from manager.view import View, nodes_without_image_sharing
 from shoal.common.image_tickets import Instant
+from shoal.common.pacing import paced
 from shoal.model.apps import AppVersion
 from shoal.model.built_steps import STEPS_PATH, BuiltStep
 from shoal.model.defaults import image_of
@@ -43,6 +45,7 @@ _WORKERS = 8
 _REMEMBERED_IMAGES = 1000
 _ANSWER_SECONDS = 3.0
 _OK = 200
+_IMAGE_ID = re.compile(r"(?:sha256:)?([0-9a-f]{4,64})")
 NOBODY = NodeID("")
 T = TypeVar("T")
 
@@ -178,6 +181,18 @@ class ImageHosts:
         names += [spec.name for spec in self._specs_of_apps() if digest in _digests([spec])]
         return list(dict.fromkeys(names))
 
+    async def needed(self, digests: Iterable[str]) -> list[str]:
+        """Return the digests and image ids that a service or a kept version of an app names."""
+        specs = self._specs_of_apps()
+        async for service in paced(self._view.services()):
+            specs += self._specs_of(service)
+        names = {name for spec in specs for name in _image_names(spec)}
+        named = {name.partition("@")[2] for name in names}
+        id_prefixes = tuple(
+            f"sha256:{found[1]}" for name in names if (found := _IMAGE_ID.fullmatch(name))
+        )
+        return [each for each in digests if each in named or each.startswith(id_prefixes)]
+
     def digests_of_apps(self) -> dict[str, str]:
         """Return the images of all kept versions of apps: digest to name."""
         return _digests(self._specs_of_apps())
@@ -187,16 +202,17 @@ class ImageHosts:
         return [spec for version in versions for spec in version.services.values()]
 
     def digests_of(self, service: Service) -> dict[str, str]:
-        """Return the images that a service names by digest: digest to name.
+        """Return the images that a service names by digest: digest to name."""
+        return _digests(self._specs_of(service))
 
-        Those of its spec, of the one it may go back to, and of older ones with tasks.
-        """
+    def _specs_of(self, service: Service) -> list[ServiceSpec]:
+        """Return the service's spec, its previous spec, and older ones that have tasks."""
         versions = self._view.versions_of_service(service.id)
         tasks = self._view.tasks_of_service(service.id) if len(versions) > 1 else ()
         used = {task.spec_version for task in tasks}
         older = [each.spec for each in versions if each.number in used]
         specs = (service.spec, service.previous_spec, *older)
-        return _digests(spec for spec in specs if spec is not None)
+        return [spec for spec in specs if spec is not None]
 
     async def ask(
         self, hosts: Iterable[Node], reference: Reference, reader: Reader = _NO_READER
@@ -328,6 +344,13 @@ class ImageHosts:
 
 def _is_worker(node: Node) -> bool:
     return node.spec.role != NodeRole.MANAGER.value
+
+
+def _image_names(spec: ServiceSpec) -> list[str]:
+    """Return the image that a service runs, and those that it mounts."""
+    container = spec.task_template.container_spec
+    mounts = container.mounts if container is not None else ()
+    return [image_of(spec), *(mount.source for mount in mounts if mount.type == "image")]
 
 
 def _digests(specs: Iterable[ServiceSpec]) -> dict[str, str]:

@@ -10,7 +10,7 @@ to more than two.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from msgspec.structs import asdict
@@ -31,15 +31,23 @@ ACCESS: Access = {
     "/shoal.Images/Find": EVERY_ROLE,
     "/shoal.Images/FindLayers": EVERY_ROLE,
     "/shoal.Images/FindLastCopies": EVERY_ROLE,
+    "/shoal.Images/FindNeeded": EVERY_ROLE,
     "/shoal.Images/CheckSharing": EVERY_ROLE,
     "/shoal.Images/ListBuiltSteps": MANAGERS,
 }
 
 
 class ImageLocations(images_pb2_grpc.ImagesServicer):
-    """Implements the gRPC service `Images`."""
+    """Implements the gRPC service `Images`. `catch_up` waits until memory is current."""
 
-    def __init__(self, hosts: ImageHosts, current: CurrentIdentity, clock: Clock) -> None:
+    def __init__(
+        self,
+        hosts: ImageHosts,
+        current: CurrentIdentity,
+        clock: Clock,
+        catch_up: Callable[[], Awaitable[object]],
+    ) -> None:
+        self._catch_up = catch_up
         self._current = current
         self._clock = clock
         self._hosts = hosts
@@ -128,6 +136,13 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
             if services and not await self._is_on_another_host(digest, node)
         ]
         return images_pb2.FindLastCopiesResponse(copies=copies)
+
+    @override
+    async def FindNeeded(
+        self, request: images_pb2.FindNeededRequest, context: Any
+    ) -> images_pb2.FindNeededResponse:
+        await self._catch_up()  # the caller deletes the others, so stale memory must not answer
+        return images_pb2.FindNeededResponse(digests=await self._hosts.needed(request.digests))
 
     @override
     async def CheckSharing(

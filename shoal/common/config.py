@@ -18,7 +18,8 @@ import msgspec
 from shoal.common import oci_runtimes
 from shoal.common.credential_helpers import check_helpers
 from shoal.common.tcp_hosts import check_hosts, parse_host, parse_metrics_address
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.releases import series
 from shoal.model.resources import parse_generic_resources
 from shoal.model.text_encoding import decode_text, no_break_space_hint
 from shoal.model.units import parse_size
@@ -26,6 +27,13 @@ from shoal.model.units import parse_size
 DEFAULT_FILE = Path("/etc/shoal/host.toml")
 
 MIN_STORE_QUOTA = 32 << 20
+_MIN_LOG_SIZE = 1 << 20
+_KEYS_OF_0_2 = """
+    state run address address_guessed hostname instance data_path_address listen_address port
+    join_port etcd_port agent_port vxlan_port etcd labels generic_resources reclaim_images_at
+    insecure_registries registry_mirrors credential_helpers signature_policy store_quota
+    default_runtime hosts tlscacert tlscert tlskey tlsverify metrics_address
+"""
 
 _PREFIX = re.compile(r"[a-z][a-z0-9]{0,7}")
 _HOST = r"(?:[A-Za-z0-9_.-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"
@@ -55,6 +63,8 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             resources, `KIND=COUNT` for a number of them.
         reclaim_images_at: percentage of disk use above which old build caches are removed, and
             images that no container needs and a registry still has; 0: never.
+        log_max_size: how much of its log a new container keeps unless it sets `max-size`, such
+            as `1g`; `0`: no limit. Empty: see `log_limit`.
         insecure_registries: `HOST[:PORT]` or networks whose registries may use plain HTTP or a
             certificate of an unknown authority. Registries on this machine always may.
         registry_mirrors: `http[s]://HOST[:PORT][/PATH]` each, tried first for Docker Hub.
@@ -92,6 +102,7 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     labels: tuple[str, ...] = ()
     generic_resources: tuple[str, ...] = ()
     reclaim_images_at: int = 0
+    log_max_size: str = ""
     insecure_registries: tuple[str, ...] = ()
     registry_mirrors: tuple[str, ...] = ()
     credential_helpers: Mapping[str, str] = {}
@@ -159,6 +170,16 @@ def load_config(file: Path | None, flags: Mapping[str, object]) -> HostConfig:
     return _validate(_fill_in_defaults(config))
 
 
+def check_keys_known_to(version: str, file: Path | None) -> None:
+    """Raise FailedPrecondition if an earlier version would not start with this file."""
+    unknown = sorted(_read_file(file).keys() - set(_KEYS_OF_0_2.split()))
+    if unknown and series(version) < (0, 3):
+        raise FailedPrecondition(
+            f"Shoal {version} does not start with settings of a later version: first remove"
+            f" {', '.join(unknown)} from {file or DEFAULT_FILE}"
+        )
+
+
 def _read_file(file: Path | None) -> Mapping[str, object]:
     path, text = file or DEFAULT_FILE, ""
     try:
@@ -224,6 +245,7 @@ def _validate(config: HostConfig) -> HostConfig:
     parse_generic_resources(config.generic_resources)
     _check_registries(config)
     _check_quota(config.store_quota)
+    _check_log_size(config.log_max_size)
     _check_runtime(config.default_runtime)
     check_hosts(config.hosts, config.tls_files, verify=config.tlsverify)
     _check_ports(config)
@@ -282,6 +304,19 @@ def _check_quota(text: str) -> None:
     if not enough:
         raise InvalidArgument(
             f"store_quota {text!r} must be a size of at least 32m, like 4g", field="store_quota"
+        )
+
+
+def _check_log_size(text: str) -> None:
+    try:
+        is_valid = text in ("", "0") or parse_size(text) >= _MIN_LOG_SIZE
+    except ValueError:
+        is_valid = False
+    if not is_valid:
+        raise InvalidArgument(
+            f'log_max_size {text!r} must be a size of at least 1m, like "100m", or "0" for no'
+            " limit",
+            field="log_max_size",
         )
 
 

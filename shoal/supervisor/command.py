@@ -63,6 +63,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--reclaim-images-at", type=int, metavar="PERCENT",
                         help="how full the disk may be before unused images go that"
                              " a registry has; 0: never")  # fmt: skip
+    parser.add_argument("--log-max-size", metavar="SIZE",
+                        help="log size limit of a container; 0: no limit")  # fmt: skip
     parser.add_argument("--insecure-registries", action="append", metavar="HOST[:PORT]",
                         help="a registry that may speak plain HTTP, or a network")  # fmt: skip
     parser.add_argument("--registry-mirrors", action="append", metavar="URL",

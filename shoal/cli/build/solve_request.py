@@ -8,6 +8,7 @@ from typing import Any
 from proto.buildkit import control_pb2
 from shoal.cli.build.settings import HOST_NETWORK, BuildSettings
 from shoal.common.compose.file_paths import SERVICE_PREFIX, is_remote
+from shoal.model.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL
 from shoal.model.errors import InvalidArgument
 from shoal.model.validate.container_settings import HOST_GATEWAY
 
@@ -61,6 +62,7 @@ def solve_request(
         **{name: value for name, value in options.items() if value},
         **({"no-cache": ""} if settings.no_cache else {}),
         **{f"build-arg:{name}": value for name, value in settings.args.items()},
+        f"label:{BUILT_BY_LABEL}": BUILT_BY_DEPLOY,
         **{f"label:{name}": value for name, value in settings.labels.items()},
         **dict(_contexts(settings, images, machine)),
     }

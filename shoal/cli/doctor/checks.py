@@ -49,6 +49,7 @@ CHECKS = (
     Check("network", underlay.handshakes),
     Check("state", storage.ownership),
     Check("disk", storage.space),
+    Check("disk", storage.container_logs),
     Check("disk", storage.sync),
     Check("store", storage.store),
     Check("backup", backup.backup),

@@ -13,6 +13,7 @@ from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.cli.doctor.ports import own_pids
 from shoal.common.disk_space import ADVICE, is_full
 from shoal.common.etcd_metrics import SOCKET_NAME, read_usage
+from shoal.common.log_limit import DEFAULT_SIZE, log_limit
 from shoal.model.errors import Unavailable
 from shoal.model.store_usage import STORE_FULL_ADVICE, StoreUsage, store_warning
 
@@ -46,6 +47,21 @@ def judge_space(directory: str, free: int, total: int) -> Finding:
     if free < MIN_FREE:
         return problem(f"{says}: the store may stop to take writes", helps)
     return warning(says, helps) if free < LOW_FREE else ok(says)
+
+
+def container_logs(host: CheckedHost) -> Iterable[Finding]:
+    """Check that container logs have a size limit, unless the operator has turned it off."""
+    if limit := log_limit(host.config):
+        return [ok(f"new containers keep {limit >> 20} MB of logs by default")]
+    if host.config.log_max_size:
+        return [ok("container logs have no size limit, as `log_max_size` requests")]
+    return [
+        warning(
+            "container logs have no size limit and can fill the disk",
+            f'set `log_max_size = "{DEFAULT_SIZE}"` in host.toml and run `shoal restart`: new'
+            ' containers then lose their oldest lines. `"0"` keeps whole logs',
+        )
+    ]
 
 
 def ownership(host: CheckedHost) -> Iterable[Finding]:

@@ -9,9 +9,9 @@ from shoal import __version__
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import print_table
-from shoal.common.config import HostConfig
+from shoal.common.config import HostConfig, check_keys_known_to
 from shoal.common.release_files import REFUSED_STATUS, check_release, load_last_start
-from shoal.common.systemd_unit import require_root, unit_config
+from shoal.common.systemd_unit import require_root, unit_config, unit_config_file
 from shoal.model import releases
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from shoal.model.releases import Format, HostRelease, NodeRelease, UpgradeStatus
@@ -79,6 +79,7 @@ def _check(arguments: argparse.Namespace) -> int:
     etcd = releases.series(arguments.etcd) if arguments.etcd else ()
     try:
         check_host(unit_config(), arguments.version, Format(arguments.format, etcd))
+        check_keys_known_to(arguments.version, unit_config_file())
     except FailedPrecondition as error:
         print(f"shoal: {error}", file=sys.stderr)
         return REFUSED_STATUS

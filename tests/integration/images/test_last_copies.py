@@ -37,6 +37,9 @@ class Cluster:
                 self.can_rely = False
         return {digest: ("web",) for digest in digests if digest not in self.elsewhere}
 
+    async def needed_digests(self, digests: Collection[str]) -> set[str]:
+        return set(digests)
+
     async def is_elsewhere(self, digest: str) -> bool:
         return digest in self.elsewhere
 

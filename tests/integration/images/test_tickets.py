@@ -66,7 +66,9 @@ class Holder:
         self, signer: str = "m1", role: Role = Role.MANAGER, *, has_tickets: bool = True
     ) -> str:
         identity = CurrentIdentity(self.lab.identity(NodeID(signer), role))
-        manager = ImageLocations(self.hosts(), identity, SystemClock())
+        manager = ImageLocations(
+            self.hosts(), identity, SystemClock(), lambda: asyncio.sleep(0)
+        )
         reader = Reader(NodeID("me"), has_tickets)
         found = await manager.find(FindImageRequest(image="made:1"), reader)
         return found.tickets.get(found.addresses[0], "")

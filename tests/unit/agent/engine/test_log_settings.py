@@ -2,7 +2,7 @@
 
 import pytest
 
-from agent.engine.log_settings import is_readable, rotation
+from agent.engine.log_settings import is_readable, rotation, with_log_defaults
 from agent.logs.rotation import Rotation
 from shoal.model.container import HostConfig, LogConfig
 
@@ -35,3 +35,19 @@ def test_only_what_is_sent_has_a_cache() -> None:
     assert is_readable(host("syslog", cache_disabled="false"))
     assert is_readable(host("json-file", cache_disabled="true"))
     assert not is_readable(host("none"))
+
+
+@pytest.mark.parametrize(
+    ("settings", "limit", "wanted"),
+    [
+        (host(""), 100 << 20, host("json-file", max_size="20m", max_file="5")),
+        (host("", max_file="3"), 1 << 20, host("json-file", max_size="341k", max_file="3")),
+        (host("json-file", max_size="9g"), 100 << 20, host("json-file", max_size="9g")),
+        (host("local"), 100 << 20, host("local")),
+        (host(""), 0, host("json-file")),
+    ],
+)
+def test_host_log_limit_applies_without_max_size(
+    settings: HostConfig, limit: int, wanted: HostConfig
+) -> None:
+    assert with_log_defaults(settings.log_config, limit) == wanted.log_config
