@@ -74,7 +74,8 @@ _URL = "https://example.test/a.git"
 )
 def test_attributes(tmp_path: Path, build: str, attributes: dict[str, str]) -> None:
     request = solve_request(settings_of(tmp_path, build), {}, control_pb2.WorkerRecord(), "")
-    assert dict(request.FrontendAttrs) == {"filename": "Dockerfile"} | attributes
+    always = {"filename": "Dockerfile", "label:io.shoal.built-by": "deploy"}
+    assert dict(request.FrontendAttrs) == always | attributes
     assert list(request.Entitlements) == ["network.host"] * ("host" in build)
     assert request.Exporters[0].Attrs["name"] == "app-web"
 
