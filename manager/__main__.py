@@ -280,7 +280,7 @@ class Manager:
             random_sources,
         )
 
-        agents = AgentConnections(manager.memory, manager.current, self._config.agent_port)
+        agents = AgentConnections(manager.memory, manager.current, self._config)
         backend = Backend(
             operations,
             lambda: manager.memory.leader,

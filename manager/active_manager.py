@@ -168,7 +168,7 @@ class ActiveManager:
 
     @property
     def _agents(self) -> AgentConnections:
-        return AgentConnections(self.memory, self.current, self._config.agent_port)
+        return AgentConnections(self.memory, self.current, self._config)
 
     @cached_property
     def loop_statistics(self) -> LoopStatistics:

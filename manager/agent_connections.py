@@ -7,6 +7,7 @@ from contextlib import ExitStack
 
 from manager.api.backend import AgentConnection
 from manager.store.memory import Memory
+from shoal.common.config import HostConfig
 from shoal.common.identity import CurrentIdentity
 from shoal.common.keep_alive import enable_keep_alive
 from shoal.common.tls import client_context
@@ -19,12 +20,12 @@ HANDSHAKE_SECONDS = 10.0
 
 
 class AgentConnections:
-    """Implements `manager.api.backend.AgentConnector`; agents listen on `port`."""
+    """Implements `manager.api.backend.AgentConnector`."""
 
-    def __init__(self, memory: Memory, current: CurrentIdentity, port: int) -> None:
+    def __init__(self, memory: Memory, current: CurrentIdentity, config: HostConfig) -> None:
         self._memory = memory
         self._current = current
-        self._port = port
+        self._config = config
 
     async def connect(self, node: NodeID) -> AgentConnection:
         found = self._memory.node(node)
@@ -32,7 +33,8 @@ class AgentConnections:
             raise NotFound(f"node {node} has no address in this cluster")
         context = client_context(self._current.get())
         name = found.hostname or node
-        return await connect_to_agent(node, name, (found.addr, self._port), context)
+        address = (self._config.direct(found.addr), self._config.agent_port)
+        return await connect_to_agent(node, name, address, context)
 
 
 async def connect_to_agent(

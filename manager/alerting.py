@@ -70,7 +70,7 @@ async def alert_while_starting(
         try:
             await ReadBarrier(store, lambda _: asyncio.sleep(0)).wait()
         except Unavailable:
-            agents = AgentConnections(memory, CurrentIdentity(identity), config.agent_port)
+            agents = AgentConnections(memory, CurrentIdentity(identity), config)
             hosts = HostUsages(memory, agents)
             await hosts.ask()
             facts = Facts(now=clock.now(), quorum=False, silent=frozenset(hosts.silent))

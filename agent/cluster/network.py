@@ -22,7 +22,7 @@ class HostNetworkPart(Protocol):
 
 
 class HostClusterNetwork:
-    """The cluster's network on this host; other hosts send to the address `underlay`."""
+    """The cluster's network on this host; other hosts' packets arrive at `underlay`."""
 
     def __init__(self, host_network: HostNetworkPart, underlay: str, node: NodeID) -> None:
         self._host_network = host_network
@@ -65,6 +65,7 @@ def mesh_of(mesh: MeshPart, underlay: str) -> desired_state.GatewayNetwork | Non
                 tunnel=peer.tunnel,
             )
             for peer in mesh.peers
+            if ":" not in peer.address  # versions before 0.3 let such a host join
         ),
         udp_port=mesh.port,
         prefix6=mesh.prefix6,

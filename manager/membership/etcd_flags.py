@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from manager.store.raft_log import SNAPSHOT_ENTRIES
-from shoal.common.config import HostConfig
+from shoal.common.config import HostConfig, host_and_port
 from shoal.common.etcd_known_bugs import Version
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.units import parse_size
@@ -34,7 +34,7 @@ class Peer(Struct, frozen=True):
 
 def peer_url(address: str, port: int) -> str:
     """Return the URL at which other members reach the etcd of a host."""
-    return f"https://[{address}]:{port}" if ":" in address else f"https://{address}:{port}"
+    return f"https://{host_and_port(address, port)}"
 
 
 def etcd_argv(
@@ -57,7 +57,7 @@ def etcd_argv(
         f"--data-dir={DATA_DIRECTORY}",
         f"--listen-client-urls={_CLIENT_URL}",
         f"--advertise-client-urls={_CLIENT_URL}",
-        f"--listen-peer-urls={url}",
+        f"--listen-peer-urls={peer_url(config.own_address, config.etcd_port)}",
         f"--initial-advertise-peer-urls={url}",
         f"--initial-cluster-token={cluster}",
         f"--peer-cert-file={tls.cert}",

@@ -27,7 +27,7 @@ from manager.membership.etcd_flags import (
 from manager.store.kv import KV, Status
 from manager.store.kv import Member as RaftMember
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
+from shoal.common.config import HostConfig, host_and_port
 from shoal.common.etcd_known_bugs import Version
 from shoal.common.etcd_programs import choose_etcd
 from shoal.common.supervisor_messages import Reply
@@ -100,7 +100,7 @@ def manager_info(config: HostConfig, member: int) -> ManagerInfo:
     """Return the addresses of this host's manager, and the id of its member."""
     return ManagerInfo(
         addr=config.manager_address,
-        join_addr=f"{config.address}:{config.join_port}",
+        join_addr=host_and_port(config.address, config.join_port),
         member=f"{member:x}",
     )
 

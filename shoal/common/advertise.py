@@ -2,48 +2,52 @@
 
 `--advertise-addr`, `--data-path-addr` and `--listen-addr` may name another address or port than
 the host's configuration. From then on every program of the host uses the chosen ones, until the
-host leaves the cluster. If the host no longer has its advertised address when it starts,
-because DHCP or an administrator changed it, the new address is used instead
-(`replace_lost_address`).
+host leaves the cluster. `shoal.supervisor.address_watch` handles an address that is missing
+when the host starts.
 """
 
-import fcntl
 import ipaddress
-import socket
-import struct
-import subprocess
-from collections.abc import Sequence
+from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import Path
 
 import msgspec
-import structlog
 
 from shoal.common.config import HostConfig
+from shoal.common.host_addresses import (
+    address_of_interface,
+    address_towards,
+    addresses_by_interface,
+    is_own_address,
+    list_interfaces,
+    only_address,
+)
 from shoal.common.join_wire import DEFAULT_MANAGER_PORT, split_address
 from shoal.common.swarm_ports import BESIDE_SWARM, USUAL, beside_swarm, is_swarm_here
 from shoal.common.synced_files import replace_synced
 from shoal.model.errors import InvalidArgument, Unavailable
 
-_log = structlog.get_logger(__name__)
-
 _FILE = "advertise.json"
 DEFAULT_LISTEN = "0.0.0.0:2377"
 """Docker's clients send this if the user gave no `--listen-addr`: all addresses, own port."""
 _LAST_PORT = 65535
-_ADDRESS_FIELDS = ("address", "data_path_address", "listen_address")
 _ZERO_ADDRESS_ERRORS = {
     "AdvertiseAddr": "advertise address must be a non-zero IP address",
     "DataPathAddr": "data path address must be a non-zero IP",
 }
-_CONTAINER_INTERFACES = ("docker", "br-", "veth", "virbr", "podman", "cni", "lxc")
 
 
 class Advertised(msgspec.Struct, frozen=True, kw_only=True):
     """The addresses chosen at init or join, as stored in `advertise.json`.
 
-    An empty text or 0 means: use the host's configuration. `interface` is the network interface
-    that has `address`. `beside_swarm`: the ports of `swarm_ports` replace the default ones.
+    An empty text or 0 means: use the host's configuration.
+
+    Attributes:
+        local_address: the host's own address, if `address` is a public one behind 1:1 NAT.
+        interface: the network interface that has the host's own address.
+        other_addresses: of that interface; none of them ever replaces the host's own address.
+        configured: the setting `address` when the address was chosen; None before version 0.3.
+        beside_swarm: the ports of `swarm_ports` replace the default ones.
     """
 
     address: str = ""
@@ -52,6 +56,14 @@ class Advertised(msgspec.Struct, frozen=True, kw_only=True):
     port: int = 0
     listen_address: str = ""
     beside_swarm: bool = False
+    local_address: str = ""
+    other_addresses: tuple[str, ...] = ()
+    configured: str | None = None
+
+    @property
+    def own_address(self) -> str:
+        """The chosen address that an interface of this host must have."""
+        return self.local_address or self.address
 
 
 class RequestedAddresses(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,7 +95,7 @@ def follow_agent_port(config: HostConfig, port: int) -> HostConfig:
     if config.agent_port == USUAL.agent_port:
         if port == BESIDE_SWARM.agent_port:
             chosen = load_choice(config) or Advertised()
-            _save(config, msgspec.structs.replace(chosen, beside_swarm=True))
+            save_choice(config, msgspec.structs.replace(chosen, beside_swarm=True))
         elif is_beside_swarm(config):
             raise Unavailable(
                 f"a Docker Swarm has port {USUAL.agent_port}/tcp here, and the cluster was not"
@@ -114,18 +126,12 @@ def _merge(config: HostConfig, chosen: Advertised) -> HostConfig:
     return msgspec.structs.replace(
         config,
         address=chosen.address or config.address,
+        local_address=chosen.local_address if chosen.address else config.local_address,
         data_path_address=chosen.data_path_address or config.data_path_address,
         listen_address=chosen.listen_address or config.listen_address,
         port=port,
         join_port=port + 1 if chosen.port else config.join_port,
     )
-
-
-class Interface(msgspec.Struct, frozen=True):
-    """A network interface that is up, and those of its addresses that other hosts can reach."""
-
-    name: str
-    addresses: tuple[str, ...]
 
 
 def choose_addresses(config: HostConfig, wanted: RequestedAddresses) -> HostConfig:
@@ -135,71 +141,39 @@ def choose_addresses(config: HostConfig, wanted: RequestedAddresses) -> HostConf
     it uses to reach the manager, or its only one. Several addresses are an error, as in Swarm.
 
     Raises:
-        InvalidArgument: an address is not this host's, or a port is not free for managers.
+        InvalidArgument: an address cannot be used, or a port is not free for managers.
     """
     chosen = _check_request(config, wanted)
-    _save(config, chosen)
-    return _merge(config, chosen)
-
-
-def _save(config: HostConfig, chosen: Advertised) -> None:
-    replace_synced(_file_path(config), msgspec.json.encode(chosen), 0o644)
-
-
-def replace_lost_address(config: HostConfig) -> None:
-    """Replace the advertised address if this host no longer has it.
-
-    The new one is the configured address, else that of the same interface, else the host's only
-    address. Called once, when the host starts; agent and manager then report the new address to
-    the cluster.
-    """
-    try:
-        chosen = msgspec.json.decode(_file_path(config).read_bytes(), type=Advertised)
-    except FileNotFoundError:
-        return
-    if not chosen.address or _is_own_address(chosen.address):
-        return
-    found = list_interfaces(config.instance)
-    address = replacement_address(config, chosen, found)
-    if not address:
-        _log.error(
-            "advertised address is lost, and no replacement was found", address=chosen.address
+    merged = _merge(config, chosen)
+    if ":" in merged.data_path:
+        raise InvalidArgument(
+            f"DataPathAddr: traffic between containers needs an IPv4 address, and"
+            f" {merged.data_path} is IPv6: give an IPv4 address of this host as"
+            " --advertise-addr or --data-path-addr (127.0.0.1 for a cluster of one node)",
+            field="DataPathAddr",
         )
-        return
-    _log.warning("advertised address replaced", before=chosen.address, now=address)
-    moved = {
-        name: address for name in _ADDRESS_FIELDS if getattr(chosen, name) == chosen.address
-    }
-    interface = _interface_with(address, found)
-    _save(config, msgspec.structs.replace(chosen, interface=interface, **moved))
+    save_choice(config, with_interface(chosen, config, addresses_by_interface()))
+    return merged
 
 
-def replacement_address(
-    config: HostConfig, lost: Advertised, found: Sequence[Interface]
-) -> str:
-    """Return this host's new address; "" if it has several and none is the obvious choice."""
-    if not config.address_guessed and _is_own_address(config.address):
-        return config.address
-    same = [each for each in found if each.name == lost.interface]
-    try:
-        return only_address(same or found)
-    except InvalidArgument as error:
-        _log.info("no replacement for the advertised address", reason=str(error))
-        return ""
+def with_interface(
+    chosen: Advertised, config: HostConfig, interfaces: Mapping[str, tuple[str, ...]]
+) -> Advertised:
+    """Record where the host's address is now, to tell a replacement from another address."""
+    own = chosen.own_address
+    if chosen.configured is None:
+        configured = "" if config.address_guessed else config.address
+        chosen = msgspec.structs.replace(chosen, configured=configured)
+    for name, addresses in interfaces.items():
+        if own in addresses:
+            others = tuple(address for address in addresses if address != own)
+            return msgspec.structs.replace(chosen, interface=name, other_addresses=others)
+    return chosen
 
 
-def _interface_with(address: str, found: Sequence[Interface]) -> str:
-    return next((each.name for each in found if address in each.addresses), "")
-
-
-def _is_own_address(address: str) -> bool:
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    try:
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.bind((address, 0))
-    except OSError:
-        return False
-    return True
+def save_choice(config: HostConfig, chosen: Advertised) -> None:
+    """Store the chosen addresses for every program of this host."""
+    replace_synced(_file_path(config), msgspec.json.encode(chosen), 0o644)
 
 
 def _check_request(config: HostConfig, wanted: RequestedAddresses) -> Advertised:
@@ -209,12 +183,19 @@ def _check_request(config: HostConfig, wanted: RequestedAddresses) -> Advertised
     advertise = wanted.advertise or listen
     if not advertise and config.address_guessed:
         advertise = (
-            _address_towards(wanted.manager)
+            address_towards(wanted.manager)
             if wanted.manager
             else only_address(list_interfaces(config.instance))
         )
-    address = _parse_own_address(advertise, "AdvertiseAddr", port or config.port)
-    if listen not in ("", address):
+    address = _parse_address(advertise, "AdvertiseAddr", port or config.port)
+    local_address = ""
+    if address and not is_own_address(address):
+        _check_public_address(address, wanted.manager)
+        local_address = listen or _address_behind_nat(config, wanted.manager)
+    data_path = _parse_address(wanted.data_path, "DataPathAddr", 0)
+    if data_path != (address or config.address):
+        _require_own(data_path, "DataPathAddr")
+    if listen not in ("", local_address or address):
         raise InvalidArgument(
             f"ListenAddr: a manager listens where it is advertised ({address}) or on all "
             f"addresses (0.0.0.0), not on {listen} alone",
@@ -222,12 +203,40 @@ def _check_request(config: HostConfig, wanted: RequestedAddresses) -> Advertised
         )
     return Advertised(
         address=address,
-        interface=_interface_with(address, list_interfaces(config.instance)) if address else "",
-        data_path_address=_parse_own_address(wanted.data_path, "DataPathAddr", 0),
+        local_address=local_address,
+        data_path_address=data_path,
         port=port,
         listen_address=listen,
         beside_swarm=has_swarm,
     )
+
+
+def _check_public_address(address: str, manager: str) -> None:
+    """Refuse an advertised address that cannot be this host's public one behind 1:1 NAT."""
+    parsed = ipaddress.ip_address(address)
+    is_manager = manager and split_address(manager, DEFAULT_MANAGER_PORT)[0] == address
+    if is_manager or parsed.version == 6 or parsed.is_multicast or parsed.is_link_local:
+        _require_own(address, "AdvertiseAddr")
+
+
+def _address_behind_nat(config: HostConfig, manager: str) -> str:
+    """Return the address of this host that its public address is translated to."""
+    if config.local_address:
+        return config.local_address
+    if manager:
+        return address_towards(manager)
+    has_default_route = not ipaddress.ip_address(config.address).is_loopback
+    if is_own_address(config.address) and (has_default_route or not config.address_guessed):
+        return config.address
+    try:
+        return only_address(list_interfaces(config.instance))
+    except InvalidArgument as error:
+        raise InvalidArgument(
+            "must specify a listening address because the address to advertise is not"
+            " recognized as a system address, and a system's IP address to use could not be"
+            " uniquely identified: give this host's private address as --listen-addr",
+            field="ListenAddr",
+        ) from error
 
 
 def _parse_listen_address(config: HostConfig, text: str) -> tuple[str, int]:
@@ -247,7 +256,11 @@ def _parse_listen_address(config: HostConfig, text: str) -> tuple[str, int]:
                 + (f"the host's {taken[number]}" if number in taken else "none"),
                 field="ListenAddr",
             )
-    return "" if host in ("0.0.0.0", "::") else _parse_own_address(host, "ListenAddr", 0), port  # noqa: S104
+    if host in ("0.0.0.0", "::"):  # noqa: S104
+        return "", port
+    address = _parse_address(host, "ListenAddr", 0)
+    _require_own(address, "ListenAddr")
+    return address, port
 
 
 def forget_addresses(config: HostConfig) -> None:
@@ -255,91 +268,12 @@ def forget_addresses(config: HostConfig) -> None:
     _file_path(config).unlink(missing_ok=True)
 
 
-def only_address(found: Sequence[Interface]) -> str:
-    """Return the host's only address.
-
-    Raises:
-        InvalidArgument: there is none or more than one; the messages are Swarm's.
-    """
-    for each in found:
-        if len(each.addresses) > 1:
-            raise InvalidArgument(
-                f"could not choose an IP address to advertise since this system has multiple "
-                f"addresses on interface {each.name} ({each.addresses[0]} and "
-                f"{each.addresses[1]})",
-                field="AdvertiseAddr",
-            )
-    if len(found) > 1:
-        one, other = found[:2]
-        raise InvalidArgument(
-            f"could not choose an IP address to advertise since this system has multiple "
-            f"addresses on different interfaces ({one.addresses[0]} on {one.name} and "
-            f"{other.addresses[0]} on {other.name})",
-            field="AdvertiseAddr",
-        )
-    if not found:
-        raise InvalidArgument(
-            "could not find the system's IP address",
-            field="AdvertiseAddr",
-        )
-    return found[0].addresses[0]
-
-
-def list_interfaces(instance: str) -> list[Interface]:
-    """Return the interfaces of this host that are up and lead to other hosts."""
-    listed = subprocess.run(
-        ["ip", "-json", "address", "show", "up", "scope", "global"],
-        capture_output=True,
-        check=True,
-    ).stdout
-    return parse_interfaces(listed, instance)
-
-
-def parse_interfaces(listed: bytes, instance: str) -> list[Interface]:
-    """Parse the output of `ip -json`; IPv6 addresses count only where there is no IPv4 one.
-
-    Bridges and veth pairs of containers, Shoal's and other engines', are left out: they lead to
-    this host only.
-    """
-    found = []
-    for link in msgspec.json.decode(listed or b"[]"):
-        name = link.get("ifname", "")
-        if not name or name.startswith((instance, *_CONTAINER_INTERFACES)):
-            continue
-        addresses = [
-            (info["family"], info["local"])
-            for info in link["addr_info"]
-            if "local" in info and not info.get("deprecated") and not info.get("temporary")
-        ]
-        best = [a for f, a in addresses if f == "inet"] or [a for _, a in addresses]
-        if best:
-            found.append(Interface(name, tuple(best)))
-    return found
-
-
-def _address_towards(manager: str) -> str:
-    """Return the address from which this host reaches a manager; no packet is sent."""
-    host, port = split_address(manager, DEFAULT_MANAGER_PORT)
-    try:
-        family, _, _, _, socket_address = socket.getaddrinfo(
-            host, port, type=socket.SOCK_DGRAM
-        )[0]
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.connect(socket_address)
-            return str(probe.getsockname()[0])
-    except OSError as error:
-        raise InvalidArgument(
-            f"RemoteAddrs: there is no way from this host to {manager}: {error.strerror}",
-            field="RemoteAddrs",
-        ) from error
-
-
 def _file_path(config: HostConfig) -> Path:
     return Path(config.state) / _FILE
 
 
-def _parse_own_address(text: str, field: str, port: int) -> str:
-    """Return this host's address for `address`, `address:port` or an interface name."""
+def _parse_address(text: str, field: str, port: int) -> str:
+    """Return the IP address for `address`, `address:port` or an interface name."""
     if not text:
         return ""
     is_zero = text.startswith("0.0.0.0") or text.strip("[]") == "::"  # noqa: S104
@@ -349,10 +283,13 @@ def _parse_own_address(text: str, field: str, port: int) -> str:
     try:
         ipaddress.ip_address(address)
     except ValueError:
-        address = _address_of_interface(address, field)
-    if not _is_own_address(address):
-        raise InvalidArgument(f"{field}: {address} is not an address of this host", field=field)
+        address = address_of_interface(address, field)
     return address
+
+
+def _require_own(address: str, field: str) -> None:
+    if address and not is_own_address(address):
+        raise InvalidArgument(f"{field}: {address} is not an address of this host", field=field)
 
 
 def _remove_port(text: str, field: str, port: int) -> str:
@@ -369,16 +306,3 @@ def _remove_port(text: str, field: str, port: int) -> str:
             field=field,
         )
     return host.strip("[]")
-
-
-def _address_of_interface(name: str, field: str) -> str:
-
-    request = struct.pack("256s", name.encode()[:15])
-    try:
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-            answer = fcntl.ioctl(probe.fileno(), 0x8915, request)  # SIOCGIFADDR
-    except OSError as error:
-        raise InvalidArgument(
-            f"{field}: {name} is neither an IP address nor an interface with one", field=field
-        ) from error
-    return socket.inet_ntoa(answer[20:24])

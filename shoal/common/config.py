@@ -52,6 +52,7 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         address: the IP address at which other hosts reach this one.
         address_guessed: the address was detected, not configured. If it is ambiguous, `swarm
             init` and `join` ask for one.
+        local_address: the host's own address, if `address` is a public one behind 1:1 NAT.
         hostname: the node's name in `docker node ls`.
         instance: prefix of the names of all kernel objects, so that several hosts can share a
             machine.
@@ -89,6 +90,7 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     run: str = "/run/shoal"
     address: str = ""
     address_guessed: bool = False
+    local_address: str = ""
     hostname: str = ""
     instance: str = "shoal"
     data_path_address: str = ""
@@ -119,7 +121,17 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     @property
     def manager_address(self) -> str:
         """The `host:port` of this host's manager for gRPC, while it is one."""
-        return f"{self.address}:{self.port}"
+        return host_and_port(self.address, self.port)
+
+    @property
+    def own_address(self) -> str:
+        """`address`, or behind 1:1 NAT the address that it is translated to."""
+        return self.local_address or self.address
+
+    def direct(self, address: str) -> str:
+        """Return where this host connects for `IP` or `IP:port`: to itself not through NAT."""
+        host, colon, port = address.partition(":")
+        return f"{self.own_address}{colon}{port}" if host == self.address else address
 
     @property
     def manager_secrets(self) -> Path:
@@ -142,6 +154,11 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     def data_path(self) -> str:
         """The address for VXLAN traffic."""
         return self.data_path_address or self.address
+
+
+def host_and_port(address: str, port: int) -> str:
+    """Return `address:port`, with brackets around an IPv6 address."""
+    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
 def encode_config(config: HostConfig) -> str:
@@ -224,8 +241,8 @@ def _outgoing_address() -> str:
 
 
 def _validate(config: HostConfig) -> HostConfig:
-    listening = ("listen_address",) if config.listen_address else ()
-    for field in ("address", "data_path", *listening):
+    given = (name for name in ("listen_address", "local_address") if getattr(config, name))
+    for field in ("address", "data_path", *given):
         if not _is_address(getattr(config, field)):
             raise InvalidArgument(
                 f"{field} {getattr(config, field)!r} is not an IP address", field=field

@@ -53,6 +53,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--state", metavar="DIR", help="what survives a restart")
     parser.add_argument("--run", metavar="DIR", help="sockets and pids")
     parser.add_argument("--address", metavar="ADDR", help="where other hosts reach this one")
+    parser.add_argument("--local-address", metavar="ADDR", help="own address behind 1:1 NAT")
     parser.add_argument("--hostname", metavar="NAME", help="the node's name")
     parser.add_argument("--instance", metavar="PREFIX", help="prefix of kernel objects' names")
     parser.add_argument("--data-path-address", metavar="ADDR", help="address of VXLAN traffic")

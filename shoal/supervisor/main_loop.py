@@ -14,6 +14,7 @@ import structlog
 from shoal.common.clock import Clock
 from shoal.common.config import HostConfig
 from shoal.common.supervisor_messages import STOP_CONTAINERS_FILE, Pids
+from shoal.supervisor.address_watch import AddressWatch
 from shoal.supervisor.desired_processes import save_pids
 from shoal.supervisor.processes import Processes, Programs
 from shoal.supervisor.request_handler import RequestHandler
@@ -37,6 +38,7 @@ class Supervisor:
     ) -> None:
         self._signal_reader, self._signal_writer = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         self._clock = clock
+        self._address_watch = AddressWatch(config, clock)
         self._processes = Processes(
             config,
             programs,
@@ -93,6 +95,8 @@ class Supervisor:
         if self._processes.outdated and not self._stopping:
             _log.warning("programs were upgraded, restarting the supervisor")
             self._stop_children()
+        if self._address_watch.tick() and not self._stopping:
+            self._stop_children()  # all start again with the new address
 
     def _wait(self) -> set[int]:
         """Return the descriptors that are ready; none if a deadline came first."""
@@ -104,7 +108,8 @@ class Supervisor:
         for channel in self._processes.channels.values():
             if channel.open:
                 poll.register(channel.socket, select.POLLIN)
-        deadlines = [c.deadline for c in self._processes.children if c.deadline is not None]
+        timed = (*self._processes.children, self._address_watch)
+        deadlines = [timer.deadline for timer in timed if timer.deadline is not None]
         timeout = None
         if deadlines:
             timeout = max(0.0, min(deadlines) - self._clock.monotonic()) * 1000 + 1

@@ -9,7 +9,6 @@ import resource
 import sys
 from pathlib import Path
 
-from shoal.common.advertise import replace_lost_address
 from shoal.common.clock import SystemClock
 from shoal.common.config import HostConfig
 from shoal.common.data_key_files import remove_unlocked_key, take_over_unlocked_key
@@ -33,7 +32,6 @@ def run_supervisor(config: HostConfig, programs: Programs) -> None:
     record_start(config)
     take_over_unlocked_key(config)
     raise_descriptor_limit()
-    replace_lost_address(config)
     preload(programs.shared, (programs.agent, programs.manager))
     supervisor = Supervisor(config, programs, SystemClock(), locks, systemd)
     if supervisor.run():

@@ -6,18 +6,13 @@ from pathlib import Path
 import pytest
 
 from shoal.common.advertise import (
-    Advertised,
-    Interface,
     RequestedAddresses,
     choose_addresses,
     forget_addresses,
-    only_address,
-    parse_interfaces,
-    replace_lost_address,
-    replacement_address,
     with_advertised_addresses,
 )
 from shoal.common.config import HostConfig
+from shoal.common.host_addresses import Interface, only_address, parse_interfaces
 from shoal.model.errors import InvalidArgument
 
 ONE = Interface("eth0", ("192.0.2.10",))
@@ -132,38 +127,38 @@ def test_addresses_that_cannot_be_had(
     assert refused.value.field == field
 
 
-LOST = "192.0.2.7"  # for documentation: no host has it
+PUBLIC = "203.0.113.9"
 
 
-def settled(tmp_path: Path, config: HostConfig) -> HostConfig:
-    """A host that entered its cluster with an address that it has lost, and starts again."""
-    (tmp_path / "advertise.json").write_text(f'{{"address": "{LOST}", "port": 2477}}')
-    replace_lost_address(config)
-    return with_advertised_addresses(config)
-
-
-def test_a_lost_address_is_followed_by_the_hosts_setting(tmp_path: Path) -> None:
-    config = settled(tmp_path, HostConfig(state=str(tmp_path), address="127.0.0.5"))
-    assert (config.address, config.port) == ("127.0.0.5", 2477)
-
-
-def test_an_address_that_is_there_stays(tmp_path: Path) -> None:
-    (tmp_path / "advertise.json").write_text('{"address": "127.0.0.3"}')
-    config = HostConfig(state=str(tmp_path), address="127.0.0.5")
-    replace_lost_address(config)
-    assert with_advertised_addresses(config).address == "127.0.0.3"
+@pytest.mark.parametrize("data_path", ["", PUBLIC])
+def test_public_address_behind_nat_is_advertised_but_never_bound(
+    tmp_path: Path, data_path: str
+) -> None:
+    config = chosen(tmp_path, advertise=PUBLIC, data_path=data_path)
+    assert (config.address, config.data_path) == (PUBLIC, PUBLIC)
+    assert config.own_address == config.direct(config.data_path) == "127.0.0.1"
+    assert config.direct(config.manager_address) == "127.0.0.1:2377"
+    assert config.direct("203.0.113.90:2377") == "203.0.113.90:2377"
 
 
 @pytest.mark.parametrize(
-    ("found", "address"),
+    "wanted",
     [
-        ([Interface("eth0", ("10.0.0.8",)), Interface("eth1", ("10.1.0.8",))], "10.0.0.8"),
-        ([Interface("eth1", ("10.1.0.8",))], "10.1.0.8"),
-        ([Interface("eth1", ("10.1.0.8",)), Interface("eth2", ("10.2.0.8",))], ""),
-        ([], ""),
+        {"advertise": PUBLIC, "manager": f"{PUBLIC}:2377"},
+        {"advertise": "2001:db8::9"},
+        {"advertise": "224.0.0.1"},
+        {"data_path": PUBLIC},
     ],
 )
-def test_what_a_lost_address_is_replaced_by(found: list[Interface], address: str) -> None:
-    config = HostConfig(address_guessed=True)
-    lost = Advertised(address=LOST, interface="eth0")
-    assert replacement_address(config, lost, found) == address
+def test_foreign_address_that_cannot_be_nat_is_refused(
+    tmp_path: Path, wanted: dict[str, str]
+) -> None:
+    with pytest.raises(InvalidArgument, match="is not an address of this host"):
+        chosen(tmp_path, **wanted)
+
+
+def test_configured_ipv6_data_path_is_refused(tmp_path: Path) -> None:
+    host = HostConfig(state=str(tmp_path), address="2001:db8::1")
+    with pytest.raises(InvalidArgument, match="needs an IPv4 address"):
+        choose_addresses(host, RequestedAddresses())
+    assert not list(tmp_path.iterdir())
