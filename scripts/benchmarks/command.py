@@ -42,7 +42,7 @@ def main() -> int:
     network_parser = benchmarks.add_parser("network")
     network_parser.add_argument("--rounds", type=int, default=5)
     network_parser.add_argument("--seconds", type=float, default=2.0)
-    benchmarks.add_parser("failover").add_argument("--rounds", type=int, default=10)
+    _add_failover_benchmarks(benchmarks.add_parser("failover"), benchmarks.add_parser("loss"))
     benchmarks.add_parser("run").add_argument("--rounds", type=int, default=30)
     endpoints_parser = benchmarks.add_parser("endpoints")
     for flag, default in (("few", 10), ("many", 200), ("rounds", 10)):
@@ -80,6 +80,14 @@ def main() -> int:
     return 0
 
 
+def _add_failover_benchmarks(
+    lost_host: argparse.ArgumentParser, loss: argparse.ArgumentParser
+) -> None:
+    lost_host.add_argument("--rounds", type=int, default=10)
+    loss.add_argument("--percent", type=float, default=3.0)
+    loss.add_argument("--seconds", type=float, default=600.0)
+
+
 def _add_dashboard_flags(parser: argparse.ArgumentParser) -> None:
     for flag, default in (("replicas", 50), ("tasks", 1000), ("pages", 10), ("seconds", 30)):
         number = partial(_number_in, range(1, 10_001))
@@ -113,6 +121,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "idle": lambda arguments: idle.idle(arguments.replicas, arguments.seconds),
     "network": lambda arguments: network.network(arguments.rounds, arguments.seconds),
     "failover": lambda arguments: failover.failover(arguments.rounds),
+    "loss": lambda arguments: failover.packet_loss(arguments.percent, arguments.seconds),
     "endpoints": lambda arguments: endpoints.endpoints(
         arguments.few, arguments.many, arguments.rounds
     ),

@@ -2,12 +2,13 @@
 
 Hosts fail by a power cut, which may still close their connections, or by an unplugged cable,
 which does not. Each case is repeated on one cluster of three managers and two workers, and the
-host is brought back before the next.
+host is brought back before the next. `packet_loss` counts what a lossy network disturbs.
 """
 
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 from urllib.parse import quote
@@ -15,6 +16,7 @@ from urllib.parse import quote
 import msgspec
 
 from scripts.benchmarks.host import ROOT, Host, sandbox, wait_until
+from shoal.model.audit import TIMELINE_PATH
 
 REPLICAS = 20
 
@@ -42,6 +44,36 @@ def failover(rounds: int) -> dict[str, Any]:
     }
 
 
+def packet_loss(percent: float, seconds: float) -> dict[str, Any]:
+    """Return how many leaders, nodes and tasks changed while all links lost packets."""
+    with sandbox(3, 2) as hosts:
+        cluster, at = _Cluster(hosts), hosts[0]
+        at.create("many", REPLICAS, "demo/sleep:1")
+        wait_until(lambda: at.running("many") == REPLICAS, "all run")
+        events, tasks = _node_events(at), _task_ids(at)
+        cluster.lose_packets(percent)
+        time.sleep(seconds)
+        cluster.lose_packets(0)
+        wait_until(at.serves, "the manager answers")
+        events = _node_events(at) - events
+        return {
+            "loss_percent": percent,
+            "seconds": seconds,
+            "leader_changes": events["lead"],
+            "nodes_down": events["down"],
+            "new_tasks": len(_task_ids(at) - tasks),
+        }
+
+
+def _node_events(at: Host) -> Counter[str]:
+    entries = at.ask("GET", f"{TIMELINE_PATH}?kind=node&limit=1000")["Entries"]
+    return Counter(entry["Action"] for entry in entries)
+
+
+def _task_ids(at: Host) -> set[str]:
+    return {task["ID"] for task in at.ask("GET", "/tasks")}
+
+
 def _summary(seconds: list[float]) -> dict[str, Any]:
     ordered = sorted(seconds)
     return {
@@ -56,6 +88,11 @@ class _Cluster:
         # Directories are <sandbox>/<host>/run.
         self._name = hosts[0].run.parent.parent.name
         self._hosts = {host.run.parent.name: host for host in hosts}
+
+    def lose_packets(self, percent: float) -> None:
+        """Drop this share of the packets between any two hosts, in each direction."""
+        for host in self._hosts:
+            self._sandbox(host, "link", "loss", f"{percent:f}")
 
     def lose_worker(self, victim: str, fail: Sequence[str], restore: Sequence[str]) -> float:
         """Return seconds until as many tasks run on the other hosts as before."""

@@ -6,6 +6,7 @@
 import argparse
 import json
 import os
+import re
 import sys
 from pathlib import Path
 from typing import Any, NoReturn
@@ -45,12 +46,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     kill.add_argument("host")
     kill.add_argument("what", nargs="?", default="", choices=["", *DAEMONS, "daemons"])
     _verb(verbs, "start", "boot a host, or start its daemons").add_argument("host")
-    link = _verb(verbs, "link", "link HOST down|up, or link HOST drop PEER")
+    link = _verb(
+        verbs, "link", "link HOST down|up, link HOST drop PEER, link HOST loss PERCENT"
+    )
     link.add_argument("host")
     link.add_argument(
-        "action", choices=["down", "up", "drop"], help="`up` also takes back what `drop` cut"
+        "action",
+        choices=["down", "up", "drop", "loss"],
+        help="`up` also ends `drop` and `loss`",
     )
-    link.add_argument("peer", nargs="?")
+    link.add_argument("peer", nargs="?", metavar="PEER|PERCENT")
 
 
 def _verb(verbs: Any, name: str, text: str) -> argparse.ArgumentParser:
@@ -100,10 +105,24 @@ def _run(args: argparse.Namespace) -> int:
         case "kill":
             lifecycle.kill(args.name, args.host, args.what)
         case "link":
-            lifecycle.link(args.name, args.host, args.action, args.peer)
+            _link(lifecycle, args)
         case _:
             raise InvalidArgument(f"shoal sandbox has no verb {args.sandbox_verb}")
     return 0
+
+
+def _link(lifecycle: Lifecycle, args: argparse.Namespace) -> None:
+    if args.action == "loss":
+        lifecycle.lose_packets(args.name, args.host, _percent(args.peer or ""))
+    else:
+        lifecycle.link(args.name, args.host, args.action, args.peer)
+
+
+def _percent(text: str) -> float:
+    number = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)%?", text)
+    if number is None or float(number[1]) > 100:
+        raise InvalidArgument("`link HOST loss PERCENT` takes 0 to 100, such as 3 or 1.5%")
+    return float(number[1])
 
 
 def _say(sentence: str) -> None:

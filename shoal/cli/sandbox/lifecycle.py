@@ -130,10 +130,7 @@ class Lifecycle:
         if (action == "drop") != (peer_name is not None):
             raise InvalidArgument("`link HOST drop PEER` names a peer; `up` and `down` do not")
         with sandbox_lock(name):
-            plan = self._registry.get(name)
-            host = plan.host(host_name)
-            if not network.netns_exists(host.netns):
-                raise FailedPrecondition(f"{host.name} is off and has no link; start it first")
+            plan, host = self._host_with_link(name, host_name)
             if peer_name is not None:
                 peer = plan.host(peer_name)
                 if peer == host:
@@ -143,6 +140,19 @@ class Lifecycle:
             network.set_cable(plan, host, action)
             if action == "up":
                 network.restore_between(plan, host)
+                network.set_packet_loss(plan, host, 0)
+
+    def lose_packets(self, name: str, host_name: str, percent: float) -> None:
+        """Drop a random share of the packets to and from the host."""
+        with sandbox_lock(name):
+            network.set_packet_loss(*self._host_with_link(name, host_name), percent)
+
+    def _host_with_link(self, name: str, host_name: str) -> tuple[SandboxPlan, HostPlan]:
+        plan = self._registry.get(name)
+        host = plan.host(host_name)
+        if not network.netns_exists(host.netns):
+            raise FailedPrecondition(f"{host.name} is off and has no link; start it first")
+        return plan, host
 
     def show(self, host: HostPlan) -> dict[str, Any]:
         """Return a host as `--json` prints it."""
@@ -165,6 +175,8 @@ class Lifecycle:
             words.append("link down")
         if cut := network.cut_off_peers(plan, host):
             words.append(f"cut off from {', '.join(cut)}")
+        if percent := network.packet_loss(plan).get(host.name):
+            words.append(f"{percent:g}% packet loss")
         return ", ".join(words)
 
     def _check_same(

@@ -7,7 +7,9 @@ step by hand. Called by `lifecycle`.
 
 import json
 import subprocess
+from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 from shoal.cli.sandbox.plan import HostPlan, SandboxPlan
 from shoal.model.errors import Internal
@@ -174,21 +176,60 @@ def cut_off_peers(plan: SandboxPlan, host: HostPlan) -> list[str]:
 
 
 def _dropped_pairs(plan: SandboxPlan) -> list[tuple[int, frozenset[str]]]:
+    return [
+        (rule["handle"], frozenset(s["match"]["right"] for s in rule["expr"] if "match" in s))
+        for rule in _bridge_rules(plan, "cuts")
+    ]
+
+
+def _bridge_rules(plan: SandboxPlan, table: str) -> list[dict[str, Any]]:
+    """Return the rules of a table on the bridge; none if the table does not exist."""
     listed = subprocess.run(
         [
             *("ip", "netns", "exec", plan.link_netns),
-            *("nft", "-j", "-a", "list", "chain", "bridge", "cuts", "forward"),
+            *("nft", "-j", "-a", "list", "chain", "bridge", table, "forward"),
         ],
         capture_output=True,
     )
     if listed.returncode != 0:
         return []
-    found = []
-    for item in json.loads(listed.stdout)["nftables"]:
-        if rule := item.get("rule"):
-            ends = [step["match"]["right"] for step in rule["expr"] if "match" in step]
-            found.append((rule["handle"], frozenset(ends)))
-    return found
+    return [item["rule"] for item in json.loads(listed.stdout)["nftables"] if "rule" in item]
+
+
+def packet_loss(plan: SandboxPlan) -> dict[str, float]:
+    """Return the percentage of lost packets, by the name of each host that loses some."""
+    comments = (rule["comment"] for rule in _bridge_rules(plan, "loss") if "comment" in rule)
+    return {name: float(percent) for name, percent in map(str.split, comments)}
+
+
+def set_packet_loss(plan: SandboxPlan, host: HostPlan, percent: float) -> None:
+    """Drop a random share of the packets that the host sends or receives; 0 ends that."""
+    before = packet_loss(plan)
+    if before.get(host.name, 0) != percent:
+        _nft_in_link(plan, _loss_table(before | {host.name: percent}))
+
+
+def _loss_table(percents: Mapping[str, float]) -> str:
+    """Return the nftables script. Between two hosts with loss, only the higher rate applies."""
+    rules = [
+        f'{side} "{name}" {action}'
+        for name, percent in sorted(percents.items(), key=lambda item: -item[1])
+        if percent
+        for side in ("iifname", "oifname")
+        for action in (
+            f"numgen random mod 1000000 <= {max(round(percent * 10000) - 1, 0)} drop",
+            f'accept comment "{name} {percent}"',
+        )
+    ]
+    chain = "\n".join(["type filter hook forward priority 0; policy accept;", *rules])
+    return f"""table bridge loss
+        flush table bridge loss
+        table bridge loss {{
+          chain forward {{
+            {chain}
+          }}
+        }}
+        """
 
 
 def open_uplink(plan: SandboxPlan) -> str:

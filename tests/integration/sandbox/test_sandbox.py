@@ -177,6 +177,29 @@ def test_links(sandbox: Sandbox) -> None:
     assert sandbox.call("link", "m1", "drop", "m1").returncode == 1
 
 
+def test_packet_loss(sandbox: Sandbox) -> None:
+    sandbox.run("up", "--bare", "--managers", "2", "--workers", "1")
+    m1, m2 = (sandbox.hosts()[name]["address"] for name in ("m1", "m2"))
+    assert sandbox.reaches("m2", m1)  # ARP is answered before packets are lost
+    sandbox.run("link", "m1", "loss", "30")
+    sandbox.run("link", "m2", "loss", "12.5%")
+    assert "12.5% packet loss" in sandbox.run("ls")
+    send = "from socket import *; s = socket(type=SOCK_DGRAM)\nfor _ in range(2000):"
+    send += f" s.sendto(b'', ({m1!r}, 9))"
+    sandbox.run("exec", "m2", "--", sys.executable, "-c", send)
+    counters = sandbox.run("exec", "m1", "--", "grep", "^Udp:", "/proc/net/snmp")
+    received = dict(zip(*map(str.split, counters.splitlines()), strict=True))["NoPorts"]
+    assert 1290 < int(received) < 1510, "70 %, within five standard deviations"
+    sandbox.run("link", "m2", "loss", "100")
+    assert not sandbox.reaches("w1", m2)
+    sandbox.run("link", "m2", "up")
+    sandbox.run("link", "m1", "loss", "0")
+    assert sandbox.reaches("w1", m2)
+    assert "packet loss" not in sandbox.run("ls")
+    for wrong in ((), ("101",), ("nan",), ("m2",)):
+        assert "takes 0 to 100" in sandbox.call("link", "m1", "loss", *wrong).stderr
+
+
 def test_a_host_that_does_not_start_leaves_nothing(sandbox: Sandbox) -> None:
     sandbox.base.mkdir()
     (sandbox.base / sandbox.name).mkdir()
