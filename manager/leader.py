@@ -14,7 +14,7 @@ import structlog
 
 from manager.loops.loop import ControlLoop
 from manager.membership.leader_failover import LeaderFailover
-from manager.membership.port_probe import TIMEOUT_SECONDS, Probe
+from manager.membership.port_probe import Probe
 from manager.store.commit import Commit
 from manager.store.election import Candidate, Election, Leader
 from manager.store.keys import LEADER_KEY
@@ -26,10 +26,13 @@ from shoal.model.ids import IdSource
 
 _log = structlog.get_logger(__name__)
 
-# A leader whose loop keeps failing gives up leadership: another manager may do better.
-RESTARTS = RestartPolicy(give_up_after=5)
+CONTROL_LOOP_RESTARTS = RestartPolicy(give_up_after=5)
+"""A leader whose control loop keeps failing resigns: another manager may do better. Every other
+duty is restarted without limit."""
 PROBE_SECONDS = 0.25
-PROBE_LIMIT = 2 * TIMEOUT_SECONDS
+PROBE_LIMIT = 0.7
+"""A leader is replaced after this many seconds without an answer, and `MISSED_PROBES`."""
+MISSED_PROBES = 2
 RETRY_SECONDS = 0.1
 
 
@@ -74,12 +77,18 @@ class LeaderDuties:
         loop = self._control(self._commit(epoch))
         async with asyncio.TaskGroup() as group:
             keep = self._supervisor.keep_running
-            failover = self._leader_failover.run(self._commit(epoch), silence)
-            group.create_task(failover, name="leader failover")
-            group.create_task(keep("control loop", loop.run, RESTARTS), name="control loop")
+            failover = partial(self._fail_over, epoch, silence)
+            group.create_task(keep("leader failover", failover), name="leader failover")
+            control = keep("control loop", loop.run, CONTROL_LOOP_RESTARTS)
+            group.create_task(control, name="control loop")
             for name, duty in self._duties.items():
                 work = partial(duty, self._commit(epoch))
-                group.create_task(keep(name, work, RESTARTS), name=name)
+                group.create_task(keep(name, work), name=name)
+
+    async def _fail_over(self, epoch: int, silence: float) -> None:
+        """Run the failover once, then wait to be cancelled like the other duties."""
+        await self._leader_failover.run(self._commit(epoch), silence)
+        await asyncio.Event().wait()
 
     def _commit(self, epoch: int) -> Commit:
         """Return a commit for one writer in that epoch."""
@@ -160,10 +169,28 @@ class Leadership:
         return False
 
     async def _until_lost(self, leader: Leader) -> None:
-        """Return when the leader changes, or has not answered for `PROBE_LIMIT` seconds."""
+        """Return when the leader changes, or has not answered for `PROBE_LIMIT` seconds.
+
+        Time alone is not enough: this process may have been stalled itself.
+        """
         loop = asyncio.get_running_loop()
         self._last_answer = answered = loop.time()
-        while self.election.leader() == leader and loop.time() - answered < PROBE_LIMIT:
-            if await self._answers(leader.candidate.address):
+        missed = 0
+        while self.election.leader() == leader:
+            began = loop.time()
+            if await self._probe(leader, PROBE_SECONDS if missed else None):
                 self._last_answer = answered = loop.time()
-            await asyncio.sleep(PROBE_SECONDS)
+                missed = 0
+            else:
+                missed += 1
+            if missed >= MISSED_PROBES and loop.time() - answered >= PROBE_LIMIT:
+                return
+            await asyncio.sleep(began + PROBE_SECONDS - loop.time())
+
+    async def _probe(self, leader: Leader, seconds: float | None) -> bool:
+        """Whether the leader answers, within `seconds` or the probe's own time limit."""
+        try:
+            async with asyncio.timeout(seconds):
+                return await self._answers(leader.candidate.address)
+        except TimeoutError:
+            return False

@@ -15,12 +15,13 @@ from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.backup import SCHEDULED, BackupSchedule, LastBackup
 from shoal.model.changes import Change, Group, Update
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.objects import Cluster
 
 _log = structlog.get_logger(__name__)
 
 RETRY = timedelta(minutes=1)
+_WRITE_RETRY_SECONDS = 5.0
 _LONGEST_SLEEP = 60.0
 """The wall clock may be set while the leader sleeps."""
 
@@ -49,9 +50,22 @@ class ScheduledBackups:
                         async with asyncio.timeout(min(seconds, _LONGEST_SLEEP)):
                             await woken.wait()
                 else:
-                    changes = await self._attempt(schedule)
-                    outcome = await commit.commit([Group(changes, "scheduled backup")])
-                    await self._memory.wait_for(outcome.revision)
+                    await self._record(await self._attempt(schedule), commit)
+
+    async def _record(self, changes: tuple[Change, ...], commit: Commit) -> None:
+        """Write the result of a backup, waiting while the store is full or unavailable.
+
+        Taking the backup again instead would push older backups out of the retention.
+        """
+        while True:
+            try:
+                outcome = await commit.commit([Group(changes, "scheduled backup")])
+            except Unavailable as error:
+                _log.warning("result of the backup not stored yet", reason=str(error))
+                await asyncio.sleep(_WRITE_RETRY_SECONDS)
+            else:
+                await self._memory.wait_for(outcome.revision)
+                return
 
     def _seconds_left(self, schedule: BackupSchedule) -> float:
         now, due = self._clock.now(), due_at(self._memory, schedule)

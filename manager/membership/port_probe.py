@@ -3,42 +3,28 @@
 An accepted connection means that a program listens. A refused one means that the host is up,
 but no program listens there. No answer means neither. The listening program is not disturbed:
 the last packet of the handshake is held back, and a reset is sent instead, as HAProxy's health
-checks do.
+checks do. A probe sends a new SYN every 50 ms until one is answered, so that packet loss does
+not look like a dead host.
 """
 
 import asyncio
 import socket
 import struct
 from collections.abc import Callable, Coroutine, Mapping
+from functools import partial
 from typing import Any
 
+from shoal.common.hedged_requests import hedged
 from shoal.model.ids import NodeID
 
 TIMEOUT_SECONDS = 0.35
+RESEND_SECONDS = 0.05
 _RESET = struct.pack("ii", 1, 0)
 
 Probe = Callable[[str], Coroutine[Any, Any, bool]]
 """Asks something of an address: `is_listening`, `is_host_up`, or a test's replacement."""
-
-
-async def is_listening(address: str) -> bool:
-    """Whether a program listens at host:port."""
-    try:
-        await _connect(address)
-    except (OSError, TimeoutError):
-        return False
-    return True
-
-
-async def is_host_up(address: str) -> bool:
-    """Whether the host's kernel answers at host:port, even if no program listens there."""
-    try:
-        await _connect(address)
-    except ConnectionRefusedError:
-        return True
-    except (OSError, TimeoutError):
-        return False
-    return True
+Connect = Callable[[str], Coroutine[Any, Any, None]]
+"""Sends one SYN to an address and waits for the answer; raises `OSError` unless accepted."""
 
 
 async def _connect(address: str) -> None:
@@ -48,8 +34,32 @@ async def _connect(address: str) -> None:
     with socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as probing:
         probing.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
         probing.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
-        async with asyncio.timeout(TIMEOUT_SECONDS):
-            await asyncio.get_running_loop().sock_connect(probing, (host, int(port)))
+        await asyncio.get_running_loop().sock_connect(probing, (host, int(port)))
+
+
+async def is_listening(address: str, connect: Connect = _connect) -> bool:
+    """Whether a program listens at host:port."""
+    try:
+        await _probe(address, connect)
+    except (OSError, TimeoutError):
+        return False
+    return True
+
+
+async def is_host_up(address: str, connect: Connect = _connect) -> bool:
+    """Whether the host's kernel answers at host:port, even if no program listens there."""
+    try:
+        await _probe(address, connect)
+    except ConnectionRefusedError:
+        return True
+    except (OSError, TimeoutError):
+        return False
+    return True
+
+
+async def _probe(address: str, connect: Connect) -> None:
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        await hedged(partial(connect, address), RESEND_SECONDS)
 
 
 async def probe_all(probe: Probe, addresses: Mapping[NodeID, str]) -> Mapping[NodeID, bool]:

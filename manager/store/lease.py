@@ -11,6 +11,7 @@ import structlog
 from msgspec import Struct
 
 from manager.store import kv
+from shoal.common.hedged_requests import hedged
 from shoal.model import errors
 
 _log = structlog.get_logger(__name__)
@@ -25,9 +26,9 @@ class LeaseSettings(Struct, frozen=True):
         ttl: the requested life in whole seconds. The other values are fractions of what was
             granted.
         renew_every: the interval of renewals.
-        retry_every: the interval after a failed renewal.
-        attempt: the limit for one renewal. If etcd loses its Raft leader, it answers some
-            requests seconds late or never.
+        retry_every: the interval after a failed renewal, and after one without an answer yet:
+            if packets are lost or etcd loses its Raft leader, it answers some requests seconds
+            late or never.
         margin: how long before the end the holder stops, so that it can cancel its work in
             time.
     """
@@ -35,7 +36,6 @@ class LeaseSettings(Struct, frozen=True):
     ttl: int = 3
     renew_every: float = 0.3
     retry_every: float = 0.1
-    attempt: float = 0.3
     margin: float = 0.15
 
 
@@ -70,21 +70,23 @@ class HeldLease:
             period = pause * self._ttl
             wake = min(round(loop.time() / period + 1) * period, self._until)
             await asyncio.sleep(wake - loop.time())
-            sent = loop.time()
-            if sent >= self._until:
+            if loop.time() >= self._until:
                 return "could not renew the lease in time"
-            last = min(sent + self._settings.attempt * self._ttl, self._until)
             try:
-                async with asyncio.timeout_at(last):
-                    self._ttl = await self._store.lease_keepalive(self.id)
+                async with asyncio.timeout_at(self._until):
+                    await hedged(self._renew, self._settings.retry_every * self._ttl)
             except kv.LeaseNotFound:
                 return "the lease has expired"
             except (TimeoutError, errors.Unavailable) as error:
                 _log.debug("lease renewal failed", lease=self.id, error=str(error))
                 pause = self._settings.retry_every
             else:
-                self._until = self._usable_until(sent)
                 pause = self._settings.renew_every
+
+    async def _renew(self) -> None:
+        sent = asyncio.get_running_loop().time()
+        self._ttl = await self._store.lease_keepalive(self.id)
+        self._until = max(self._until, self._usable_until(sent))
 
     async def revoke(self) -> None:
         """End the lease now. If that fails, only log it: the lease expires by itself."""

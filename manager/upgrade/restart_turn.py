@@ -26,7 +26,7 @@ PATIENCE_SECONDS = 180.0
 """How long to wait for one and the same thing."""
 
 # The lease cannot be renewed while this host's own member restarts.
-_LEASE = LeaseSettings(ttl=120, renew_every=0.05, retry_every=0.01, attempt=0.05)
+_LEASE = LeaseSettings(ttl=120, renew_every=0.05, retry_every=0.01)
 _POLL_SECONDS = 1.0
 
 

@@ -78,7 +78,7 @@ class LoopSupervisor:
         in_a_row = 0
         while True:
             started = self._clock.monotonic()
-            error = await _outcome(lambda: in_own_task(run))
+            error = await outcome_of(lambda: in_own_task(run))
             if self._clock.monotonic() - started >= policy.healthy_after:
                 delays = policy.backoff.delays(self._rng)
                 in_a_row = 0
@@ -114,14 +114,15 @@ async def in_own_task(run: Callable[[], Awaitable[T]]) -> T:
     tries again would never stop.
     """
     async with asyncio.TaskGroup() as group:
-        task = group.create_task(_outcome(run))
+        task = group.create_task(outcome_of(run))
     outcome = task.result()
     if isinstance(outcome, Exception):
         raise outcome
     return outcome
 
 
-async def _outcome(run: Callable[[], Awaitable[T]]) -> T | Exception:
+async def outcome_of(run: Callable[[], Awaitable[T]]) -> T | Exception:
+    """Return the result of `run`, or the error that it raises."""
     try:
         return await run()
     except Exception as error:  # noqa: BLE001 - the callers report or raise it

@@ -1,6 +1,6 @@
 """The classes of which managers and agents are made. Tests replace some to add a fault."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping
 
 from msgspec import Struct
 
@@ -8,6 +8,7 @@ from agent.cluster.worker import Worker
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.service import Dispatcher
 from manager.dispatcher.sessions import Sessions
+from manager.store.commit import Commit
 
 
 class Components(Struct, frozen=True, kw_only=True):
@@ -17,6 +18,7 @@ class Components(Struct, frozen=True, kw_only=True):
     sessions: Callable[..., Sessions] = Sessions
     draining: Callable[..., DrainingUpdates] = DrainingUpdates
     dispatcher: Callable[..., Dispatcher] = Dispatcher
+    duties: Mapping[str, Callable[[Commit], Awaitable[None]]] = {}
 
 
 REAL = Components()

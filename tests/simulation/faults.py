@@ -42,7 +42,7 @@ STORE = (
     "no quorum",
     "manager cut off from the store",
 )
-NETWORK = ("weather", "partition", "agent cut off")
+NETWORK = ("weather", "partition", "agent cut off", "short outage", "packet loss")
 PROCESSES = ("manager", "leader", "agent", "host")
 PROFILES: tuple[tuple[str, ...], ...] = (
     (),
@@ -52,6 +52,23 @@ PROFILES: tuple[tuple[str, ...], ...] = (
     (*STORE, *NETWORK, *PROCESSES),
     (*STORE, *NETWORK, *PROCESSES),
 )
+
+
+async def unplug(target: Target, host: NodeID, seconds: float) -> None:
+    """Disconnect a host from all others. Its manager loses the store, unless it is alone."""
+    others = [other for other in target.hosts if other != host]
+    manager = target.managers.get(host) if len(target.manager_nodes) > 1 else None
+    target.truth.say(f"fault: {host} is unplugged")
+    for other in others:
+        target.network.cut(host, other)
+    if manager is not None:
+        manager.kv.reachable = False
+    await asyncio.sleep(seconds)
+    for other in others:
+        target.network.mend(host, other)
+    if manager is not None and target.managers.get(host) is manager:
+        manager.kv.reachable = True
+    target.truth.say(f"fault: {host} is plugged in")
 
 
 class FaultInjector:
@@ -71,6 +88,8 @@ class FaultInjector:
             "weather": self._network_faults,
             "partition": self._partition,
             "agent cut off": self._agent_cut,
+            "short outage": self._short_outage,
+            "packet loss": self._packet_loss,
             "manager": self._manager,
             "leader": self._leader,
             "agent": self._agent,
@@ -220,6 +239,19 @@ class FaultInjector:
         for one, other in pairs:
             self._target.network.mend(one, other)
         self._say("links mended")
+
+    async def _short_outage(self) -> None:
+        """Unplug a host for about as long as it takes until its node is down."""
+        host = self._rng.choice(tuple(self._target.hosts))
+        await unplug(self._target, host, self._rng.uniform(4.0, 9.0))
+
+    async def _packet_loss(self) -> None:
+        loss = self._rng.choice((0.01, 0.03, 0.1, 0.3))
+        self._say(f"network: {loss:.0%} packet loss")
+        self._target.network.set_faults(LinkFaults(loss=loss))
+        await self._sleep_up_to(10.0)
+        self._target.network.set_faults(LinkFaults())
+        self._say("network: fair")
 
     async def _agent_cut(self) -> None:
         host = self._rng.choice(tuple(self._target.hosts))

@@ -7,6 +7,7 @@ that no clean-up takes effect, as with SIGKILL.
 import asyncio
 import random
 from collections.abc import Sequence
+from functools import partial
 
 from manager.control.attachments import Attachments
 from manager.control.operations import Operations, RandomSources
@@ -22,6 +23,7 @@ from manager.membership.demotion import Demotions
 from manager.membership.etcd_member import EtcdMembership
 from manager.membership.leader_failover import LeaderFailover
 from manager.membership.members_service import ManagerList
+from manager.membership.port_probe import is_host_up, is_listening
 from manager.membership.restart_grace import RestartGrace
 from manager.store.commit import Commit
 from manager.store.election import Candidate
@@ -54,6 +56,7 @@ class Manager:
     ) -> None:
         self.node = node
         self.kv = kv
+        kv.retransmit = network.retransmit
         self._network = network
         clock = VirtualClock()
         ids = SeededIds(rng.getrandbits(64))
@@ -78,6 +81,7 @@ class Manager:
             {
                 "demotions": Demotions(self.memory, manager_list).run,
                 "sparing": RestartGrace(self.memory, clock, self._has_power).run,
+                **components.duties,
             },
             self._supervisor,
         )
@@ -132,10 +136,10 @@ class Manager:
             self._network.listen(self.node, self.dispatcher.serve_agent)
 
     async def _has_power(self, address: str) -> bool:
-        return await self._network.has_power(self.node, address)
+        return await is_host_up(address, partial(self._network.send_syn, self.node))
 
     async def _is_listening(self, address: str) -> bool:
-        return await self._network.is_listening(self.node, address)
+        return await is_listening(address, partial(self._network.send_syn, self.node))
 
 
 def no_secrets() -> DecryptedSecrets:

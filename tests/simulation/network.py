@@ -22,6 +22,8 @@ from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 
 CONNECT_SECONDS = 2.0
+RETRANSMIT_SECONDS, RETRANSMIT_SYN_SECONDS = 0.2, 1.0
+"""When Linux first resends a lost segment; the time doubles with each further loss."""
 
 AgentMessage = dispatcher_pb2.AgentMessage
 ManagerMessage = dispatcher_pb2.ManagerMessage
@@ -38,12 +40,14 @@ class LinkFaults(Struct):
         late: an agent also gets old assignments of this or another manager. TCP never does
             that; only the stamp protects the agent then.
         breaks: the stream breaks.
+        loss: a packet between two hosts is lost, and TCP resends it.
     """
 
     delay: tuple[float, float] = (0.0005, 0.005)
     twice: float = 0.0
     late: float = 0.0
     breaks: float = 0.0
+    loss: float = 0.0
 
 
 class _End(Struct, frozen=True):
@@ -247,8 +251,26 @@ class Network:
     async def travel(self, one: str, other: str) -> None:
         """Wait as long as a message takes, or until the hosts are connected again."""
         await asyncio.sleep(self.rng.uniform(*self.faults.delay))
+        if one != other:
+            await self.retransmit()
         while not self.linked(one, other):
             await self._changed.wait()
+
+    async def retransmit(self, first: float = RETRANSMIT_SECONDS) -> None:
+        """Wait until a packet gets through."""
+        pause = first
+        while self._loses_packet():
+            await asyncio.sleep(pause)
+            pause *= 2
+
+    def _loses_packet(self) -> bool:
+        return bool(self.faults.loss) and self.rng.random() < self.faults.loss
+
+    async def _handshake(self, origin: str, address: str) -> None:
+        """Wait until a SYN and its answer get through."""
+        if origin != address:
+            await self.retransmit(RETRANSMIT_SYN_SECONDS)
+            await self.retransmit(RETRANSMIT_SYN_SECONDS)
 
     # -- managers' ports
 
@@ -283,15 +305,14 @@ class Network:
         """Let the host's kernel answer again, whatever runs there."""
         self._without_power.pop(host, None)
 
-    async def has_power(self, origin: str, address: str) -> bool:
-        """Probe an agent's port: the kernel answers, whether or not the agent runs."""
+    async def send_syn(self, origin: str, address: str) -> None:
+        """Connect to a manager's port (`port_probe.Connect`). Other hosts refuse."""
+        await self._handshake(origin, address)
         await asyncio.sleep(self.rng.uniform(*self.faults.delay))
-        return self.linked(origin, address) and address not in self._without_power
-
-    async def is_listening(self, origin: str, address: str) -> bool:
-        """Probe a leader's port."""
-        await asyncio.sleep(self.rng.uniform(*self.faults.delay))
-        return self.linked(origin, address) and address in self._listening
+        if not self.linked(origin, address) or address in self._without_power:
+            await asyncio.Event().wait()
+        if address not in self._listening:
+            raise ConnectionRefusedError
 
     @asynccontextmanager
     async def connect(
@@ -300,6 +321,7 @@ class Network:
         """Open the stream of a session from a node to a manager."""
         try:
             async with asyncio.timeout(min(CONNECT_SECONDS, patience)):
+                await self._handshake(node, address)
                 await self.travel(node, address)
         except TimeoutError as error:
             raise Unavailable(f"no answer within {patience:g} s") from error

@@ -1,7 +1,7 @@
 """The simulated etcd, which also reports every write: who made it, and what it changed."""
 
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from typing_extensions import override
 
@@ -49,6 +49,15 @@ class ManagersKV(SimulatedKV):
         super().__init__(server)
         self._witnessed = server
         self._manager = manager
+        self.retransmit: Callable[[], Awaitable[None]] | None = None
+
+    @override
+    async def _send_request(self, *, linearizable: bool) -> None:
+        """With packet loss, a request waits for the way to etcd's leader and back."""
+        if self.retransmit is not None and len(self._witnessed.members) > 1:
+            await self.retransmit()
+            await self.retransmit()
+        await super()._send_request(linearizable=linearizable)
 
     @override
     async def txn(

@@ -1,65 +1,15 @@
 """How long a failure lasts, in virtual time. `scripts/bench failover` measures real hosts."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
 
 import pytest
-from typing_extensions import override
 
-from manager.loops.table import TABLE
-from shoal.model.ids import NodeID, ServiceID
-from shoal.model.spec.service import Replicated, ServiceMode, ServiceSpec
-from shoal.model.spec.task import ContainerSpec, TaskSpec
-from shoal.model.states import TaskState
-from tests.simulation.components import REAL
-from tests.simulation.world import World, run_world
+from shoal.model.ids import NodeID
+from tests.simulation.scripted import REPLICAS, play, running, start_service, until
+from tests.simulation.world import World
 
 pytestmark = pytest.mark.parametrize("number", [3, 4])
 """Worlds with three managers and some workers."""
-
-REPLICAS = 6
-
-
-def play(number: int, script: Callable[[World], Awaitable[None]]) -> None:
-    """Run a world with the script in place of its random users and faults."""
-
-    class ScriptedWorld(World):
-        @override
-        async def _turmoil(self) -> None:
-            assert len(self.hosts) > len(self.manager_nodes) == 3
-            await script(self)
-
-    world = run_world(lambda group: ScriptedWorld(number, TABLE, REAL, group))
-    assert not world.truth.violations
-
-
-async def until(holds: Callable[[], bool]) -> None:
-    while not holds():  # noqa: ASYNC110 - time is virtual
-        await asyncio.sleep(0.05)
-
-
-def running(world: World, service: ServiceID) -> list[NodeID]:
-    """Return the node of each task that runs on a host with power."""
-    return [
-        task.node_id
-        for task in world.truth.view.tasks()
-        if (task.service_id, task.status.state) == (service, TaskState.RUNNING)
-        and task.node_id
-        and world.hosts[task.node_id].powered
-    ]
-
-
-async def start_service(world: World) -> ServiceID:
-    spec = ServiceSpec(
-        name="web",
-        task_template=TaskSpec(container_spec=ContainerSpec(image="web")),
-        mode=ServiceMode(replicated=Replicated(replicas=REPLICAS)),
-    )
-    world.expected.wants_service(spec)
-    service = await next(iter(world.managers.values())).operations.services.create(spec)
-    world.expected.has_service(service, spec)
-    await until(lambda: len(running(world, service)) == REPLICAS)
-    return service
 
 
 @pytest.mark.parametrize("role", ["leader", "follower", "worker"])

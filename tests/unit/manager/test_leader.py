@@ -4,6 +4,7 @@ import asyncio
 import random
 
 import pytest
+from typing_extensions import override
 
 from manager.leader import PROBE_LIMIT, PROBE_SECONDS, Leadership
 from manager.store.election import Candidate
@@ -54,3 +55,26 @@ async def test_the_next_leader_knows_how_long_the_one_before_has_been_silent() -
     assert name == "m2"
     assert elapsed <= silence <= elapsed + PROBE_SECONDS + 0.02
     assert silence >= PROBE_LIMIT
+
+
+@pytest.mark.looptime
+async def test_one_missed_probe_does_not_depose_the_leader() -> None:
+    class LossyHosts(Hosts):
+        probes = 0
+
+        @override
+        async def answers(self, address: str) -> bool:
+            self.probes += 1
+            if self.probes % 5 == 0:  # as late as in a process that was stalled
+                return await asyncio.sleep(2 * PROBE_LIMIT, False)
+            return await super().answers(address)
+
+    hosts = LossyHosts()
+    async with stoppable_group() as group:
+        group.start(hosts.manager("m1").run(), name="m1")
+        await hosts.leads.wait()
+        group.start(hosts.manager("m2").run(), name="m2")
+        await asyncio.sleep(20)
+        group.stop()
+    assert hosts.probes > 20
+    assert [name for name, _ in hosts.led] == ["m1"]

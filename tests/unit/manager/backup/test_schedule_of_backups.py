@@ -1,5 +1,7 @@
 """The leader takes backups when they are due, and a missing one is said aloud."""
 
+import asyncio
+from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -76,6 +78,27 @@ async def test_a_failure_is_said_and_the_next_backup_has_every_lasting_key(
     assert values["future/kind"] == b"\xff"
     assert "passing" not in values
     assert b"sesame" not in snapshot.memory.all_keyed(BackupSchedule)[0].sealed
+
+
+@pytest.mark.looptime
+async def test_backup_is_taken_once_while_the_store_is_full() -> None:
+    saved: list[BackupSchedule] = []
+    async with running_manager() as manager, stoppable_group() as group:
+        memory, now = manager.memory, manager.clock.now()
+
+        async def save(schedule: BackupSchedule, _: datetime | None) -> str:
+            saved.append(schedule)
+            manager.etcd.files.full.add(1)
+            return "/b/first"
+
+        await manager.write(*set_schedule(memory, request(), manager.sealer, now).changes)
+        duty = ScheduledBackups(memory, save, manager.clock)
+        group.start(duty.run(Commit(manager.kv, memory, SystemIds())), name="backups")
+        await asyncio.sleep(60)
+        manager.etcd.files.full.clear()
+        assert await wait_until(memory, lambda: bool(backup_status(memory, now).last_at), 60)
+        group.stop()
+    assert len(saved) == 1
 
 
 def test_a_backup_that_no_leader_takes_is_overdue() -> None:

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 from msgspec import json
+from typing_extensions import override
 
 from manager.store import kv
 from manager.store.election import Candidate, Election
@@ -201,3 +202,27 @@ async def test_followers_survive_a_loss_of_quorum(
         await within(3, lambda: not acting)
         server.quorum = True
         await within(5, lambda: bool(acting))
+
+
+async def test_leader_stays_although_two_renewals_in_a_row_get_no_answer(
+    server: SimulatedEtcd,
+) -> None:
+    class LossyKV(SimulatedKV):
+        renewals = 0
+
+        @override
+        async def lease_keepalive(self, lease: int) -> int:
+            self.renewals += 1
+            if self.renewals % 3:
+                await asyncio.Event().wait()
+            return await super().lease_keepalive(lease)
+
+    epochs: list[int] = []
+
+    async def lead(epoch: int) -> None:
+        epochs.append(epoch)
+        await asyncio.Event().wait()
+
+    async with running(Election(LossyKV(server), Candidate("a", "a"), random.Random(1)), lead):
+        await asyncio.sleep(30)
+    assert len(epochs) == 1

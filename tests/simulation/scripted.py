@@ -1,0 +1,62 @@
+"""Runs a simulated cluster with a script in place of its random users and faults."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from typing_extensions import override
+
+from manager.loops.table import TABLE
+from shoal.model.ids import NodeID, ServiceID
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
+from tests.builders import make_spec
+from tests.simulation.components import REAL, Components
+from tests.simulation.world import World, run_world
+
+REPLICAS = 6
+
+
+def play(
+    number: int,
+    script: Callable[[World], Awaitable[None]],
+    managers: int = 3,
+    components: Components = REAL,
+) -> None:
+    """Run the script in the world of a seed, which must have `managers` and some workers."""
+
+    class ScriptedWorld(World):
+        @override
+        async def _turmoil(self) -> None:
+            assert len(self.hosts) > len(self.manager_nodes) == managers
+            await script(self)
+
+    world = run_world(lambda group: ScriptedWorld(number, TABLE, components, group))
+    assert not world.truth.violations
+
+
+async def until(holds: Callable[[], bool]) -> None:
+    while not holds():  # noqa: ASYNC110 - time is virtual
+        await asyncio.sleep(0.05)
+
+
+def running(world: World, service: ServiceID) -> list[NodeID]:
+    """Return the node of each task that runs on a host with power."""
+    return [
+        task.node_id
+        for task in world.truth.view.tasks()
+        if (task.service_id, task.status.state) == (service, TaskState.RUNNING)
+        and task.node_id
+        and world.hosts[task.node_id].powered
+    ]
+
+
+async def start_service(
+    world: World, spec: ServiceSpec | None = None, tasks: int = REPLICAS
+) -> ServiceID:
+    """Create a service, and wait until so many tasks run."""
+    spec = spec or make_spec(image="web", replicas=tasks)
+    world.expected.wants_service(spec)
+    service = await next(iter(world.managers.values())).operations.services.create(spec)
+    world.expected.has_service(service, spec)
+    await until(lambda: len(running(world, service)) == tasks)
+    return service
