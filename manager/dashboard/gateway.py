@@ -18,7 +18,7 @@ from manager.dashboard.upstream import Answer, Request, Upstream
 from shoal.common.engine_http import body, versions
 from shoal.common.engine_http.callers import CALLER, encode_caller
 from shoal.common.engine_http.hop import HOP
-from shoal.common.engine_http.masking import MaskedStream
+from shoal.common.engine_http.masking import MaskedStream, masked, masked_volume_options
 from shoal.common.engine_http.router import compile_pattern
 from shoal.model.access.api import Role
 from shoal.model.access.records import AccessSettings, EndedSession, OidcProvider, User
@@ -144,15 +144,20 @@ def _still_has(client: Client, role: Role) -> bool:
 def _as_seen_by(role: Role, row: Row, answer: Answer) -> Answer:
     if role is not Role.ADMIN and not row.hijacks:
         answer = answer._replace(hijacked=None)
-    if role.includes(row.unmasked_for):
+    if not role.includes(row.unmasked_for):
+        stream = MaskedStream(masked)
+    elif role is row.unmasked_for is Role.DEPLOYER and row.role is Role.VIEWER:
+        stream = MaskedStream(
+            masked_volume_options
+        )  # services, tasks and containers have mounts
+    else:
         return answer
     headers = {name: text for name, text in answer.headers.items() if name != "content-length"}
-    return answer._replace(headers=headers, body=_masked(answer.body))
+    return answer._replace(headers=headers, body=_masked(answer.body, stream))
 
 
-async def _masked(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+async def _masked(chunks: AsyncIterator[bytes], stream: MaskedStream) -> AsyncIterator[bytes]:
     """Mask in a thread: a small chunk may complete a large object."""
-    stream = MaskedStream()
     try:
         async for chunk in chunks:
             if part := await asyncio.to_thread(stream.feed, chunk):

@@ -1,7 +1,8 @@
-"""What belongs to the hosts although a spec does not show it: certain volumes and ports."""
+"""What belongs to the hosts though no spec shows it: certain volumes, networks and ports."""
 
 import asyncio
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from typing import TypeVar
 
 import msgspec
 
@@ -9,13 +10,22 @@ from manager.api.agent_http import get
 from manager.api.backend import Backend
 from shoal.common.config import HostConfig
 from shoal.common.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT
-from shoal.model.access.privileges import is_host_volume
+from shoal.model.access.privileges import is_host_volume, of_joined_network
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
 
 _ASK_SECONDS = 15.0
 _MAX_BYTES = 16 << 20
+BUILT_IN_NETWORKS = frozenset({"", "default", "bridge", "host", "none"})
+
+Answer = TypeVar("Answer")
+
+
+class _Network(msgspec.Struct, frozen=True, rename="pascal"):
+    id: str
+    name: str
+    driver: str = ""
 
 
 class _Volume(msgspec.Struct, frozen=True, rename="pascal"):
@@ -46,17 +56,39 @@ class HostResources:
         """Find the names that stand for a directory or a device on any host."""
         if not (wanted := list(filter(None, names))):
             return []
-        try:
-            async with asyncio.TaskGroup() as group:
-                nodes = (node for node in self._memory.nodes() if node.state is NodeState.READY)
-                asked = [group.create_task(self._volumes_of(node)) for node in nodes]
-        except ExceptionGroup as failed:
-            raise failed.exceptions[0] from None
+        lists = await self._ask_hosts("volumes", _VolumeList, "are host mounts")
+        volumes = (volume for answer in lists for volume in answer.volumes or ())
         return [
             f"the volume {one.name}, which is a host mount"
-            for one in (*self._declared(), *(each for task in asked for each in task.result()))
+            for one in (*self._declared(), *volumes)
             if is_host_volume(one.driver, one.options or {})
             and any(_may_be_same(name, one.name) for name in wanted)
+        ]
+
+    def cluster_host_networks(self, names: Container[str]) -> list[str]:
+        """Find the cluster's networks, by id or name, that are on the hosts' own links."""
+        return [
+            privilege
+            for network in self._memory.networks()
+            if network.id in names or network.name in names
+            for privilege in of_joined_network(network.name, network.spec.driver)
+        ]
+
+    async def host_networks(self, names: Collection[str]) -> list[str]:
+        """The same for a container, which may also name a local network, or a short id."""
+        if not (wanted := tuple(set(names) - BUILT_IN_NETWORKS)):
+            return []
+        known = [_Network(n.id, n.name, n.spec.driver) for n in self._memory.networks()]
+        if not {network.id for network in known}.issuperset(wanted):
+            lists = await self._ask_hosts("networks", list[_Network], "are on its own link")
+            known += [network for answer in lists for network in answer]
+        by_name = {network.name for network in known}
+        prefixes = tuple(name for name in wanted if name not in by_name)
+        return [
+            privilege
+            for network in known
+            if network.name in wanted or network.id.startswith(prefixes)
+            for privilege in of_joined_network(network.name, network.driver)
         ]
 
     def _declared(self) -> Iterator[_Volume]:
@@ -67,14 +99,28 @@ class HostResources:
                 if driver := mount.volume_options and mount.volume_options.driver_config:
                     yield _Volume(mount.source, driver.name, driver.options)
 
-    async def _volumes_of(self, node: Node) -> tuple[_Volume, ...]:
+    async def _ask_hosts(self, objects: str, kind: type[Answer], concern: str) -> list[Answer]:
+        """Return each ready host's list of volumes or networks."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                nodes = (node for node in self._memory.nodes() if node.state is NodeState.READY)
+                asked = [
+                    group.create_task(self._ask(node, objects, kind, concern)) for node in nodes
+                ]
+        except ExceptionGroup as failed:
+            raise failed.exceptions[0] from None
+        return [task.result() for task in asked]
+
+    async def _ask(self, node: Node, objects: str, kind: type[Answer], concern: str) -> Answer:
         try:
             async with asyncio.timeout(_ASK_SECONDS):
-                _, body = await get(self._backend.agents, node.id, "/volumes", limit=_MAX_BYTES)
-            return msgspec.json.decode(body, type=_VolumeList).volumes or ()
+                _, body = await get(
+                    self._backend.agents, node.id, f"/{objects}", limit=_MAX_BYTES
+                )
+            return msgspec.json.decode(body, type=kind)
         except (ClusterError, TimeoutError, msgspec.DecodeError) as error:
             raise Unavailable(
-                f"host {node.hostname} does not say which of its volumes are host mounts, which"
+                f"host {node.hostname} does not say which of its {objects} {concern}, which"
                 " deployers may not use: try again"
             ) from error
 

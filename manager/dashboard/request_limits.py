@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 from yarl import URL
 
-from manager.dashboard.host_resources import HostResources
+from manager.dashboard.host_resources import BUILT_IN_NETWORKS, HostResources
 from manager.dashboard.store_limits import StoreLimits
 from manager.dashboard.upstream import Request, Upstream
 from shoal.common.engine_http import body, versions
@@ -56,7 +56,7 @@ class RequestLimits:
         self._hosts = hosts
 
     async def checked(self, check: Check, request: Request, name: str) -> Request:
-        """Return the request to send. `name` is the container or the exec in its path."""
+        """Return the request to send. `name` is the `{id}` in its path."""
         data = b""
         match check:
             case Check.CONTAINER:
@@ -64,15 +64,11 @@ class RequestLimits:
             case Check.EXEC:
                 return _with_id(request, await self._exec_id(name))
             case Check.COMMITTED_CONTAINER:
-                url = URL(request.target, encoded=True)
-                found = await self._container_id(url.query.get("container", ""))
-                if repository := url.query.get("repo"):  # a worker has no manager to ask
-                    named = parse_reference(repository).tagged()
-                    named = parse_reference(f"{named.name}:{url.query.get('tag') or named.tag}")
-                    await self._store.admit_names(
-                        NameChanges(given=(named.full,), made=(named.full,))
-                    )
-                return replace(request, target=url.update_query(container=found).raw_path_qs)
+                return await self._commit(request)
+            case Check.BUILD:
+                modes = URL(request.target, encoded=True).query.getall("networkmode", [])
+                refuse("the build asks for", await self._hosts.host_networks(modes))
+                return request
             case Check.NEW_EXEC:
                 data = await request.read()
                 command = await body.decode_paced(data, _Exec)
@@ -89,11 +85,21 @@ class RequestLimits:
             case Check.CONNECTED_CONTAINER:
                 asked = await body.decode_paced(await request.read(), _Connection)
                 found = await self._container_id(asked.container)
+                refuse("this changes", await self._hosts.host_networks([name]))
                 data = msgspec.json.encode(replace(asked, container=found))
             case Check.NEW_CONTAINER:
                 new = await body.decode_paced(await request.read(), ContainerCreate)
                 data = msgspec.json.encode(await self._new_container(new))
         return replace(request, body=data)
+
+    async def _commit(self, request: Request) -> Request:
+        url = URL(request.target, encoded=True)
+        found = await self._container_id(url.query.get("container", ""))
+        if repository := url.query.get("repo"):  # a worker has no manager to ask
+            named = parse_reference(repository).tagged()
+            named = parse_reference(f"{named.name}:{url.query.get('tag') or named.tag}")
+            await self._store.admit_names(NameChanges(given=(named.full,), made=(named.full,)))
+        return replace(request, target=url.update_query(container=found).raw_path_qs)
 
     async def _new_container(self, new: ContainerCreate) -> ContainerCreate:
         host = new.host_config
@@ -103,6 +109,8 @@ class RequestLimits:
         async for ports in paced(_published(host)):
             found += self._hosts.reserved_ports(ports)
         refuse("the container asks for", found or await self._hosts.host_volumes(volumes))
+        networks = [host.network_mode, *new.networking_config.endpoints_config]
+        refuse("the container asks for", await self._hosts.host_networks(networks))
         try:
             sources = []
             for text in host.volumes_from or ():
@@ -134,6 +142,12 @@ class RequestLimits:
         volumes = [one["Name"] for one in mounts if one["Type"] == "volume"]
         subject = f"container {shown['Name'].lstrip('/')} has"
         refuse(subject, found or await self._hosts.host_volumes(volumes))
+        endpoints = shown["NetworkSettings"]["Networks"] or {}
+        networks = [
+            (endpoint.get("NetworkID") if name not in BUILT_IN_NETWORKS else "") or name
+            for name, endpoint in endpoints.items()
+        ]
+        refuse(subject, await self._hosts.host_networks(networks))
         try:
             await self._with_shared_ids(host, depth)
         except NotFound:

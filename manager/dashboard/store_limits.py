@@ -10,6 +10,7 @@ from manager.access import deployer_images
 from manager.access.control import AccessControl
 from manager.control.credentials import keeps_login
 from manager.dashboard.host_resources import HostResources
+from manager.ingress.route_conflicts import route_conflicts
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.pacing import paced
 from shoal.model.access import privileges
@@ -99,6 +100,11 @@ class StoreLimits:
         if stays:
             found = (*await self._privileges(service.spec), *_secrets_moved(before, service))
             refuse(f"service {name} asks for", (*found, *self._login_moved(before, service)))
+        for other, effect in list(
+            route_conflicts(self._view, before, service if stays else None)
+        ):
+            subject = f"service {name} asks for {effect} service {other.spec.name}, which has"
+            refuse(subject, await self._privileges(other.spec))
 
     def _login_moved(self, before: Service | None, after: Service) -> Iterator[str]:
         """A manager of version 0.1 would send the login to the new registry."""
@@ -119,6 +125,8 @@ class StoreLimits:
         ports = [one.published_port for one in (*endpoint_of(spec).ports, *host_ports(spec))]
         volumes = [one.source for one in container.mounts if one.type == "volume"]
         found = [*privileges.of_service(spec), *self._hosts.reserved_ports(ports)]
+        networks = (*spec.task_template.networks, *spec.networks)
+        found += self._hosts.cluster_host_networks({network.target for network in networks})
         return found or await self._hosts.host_volumes(volumes)
 
 

@@ -65,9 +65,16 @@ class Definitions:
         """Return the servers of a backend, by its name for Traefik."""
         return list(self.services.get(backend, {}).get("loadBalancer", {}).get("servers", ()))
 
-    def _find(self, kind: str, name: str, user: Service) -> tuple[Service, Options]:
+    def owner(self, backend: str, user: Service) -> Service | None:
+        """Return the service whose tasks a backend's name refers to."""
+        found = self._candidates("service", backend, user)
+        return found[0][0] if found else None
+
+    def _candidates(
+        self, kind: str, name: str, user: Service
+    ) -> list[tuple[Service, Options | None]]:
         every = self._defined.get((kind, name), [])
-        found = (
+        return (
             [each for each in every if each[0] is user]
             or [
                 each
@@ -76,7 +83,9 @@ class Definitions:
             ]
             or every
         )
-        if not found:
+
+    def _find(self, kind: str, name: str, user: Service) -> tuple[Service, Options]:
+        if not (found := self._candidates(kind, name, user)):
             raise ValueError(
                 f"no label traefik.http.{kind}s.{name}.* defines the {kind} {name}"
             )

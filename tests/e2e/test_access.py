@@ -106,6 +106,36 @@ def test_a_deployer_gets_no_host_mount(cluster: Cluster, laptop: BuildKitClient)
         directory.rmdir()
 
 
+def test_a_deployer_gets_no_macvlan_network_or_volume_password(
+    cluster: Cluster, laptop: BuildKitClient, tmp_path: Path
+) -> None:
+    share = "target=/n,source=nas,volume-opt=type=cifs,volume-opt=o=password=hush"
+    create = ("service", "create", "-d", "--no-resolve-image", "--replicas=0", "--name=nas")
+    cluster.docker("m1", *create, "--mount", f"{share},volume-opt=device=//nas/a", "busybox")
+    network = cluster.docker("m1", "network", "create", "-d", "macvlan", "lan")
+    cluster.docker("m1", "create", "--name=on-lan", "--network=lan", "busybox")
+    docker(laptop, "create --name=beside-lan busybox")
+    (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN true\n")
+    try:
+        assert "hush" not in docker(laptop, "service inspect nas")
+        for line in (
+            "create --network=lan busybox",
+            f"create --network={network[:12]} busybox",
+            "network connect lan beside-lan",
+            "start on-lan",
+            f"build --network=lan {tmp_path}",
+        ):
+            done = laptop.run("env", "DOCKER_BUILDKIT=0", "docker", *line.split())
+            assert "the macvlan network lan" in done.stderr, line
+        exported = laptop.run(*cluster.shoal, "export", str(tmp_path / "export"))
+        assert (exported.returncode, "are masked" in exported.stderr) == (1, True)
+        assert not (tmp_path / "export").exists()
+    finally:
+        cluster.docker("m1", "rm", "-f", "on-lan", "beside-lan")
+        cluster.docker("m1", "network", "rm", "lan")
+        cluster.docker("m1", "service", "rm", "nas")
+
+
 def test_a_deployers_builds_are_confined(laptop: BuildKitClient, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN touch /access\n")
     assert REFUSED in laptop.build(tmp_path, "", "--network=host").stderr

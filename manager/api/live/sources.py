@@ -4,7 +4,7 @@ Files are read and written in threads: for a large app that takes seconds.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from urllib.parse import quote
 
@@ -21,14 +21,16 @@ from manager.apps.target import Target
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import find_service
 from manager.editing.editor import Edit, Editor, base_of
+from manager.editing.masked_specs import has_driver_options, masked_spec
 from manager.editing.preview import difference, named, preview
 from manager.editing.service_versions import kept_spec, spec_versions
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.app_api import APPS_PATH, DeployRequest, RollbackRequest
 from shoal.model.apps import app_of
 from shoal.model.compose.compose_text import compose_text
-from shoal.model.compose_files import app_owner, service_owner
+from shoal.model.compose_files import WrittenProject, app_owner, service_owner
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.numbers import parse_integer
@@ -107,14 +109,18 @@ class SourceHandlers:
 
     async def preview_version(self, call: Call) -> web.StreamResponse:
         (service,) = await self._services(call)
-        (spec,) = named(self._view, [kept_spec(self._view, service, call.parts["number"])])
+        (spec,) = named(
+            self._view, [_visible(kept_spec(self._view, service, call.parts["number"]))]
+        )
         return call.json(await self._preview_spec(service, spec))
 
     async def preview_rollback(self, call: Call) -> web.StreamResponse:
         today = named(self._view, [one.spec for one in await self._services(call)])
         target = await self._version(call, call.parts["number"])
         plan = await self._deployer.dry_run(target)
-        lines = await asyncio.to_thread(difference, today, named(self._view, _specs(target)))
+        lines = await asyncio.to_thread(
+            difference, today, named(self._view, map(_visible, _specs(target)))
+        )
         changes = tuple(one for one in plan.changes if one.action != "keep")
         path = f"{APPS_PATH}/{quote(target.app.name, safe='')}/rollback"
         requests = (Request(path=path, body={"Version": target.restores}),) if changes else ()
@@ -125,9 +131,9 @@ class SourceHandlers:
     async def _services(self, call: Call) -> Sequence[Service]:
         await self._backend.read(call)
         if "id" in call.parts:
-            return [find_service(self._view, call.parts["id"])]
+            return _visible_services([find_service(self._view, call.parts["id"])])
         if services := self._view.services_of_app(call.parts["app"]):
-            return list(services)
+            return _visible_services(services)
         raise NotFound(f"app {call.parts['app']} not found")
 
     async def _version(self, call: Call, text: str) -> Target:
@@ -141,11 +147,14 @@ class SourceHandlers:
         today = await asyncio.to_thread(tables_of, self._view.objects())
         if not app and not generated and (outer := app_of(services[0].spec.labels)):
             kept, members = self._files.read(app_owner(outer)), today.services_of_app(outer)
-            if kept and members:
-                editor = await asyncio.to_thread(Editor, today, list(members), outer, kept)
+            if kept and members and not _is_hidden(kept):
+                editor = await asyncio.to_thread(
+                    Editor, today, _visible_services(members), outer, kept
+                )
                 if editor.has_written(services[0]):
                     return editor
         kept = self._files.read(app_owner(app) if app else service_owner(services[0].id))
+        generated = generated or _is_hidden(kept)
         return await asyncio.to_thread(Editor, today, services, app, kept, generated=generated)
 
     async def _source(self, call: Call) -> web.StreamResponse:
@@ -155,7 +164,7 @@ class SourceHandlers:
         self, call: Call, specs: Sequence[ServiceSpec]
     ) -> web.StreamResponse:
         base = base_of(await self._services(call), None)
-        text = await asyncio.to_thread(compose_text, named(self._view, specs))
+        text = await asyncio.to_thread(compose_text, named(self._view, map(_visible, specs)))
         return call.json(Source(text=text, base=base))
 
     async def _edited(self, call: Call, source: Source) -> tuple[Editor, Edit]:
@@ -196,3 +205,17 @@ class SourceHandlers:
 
 def _specs(target: Target) -> list[ServiceSpec]:
     return [one.spec for one in target.app.services.values()]
+
+
+def _visible(spec: ServiceSpec) -> ServiceSpec:
+    """Return a spec as the caller may see it."""
+    return masked_spec(spec) if caller_is_limited() else spec
+
+
+def _visible_services(services: Iterable[Service]) -> list[Service]:
+    return [replace(service, spec=_visible(service.spec)) for service in services]
+
+
+def _is_hidden(kept: WrittenProject | None) -> bool:
+    """Whether the caller gets a generated file in place of these."""
+    return kept is not None and caller_is_limited() and has_driver_options(kept)

@@ -6,10 +6,11 @@ from pathlib import Path
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.migrate.inventory import read_inventory
+from shoal.cli.migrate.inventory import Inventory, read_inventory
 from shoal.cli.migrate.stack_files import Export, export
+from shoal.common.engine_http.masking import MASKED
 from shoal.common.error_text import printable
-from shoal.model.errors import FailedPrecondition
+from shoal.model.errors import FailedPrecondition, PermissionDenied
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -32,10 +33,9 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _export(client: Client, arguments: argparse.Namespace) -> int:
-    result, directory = (
-        export(await read_inventory(client), arguments.stack),
-        arguments.directory,
-    )
+    inventory = await read_inventory(client)
+    result, directory = export(inventory, arguments.stack), arguments.directory
+    await _refuse_masked(client, inventory, result)
     if not result.stacks:
         print("The cluster has no services to export.")
         return 0
@@ -59,6 +59,20 @@ async def _export(client: Client, arguments: argparse.Namespace) -> int:
             ),
         )
     return 0
+
+
+async def _refuse_masked(client: Client, inventory: Inventory, result: Export) -> None:
+    """Deploying masked files would replace passwords by the mask, and configs by nothing."""
+    has_mask = any(MASKED.encode() in content for content in result.files.values())
+    if not has_mask and all(config.spec.data for config in inventory.configs.values()):
+        return
+    try:
+        await client.get("/swarm", object)  # only for admins, who get nothing masked
+    except PermissionDenied as error:
+        raise PermissionDenied(
+            f"values of this export are masked for your role ({MASKED}), so its files would not"
+            " work: nothing was written; export as an admin"
+        ) from error
 
 
 def _write(result: Export, directory: Path, *, force: bool) -> None:

@@ -25,6 +25,7 @@ _DECODER = json.JSONDecoder()
 _ENCODER = json.JSONEncoder(separators=(",", ":"))
 _SEPARATORS = re.compile(r"[\s,\[\]]*")
 _EXEC = re.compile(r"(exec_\w+: )(.*)", re.DOTALL)
+_PROGRAM_NAME = re.compile(r"[\w./][\w./+:-]{0,127}")
 _COLUMNS = """
 UID USER PID PPID PGID SID C PRI NI STIME START STARTED TTY TT TIME ELAPSED %CPU %MEM VSZ RSS SZ
 STAT S F ADDR WCHAN LWP NLWP PSR CLS
@@ -45,7 +46,21 @@ def masked(value: Any) -> Any:
         return _processes(value)
     if "Mountpoint" in value and "Status" in value:  # plugins may repeat a volume's options
         value = {**value, "Status": _values(value["Status"])}
+    if "Path" in value and "Args" in value:  # a container's command, split in two
+        value = {**value, "Path": _program([value["Path"], *(value["Args"] or ())])[0]}
     return {key: _field(key.lower(), each) for key, each in value.items()}
+
+
+def masked_volume_options(value: Any) -> Any:
+    """Mask only the options of volume drivers in mounts, which deployers may not set or see."""
+    if isinstance(value, list):
+        return [masked_volume_options(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    return {
+        key: masked(item) if key == "DriverConfig" else masked_volume_options(item)
+        for key, item in value.items()
+    }
 
 
 def _field(key: str, value: Any) -> Any:
@@ -88,9 +103,23 @@ def _values(value: Any) -> Any:
 
 
 def _program(value: Any) -> Any:
-    """Mask a command, a string or a list, except for its first word."""
+    """Mask a command, except for a program's name that arguments follow.
+
+    A single word may be a whole command line, as in `KEY=value;run`.
+    """
+    if not isinstance(value, str | list) or not value:
+        return masked(value)
+    words = (value if isinstance(value, str) else str(value[0])).split(None, 1)
+    has_arguments = len(words) > 1 or (isinstance(value, list) and len(value) > 1)
+    if has_arguments and words and _PROGRAM_NAME.fullmatch(words[0]):
+        return _after_first_word(value)
+    return _values(value)
+
+
+def _after_first_word(value: Any) -> Any:
+    """Mask a string or a list, except for its first word."""
     if isinstance(value, list):
-        return [*map(_program, value[:1]), *_values(value[1:])]
+        return [*map(_after_first_word, value[:1]), *_values(value[1:])]
     if not isinstance(value, str):
         return masked(value)  # another field with the same key
     first, *rest = value.split(None, 1) or [""]
@@ -130,10 +159,10 @@ _RULES: Mapping[str, Callable[[Any], Any]] = {
     "cmd": _values,
     "command": _program,
     "entrypoint": _program,
-    "test": _program,  # a health check's command
+    "test": _after_first_word,  # a health check's command
     "createdby": _program,  # an image's history contains build arguments
-    "description": _program,  # so do the steps of a build
-    "onbuild": lambda value: value and [_program(each) for each in value],
+    "description": _after_first_word,  # so do the steps of a build
+    "onbuild": lambda value: value and [_after_first_word(each) for each in value],
     "options": _values,
     "driveropts": _values,
     "logconfig": _log_config,
@@ -148,7 +177,8 @@ class MaskedStream:
     An object is kept until it is complete; the elements of a list are masked one by one.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, mask: Callable[[Any], Any] = masked) -> None:
+        self._mask = mask
         self._text = codecs.getincrementaldecoder("utf-8")()
         self._pending: list[str] = []
         self._size = 0
@@ -185,7 +215,7 @@ class MaskedStream:
                 value, at = _DECODER.raw_decode(text, at)
             except json.JSONDecodeError:
                 break
-            out.append(_ENCODER.encode(masked(value)))
+            out.append(_ENCODER.encode(self._mask(value)))
         self._pending, self._size = [], 0
         self._append(text[at:])
         self._next_attempt_size = 2 * self._size

@@ -119,6 +119,12 @@ def of_network(spec: NetworkSpec) -> Iterator[str]:
     yield from (f"the option {name}" for name in spec.options if name not in _NETWORK_OPTIONS)
 
 
+def of_joined_network(name: str, driver: str) -> Iterator[str]:
+    """Yield a privilege if a network's members are on the host's own link, as with macvlan."""
+    if driver not in ("", "bridge", "overlay", "null", HOST):  # `host` counts as a namespace
+        yield f"the {driver} network {name}"
+
+
 def is_host_volume(driver: str, options: Mapping[str, str]) -> bool:
     """Whether a volume is a directory or a device of the host under another name."""
     if driver not in ("", "local"):  # plugins such as local-persist take a host's path

@@ -17,6 +17,7 @@ VIEWER, DEPLOYER, ADMIN = Role.VIEWER, Role.DEPLOYER, Role.ADMIN
 class Check(Enum):
     """What must be without privileges on the host, unless an admin asks."""
 
+    BUILD = auto()
     CONTAINER = auto()
     NEW_CONTAINER = auto()
     COMMITTED_CONTAINER = auto()
@@ -93,7 +94,8 @@ TABLE = (
     *_rows(DEPLOYER, "GET", "/distribution/{name*}/json"),
     *_rows(DEPLOYER, "POST", "/images/create|load|prune", "/images/{name*}/push|tag"),
     *_rows(DEPLOYER, "DELETE", "/images/{name*}"),
-    *_rows(DEPLOYER, "POST", "/auth|build", "/build/cancel|prune"),
+    *_rows(DEPLOYER, "POST", "/auth", "/build/cancel|prune"),
+    *_rows(DEPLOYER, "POST", "/build", check=Check.BUILD),
     *_rows(DEPLOYER, "POST", "/grpc|session", hijacks=True),
     *_rows(
         ADMIN, "GET", "/shoal/images/allow|steps|relay|layers", "/shoal/images/steps/{id}/allow"

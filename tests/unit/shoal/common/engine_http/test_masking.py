@@ -53,6 +53,12 @@ OTHERS: list[Any] = [
     {"Name": "share", "Driver": "local", "Options": {"type": "cifs", "o": "password=hush"}},
     {"Titles": ["PID", "USER", "COMMAND"], "Processes": [["1", "root", "redis --pass hush"]]},
     {"Titles": ["PID", "CMD", "UID"], "Processes": [["1", "redis", "--pass hush 0"]]},
+    {"Path": "hush", "Args": [], "Config": {"Entrypoint": ["hush"]}},
+    {"Path": "/run?token=hush", "Args": ["-v"], "Config": {"Entrypoint": ["KEY=hush", "run"]}},
+    {"Names": ["/db"], "Command": "hush"},
+    {"ContainerSpec": {"Command": ["hush"]}},
+    {"ContainerSpec": {"Command": ["--password=hush", "-v"]}},
+    {"Action": "exec_start: hush "},
     {"Titles": ["PID", "ENVIRON"], "Processes": [["1", "a TOKEN=hush"]]},
 ]
 

@@ -1,0 +1,143 @@
+"""Finds the services whose routes a change of another service would affect. Pure.
+
+Any client can set the app label, so that label must not decide about a privileged service.
+`manager.dashboard.store_limits` refuses a deployer's change if it affects one.
+"""
+
+from collections.abc import Iterator, Sequence
+from urllib.parse import urlsplit
+
+from manager.ingress.claims import Routed, routed_services
+from manager.ingress.definitions import Definitions
+from manager.view import View
+from shoal.model.apps import app_of
+from shoal.model.ingress.host_label import wildcard_of
+from shoal.model.ingress.routes import NO_ROUTES, Routes, routes_of
+from shoal.model.ingress.rules import Rule
+from shoal.model.objects import Service
+
+Conflict = tuple[Service, str]
+"""The affected service, and the effect in words that its name completes."""
+
+
+def route_conflicts(
+    view: View, before: Service | None, after: Service | None
+) -> Iterator[Conflict]:
+    """Yield the effects of creating, updating or removing a service."""
+    old, new = (routes_of(side.spec) if side else NO_ROUTES for side in (before, after))
+    is_update = before is not None and after is not None
+    same_app = bool(before and after and _app(before) == _app(after))
+    if old == new and (same_app or (is_update and new == NO_ROUTES)):
+        return
+    routed = routed_services(view)
+    others = [entry for entry in routed if before is None or entry[0].id != before.id]
+    changed = others
+    if after is not None:
+        changed = sorted([*others, (after, new)], key=lambda entry: entry[0].created_at)
+        kept = old.routers if same_app else ()
+        for rule in (router.rule for router in new.routers if router not in kept):
+            yield from _overlaps(rule, _app(after), others)
+        if before is None:
+            yield from _shadowed_auth_services(after, others)
+    if _borrowed_names([*routed, *changed]):
+        yield from _changed_middlewares(view, routed, changed, _defined(old) | _defined(new))
+        if after is not None:
+            had = _exposed_services(view, routed, (before, old)) if before else []
+            for service in _exposed_services(view, changed, (after, new)):
+                if service.id != after.id and service not in had:
+                    yield service, "a route to"
+
+
+def _app(service: Service) -> str:
+    return app_of(service.spec.labels)
+
+
+def _overlaps(rule: Rule, app: str, others: Sequence[Routed]) -> Iterator[Conflict]:
+    """The routing table keeps a rule off the domains of other apps, but not of its own."""
+    for service, routes in others:
+        same_app = _app(service) == app
+        for host in routes.hosts:
+            covered = (own for own in rule.hosts if host in (own, wildcard_of(own)))
+            is_matched = same_app and (_has_any_host(rule) or wildcard_of(host) in rule.hosts)
+            if any(covered) or is_matched:
+                yield service, f"requests for the domain {host} of"
+        if _has_any_host(rule) and any(_has_any_host(other.rule) for other in routes.routers):
+            yield service, "requests for any domain, like a route of"
+
+
+def _has_any_host(rule: Rule) -> bool:
+    return any(not host for host, _ in rule.targets)
+
+
+def _shadowed_auth_services(new: Service, others: Sequence[Routed]) -> Iterator[Conflict]:
+    """`forwardauth` to NAME goes to the service APP_NAME as soon as that exists."""
+    for service, routes in others:
+        for options in filter(None, routes.middlewares.values()):
+            host = _hostname(options.get("forwardAuth", {}).get("address", ""))
+            if host and new.spec.name in (host, f"{_app(service)}_{host}"):
+                yield service, "the name of the forwardauth service of"
+
+
+def _hostname(address: str) -> str:
+    try:
+        return urlsplit(address).hostname or ""
+    except ValueError:  # the routing table reports it, and closes the route
+        return ""
+
+
+def _defined(routes: Routes) -> set[str]:
+    return {*routes.middlewares, *routes.backends}
+
+
+def _borrowed_names(routed: Sequence[Routed]) -> set[str]:
+    """Return the middlewares and backends that services use without defining them."""
+    names: set[str] = set()
+    for _, routes in routed:
+        middlewares = {name for router in routes.routers for name in router.middlewares}
+        backends = {router.backend for router in routes.routers}
+        for options in filter(None, routes.middlewares.values()):
+            middlewares.update(map(_plain, options.get("chain", {}).get("middlewares", ())))
+            backends.add(_plain(options.get("errors", {}).get("service", "")))
+        names |= (middlewares - routes.middlewares.keys()) | (backends - routes.backends.keys())
+    return names - {""}
+
+
+def _plain(reference: str) -> str:
+    return reference.lower().partition("@")[0]
+
+
+def _changed_middlewares(
+    view: View, before: Sequence[Routed], after: Sequence[Routed], names: set[str]
+) -> Iterator[Conflict]:
+    """Yield the services for which one of `names` would resolve to something else."""
+    if names.isdisjoint(_borrowed_names(before)):
+        return
+    old, new = Definitions(view, before), Definitions(view, after)
+    unchanged = {id(service) for service, _ in after}
+    for entry in before:
+        if id(entry[0]) in unchanged and _resolved(old, entry) != _resolved(new, entry):
+            yield entry[0], "a change to a middleware or backend of"
+
+
+def _resolved(definitions: Definitions, entry: Routed) -> list[object]:
+    """Return the middlewares and the backend of each router; None for a closed one."""
+    service, routes = entry
+    found: list[object] = []
+    for router in routes.routers:
+        try:
+            chain = definitions.chain(router.middlewares, service)
+            backend = definitions.backend(router.backend, service)
+        except ValueError:
+            found.append(None)
+        else:
+            found.append(([(name, definitions.middlewares[name]) for name in chain], backend))
+    return found
+
+
+def _exposed_services(view: View, routed: Sequence[Routed], entry: Routed) -> list[Service]:
+    """Return the services whose pages a service's own labels serve, also as error pages."""
+    (user, routes), definitions = entry, Definitions(view, routed)
+    names = {router.backend for router in routes.routers}
+    for options in filter(None, routes.middlewares.values()):
+        names.add(_plain(options.get("errors", {}).get("service", "")))
+    return [owner for name in sorted(names) if (owner := definitions.owner(name, user))]
