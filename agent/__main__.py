@@ -56,6 +56,7 @@ from agent.network.host_network import HostNetwork
 from agent.old_deploy_images import OldDeployImages
 from agent.plugins.settings import PluginSettings
 from agent.runtime.oci import cgroups
+from agent.runtime.oci.apparmor import set_up_apparmor
 from agent.runtime.oci.capabilities import from_mask
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
 from agent.state_files import StateFiles, replace
@@ -180,7 +181,7 @@ async def _serve(
     await dns.close_unclaimed()
     await images.delete_hidden()
     background = await stack.enter_async_context(asyncio.TaskGroup())
-    host = _host_info(config, hierarchies.v2, runtimes, clock)
+    host = _host_info(config, settings.host_features, runtimes, clock)
     gateway = ClusterGateway(config.manager_socket, membership)
     builds = await stack.enter_async_context(Builds(config, engine, images, clock))
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
@@ -380,17 +381,9 @@ def _host_features(
             numa_nodes=len(list(Path("/sys/devices/system/node").glob("node[0-9]*"))) or 1,
             unsupported_limits=cgroups.unsupported_limits(hierarchies),
             runtimes=runtimes,
-            security_modules=_security_modules(),
+            apparmor=set_up_apparmor(),
+            selinux=Path("/sys/fs/selinux/enforce").exists(),
         ),
-    )
-
-
-def _security_modules() -> frozenset[str]:
-    """Return which of AppArmor and SELinux the kernel has enabled."""
-    apparmor = Path("/sys/module/apparmor/parameters/enabled")
-    found = {"AppArmor"} if apparmor.exists() and apparmor.read_text().strip() == "Y" else set()
-    return frozenset(
-        found | ({"SELinux"} if Path("/sys/fs/selinux/enforce").exists() else set())
     )
 
 
@@ -419,7 +412,7 @@ def _group(name: str) -> int:
 
 
 def _host_info(
-    config: AgentConfig, v2: bool, runtimes: Mapping[str, str], clock: SystemClock
+    config: AgentConfig, features: HostFeatures, runtimes: Mapping[str, str], clock: SystemClock
 ) -> HostInfo:
     return HostInfo(
         identity=_engine_id(config.state / "engine-id"),
@@ -428,7 +421,8 @@ def _host_info(
         generic_resources=parse_generic_resources(config.host.generic_resources),
         root=str(config.state),
         filesystem=filesystem_at(config.state.resolve(), mounts()),
-        cgroup_v2=v2,
+        cgroup_v2=features.cgroup_v2,
+        apparmor=features.machine.apparmor,
         runtimes=runtimes,
         conmon=_version("conmon"),
         init=_init(),

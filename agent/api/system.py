@@ -23,6 +23,7 @@ from agent.images.store import ImageStore
 from agent.plugins.kinds import LOG_DRIVER, VOLUME_DRIVER
 from agent.plugins.registry import PluginRegistry
 from agent.runtime.oci import cdi
+from agent.runtime.oci.apparmor import AppArmor
 from shoal import __version__
 from shoal.common.clock import Clock
 from shoal.common.disk_space import full_disk_warning
@@ -50,6 +51,7 @@ class HostInfo(msgspec.Struct, frozen=True, kw_only=True):
         init: the path of the `--init` program; empty if there is none.
         filesystem: the type of the file system of `root`, as the kernel names it.
         runtimes: the versions of the OCI runtime programs, the default one first.
+        apparmor: None unless the kernel uses AppArmor.
     """
 
     identity: str
@@ -63,11 +65,23 @@ class HostInfo(msgspec.Struct, frozen=True, kw_only=True):
     conmon: str
     init: str
     started_at: datetime
+    apparmor: AppArmor | None = None
 
     @property
     def runtime(self) -> tuple[str, str]:
         """Name and version of the default OCI program; Docker clients show it as runc."""
         return next(iter(self.runtimes.items()))
+
+    @property
+    def security_options(self) -> list[str]:
+        has_profile = self.apparmor is not None and not self.apparmor.problem
+        return [*(["name=apparmor"] if has_profile else []), "name=seccomp,profile=builtin"]
+
+    @property
+    def warnings(self) -> list[str]:
+        if self.apparmor is None or not self.apparmor.problem:
+            return []
+        return [f"WARNING: containers run without AppArmor: {self.apparmor.problem}"]
 
 
 class SystemHandlers:
@@ -130,7 +144,7 @@ class SystemHandlers:
 
     async def info(self, call: Call) -> web.StreamResponse:
         cluster = await self._cluster.info()
-        disk_warning = full_disk_warning(self._host.root)
+        warnings = [*filter(None, [full_disk_warning(self._host.root)]), *self._host.warnings]
         problems = self._engine.plugins.problems.items()
         plugin_warnings = [f"WARNING: plugin {name}: {text}" for name, text in problems]
         states = [container.state.status for container in self._engine.registry]
@@ -160,8 +174,8 @@ class SystemHandlers:
             "InitBinary": Path(self._host.init).name,
             "Plugins": _plugins(self._engine.plugins.registry),
             "Swarm": cluster.swarm,
-            "Warnings": [*filter(None, [disk_warning]), *cluster.warnings, *plugin_warnings]
-            or None,
+            "SecurityOptions": self._host.security_options,
+            "Warnings": [*warnings, *cluster.warnings, *plugin_warnings] or None,
             "NGoroutines": len(asyncio.all_tasks()),
             "NFd": len(os.listdir("/proc/self/fd")),
             "HttpProxy": mask_credentials(proxy_variable("http_proxy", os.environ)),
@@ -318,7 +332,6 @@ _CONSTANT_FIELDS: dict[str, Any] = {
     "ServerVersion": versions.ENGINE,
     "LiveRestoreEnabled": True,
     "Isolation": "",
-    "SecurityOptions": ["name=seccomp,profile=builtin"],
     "CDISpecDirs": [str(directory) for directory in cdi.DIRECTORIES],
 }
 

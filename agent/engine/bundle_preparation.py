@@ -37,11 +37,9 @@ from agent.runtime.oci.security import security
 from agent.runtime.runtime import Bundle
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.container import BindOptions, HostConfig
-from shoal.model.errors import NotFound
 from shoal.model.linux import CAPABILITIES
 
 ROOT = "fs"
-_32_BIT = ("386", "arm")
 _TMPFS_DEFAULTS = ("noexec", "nosuid", "nodev")
 
 
@@ -144,6 +142,12 @@ class BundlePreparer:
                 ),
                 files_of=other.record.files_of or other.id,
             )
+        profile = ""
+        if (apparmor := self._host_features.machine.apparmor) is not None:
+            profile = await asyncio.to_thread(
+                apparmor.profile_for, container.record.host_config
+            )
+        container.change(apparmor_profile=profile)
         return await asyncio.to_thread(self._bundle, container, endpoint, netns)
 
     async def exec_process(
@@ -228,7 +232,8 @@ class BundlePreparer:
             },
             host_capabilities=self._host_features.capabilities,
             cgroup_v2=self._host_features.cgroup_v2,
-            seccomp=self._seccomp(host, allow_32_bit=self._may_run_32_bit(record, root)),
+            seccomp=self._seccomp(host),
+            apparmor_profile=record.apparmor_profile,
             link_env=self._links.environment(container),
             init=self._host_features.init,
             terminal_size=host.console_size,
@@ -265,15 +270,7 @@ class BundlePreparer:
                 marker = volume_content.marker_of(mount.source)
                 volume_content.fill(mount.name, root, mount.destination, target, marker)
 
-    def _may_run_32_bit(self, record: Record, root: Path) -> bool:
-        """Whether the container may run 32-bit programs, which need a larger seccomp filter."""
-        try:
-            architecture = self._images.find(record.image_id).architecture
-        except NotFound:  # the image is gone, its layers are kept
-            architecture = ""
-        return architecture in _32_BIT or rootfs.has_32_bit_loader(root)
-
-    def _seccomp(self, host: HostConfig, *, allow_32_bit: bool) -> Mapping[str, Any] | None:
+    def _seccomp(self, host: HostConfig) -> Mapping[str, Any] | None:
         granted = capabilities(
             host.cap_add or (),
             host.cap_drop or (),
@@ -284,11 +281,8 @@ class BundlePreparer:
         if text == "unconfined" or (host.privileged and not text):
             return None
         if text not in ("", "builtin"):
-            profile = parse_profile(text)
-            return compile_profile(
-                profile, granted, platform.machine(), allow_32_bit=allow_32_bit
-            )
-        return _default_seccomp(tuple(granted), allow_32_bit=allow_32_bit)
+            return compile_profile(parse_profile(text), granted, platform.machine())
+        return _default_seccomp(tuple(granted))
 
     def _cgroup(self, record: Record) -> str:
         """Return the cgroup's path, normalised so that no `..` leads out of the hierarchy."""
@@ -356,7 +350,5 @@ def _devices(host: HostConfig) -> list[ResolvedDevice]:
 
 
 @lru_cache(maxsize=32)
-def _default_seccomp(granted: tuple[str, ...], *, allow_32_bit: bool) -> Mapping[str, Any]:
-    return compile_profile(
-        default_profile(), granted, platform.machine(), allow_32_bit=allow_32_bit
-    )
+def _default_seccomp(granted: tuple[str, ...]) -> Mapping[str, Any]:
+    return compile_profile(default_profile(), granted, platform.machine())

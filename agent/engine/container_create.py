@@ -11,7 +11,7 @@ from agent.engine import image_defaults, monitor_files, records, shared_namespac
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container, Directories
 from agent.engine.interfaces import Images
-from agent.engine.limits import without_unsupported
+from agent.engine.limits import Machine, without_unsupported
 from agent.engine.log_settings import with_log_defaults
 from agent.engine.mounts import requests
 from agent.engine.mounts.images_and_subpaths import images_by_owner
@@ -135,7 +135,8 @@ class ContainerCreator:
             raise
         self._registry.add(container)
         self._mount_points.release_claims(container_id)
-        return container, left_out + warnings + _warnings(request.host_config, image)
+        warnings += _warnings(request.host_config, image, self._host_features.machine)
+        return container, left_out + warnings
 
     async def _create_mounts(
         self,
@@ -253,7 +254,7 @@ def _with_hostname(
     return replace(config, hostname=container_id[:12])
 
 
-def _warnings(requested: HostConfig, image: Image) -> list[str]:
+def _warnings(requested: HostConfig, image: Image, machine: Machine) -> list[str]:
     found = []
     own, here = platform_of(image), parse_platform(f"linux/{platform.machine()}")
     if not fits(own, here):
@@ -266,5 +267,6 @@ def _warnings(requested: HostConfig, image: Image) -> list[str]:
     found += [
         f"Security option {option!r} has no effect: this host has no {name}"
         for name, option in security(requested.security_opt).lsm_options.items()
+        if name != "AppArmor" or machine.apparmor is None
     ]
     return found

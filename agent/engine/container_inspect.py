@@ -78,7 +78,7 @@ def inspect(view: ContainerView) -> dict[str, Any]:
         "Platform": "linux",
         "MountLabel": "",
         "ProcessLabel": "",
-        "AppArmorProfile": "",
+        "AppArmorProfile": record.apparmor_profile,
         "ExecIDs": list(view.execs) or None,
         "HostConfig": _host_config(view) | {"Links": list(view.links) or None},
         "GraphDriver": {

@@ -126,6 +126,8 @@ def _security_options(spec: ContainerSpec) -> tuple[str, ...] | None:
         found.append("seccomp=unconfined")
     if privileges.seccomp is not None and privileges.seccomp.mode == "custom":
         found.append("seccomp=" + privileges.seccomp.profile.decode())
+    if privileges.app_armor is not None and privileges.app_armor.mode == "disabled":
+        found.append("apparmor=unconfined")
     return tuple(found) or None
 
 

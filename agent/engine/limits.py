@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from agent.runtime.oci import resources
+from agent.runtime.oci.apparmor import AppArmor
 from shoal.model.container import HostConfig
 from shoal.model.errors import InvalidArgument
 
@@ -47,14 +48,16 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         unsupported_limits: limits that the kernel lacks, by their field in `HostConfig`.
         runtimes: names of the OCI runtimes, the default first.
-        security_modules: `AppArmor` or `SELinux`, if the kernel uses it.
+        apparmor: None unless the kernel uses AppArmor.
+        selinux: whether the kernel uses SELinux.
     """
 
     cpus: int = 1
     numa_nodes: int = 1
     unsupported_limits: frozenset[str] = frozenset()
     runtimes: tuple[str, ...] = ("runc",)
-    security_modules: frozenset[str] = frozenset()
+    apparmor: AppArmor | None = None
+    selinux: bool = False
 
 
 def without_unsupported(host: HostConfig, machine: Machine) -> tuple[HostConfig, list[str]]:

@@ -142,6 +142,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
             last start; empty if it has its own.
         remote_sources: sources of binds and local volumes that are in or above a mount that
             may hang, as of its last start. Only child processes may touch them.
+        apparmor_profile: its AppArmor profile as of its last start; empty without AppArmor.
     """
 
     id: str
@@ -167,6 +168,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     owner: str = ""
     files_of: str = ""
     remote_sources: tuple[str, ...] = ()
+    apparmor_profile: str = ""
 
     @property
     def plugin_mounts(self) -> tuple[MountPoint, ...]:

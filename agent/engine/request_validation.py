@@ -36,9 +36,9 @@ def check(config: ContainerConfig, host: HostConfig, machine: Machine, *, init: 
     _check_dns(host)
     check_limits(host, machine)
     _check_namespaces(host)
-    for name, option in security(host.security_opt).lsm_options.items():
-        if name in machine.security_modules:  # otherwise it is ignored, as with Docker
-            raise Unimplemented(f"security option {option!r}: {name} is not supported yet")
+    label = security(host.security_opt).lsm_options.get("SELinux")
+    if label and machine.selinux:  # otherwise it is ignored, as with Docker
+        raise Unimplemented(f"security option {label!r}: SELinux is not supported yet")
 
 
 def _check_config(config: ContainerConfig) -> None:

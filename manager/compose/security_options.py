@@ -24,18 +24,20 @@ def security_options(document: Document, given: Element) -> tuple[Privileges, li
                 privileges = replace(privileges, seccomp=_seccomp(document, item, value))
             case "writable-cgroups", _ if is_on is not None:
                 others.append(option)
-            case ("systempaths" | "apparmor", "unconfined") | ("label", "disable"):
+            case ("systempaths", "unconfined") | ("label", "disable"):
                 others.append(option)
-            case "apparmor" | "label", _:
+            case "apparmor", _ if value:
+                others.append(option)
+            case "label", _:
                 item.refuse(
-                    "containers get no AppArmor profiles or SELinux labels: confine them with"
+                    "containers get no SELinux labels: confine them with apparmor=PROFILE,"
                     " seccomp=FILE, cap_drop and no-new-privileges"
                 )
             case _:
                 item.refuse(
                     f"{option!r} is none of no-new-privileges, seccomp=FILE,"
                     " seccomp=unconfined, systempaths=unconfined, writable-cgroups,"
-                    " apparmor=unconfined, label=disable"
+                    " apparmor=PROFILE, apparmor=unconfined, label=disable"
                 )
     return privileges, others
 

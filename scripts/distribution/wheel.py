@@ -14,7 +14,7 @@ from zipfile import ZipFile
 
 ROOT = Path(__file__).resolve().parents[2]
 ARCHITECTURES = {"amd64": "x86_64", "arm64": "aarch64"}
-PYTHON_MINORS = (11, 12, 13)
+PYTHON_MINORS = (11, 12, 13, 14)
 GLIBC = "2.34"
 
 

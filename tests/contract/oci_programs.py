@@ -1,5 +1,6 @@
 """The OCI runtimes with which the tests run, each in turn."""
 
+import os
 import shutil
 from pathlib import Path
 
@@ -7,6 +8,14 @@ import pytest
 
 from agent.runtime.oci import cgroups
 from shoal.common.oci_runtimes import CRUN, MIN_VERSIONS
+
+_WRAPPER = """#!/bin/sh
+exec unshare --mount sh -c 'umount {unified} && exec {crun} "$@"' sh "$@"
+"""
+
+
+def _needs(name: str) -> pytest.MarkDecorator:
+    return pytest.mark.skipif(shutil.which(name) is None, reason=f"{name} is not installed")
 
 
 def _refused() -> bool:
@@ -17,19 +26,22 @@ def _refused() -> bool:
     return bool((found.mounts["unified"] / "cgroup.controllers").read_text().strip())
 
 
-def _marks(name: str) -> tuple[pytest.MarkDecorator, ...]:
-    return (
-        pytest.mark.skipif(shutil.which(name) is None, reason=f"{name} is not installed"),
-        pytest.mark.skipif(
-            name == CRUN and _refused(),
-            reason="crun wants no controllers in control groups v2 beside v1's",
-        ),
-    )
+@pytest.fixture(params=[pytest.param(name, marks=_needs(name)) for name in MIN_VERSIONS])
+def program(
+    request: pytest.FixtureRequest,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path_factory: pytest.TempPathFactory,
+) -> str:
+    """The name of each OCI runtime in turn. On a hybrid host, crun sees only cgroup v1."""
+    if request.param == CRUN and _refused():
+        wrapper = tmp_path_factory.mktemp("programs") / CRUN
+        unified = cgroups.detect().mounts["unified"]
+        wrapper.write_text(_WRAPPER.format(unified=unified, crun=shutil.which(CRUN)))
+        wrapper.chmod(0o755)
+        monkeypatch.setenv("PATH", str(wrapper.parent), prepend=os.pathsep)
+    return str(request.param)
 
 
 def states(root: Path) -> list[Path]:
     """The directories with the runtimes' state; crun also caches compiled filters there."""
     return [each for name in MIN_VERSIONS for each in (root / name).glob("[!.]*")]
-
-
-EACH = [pytest.param(name, marks=_marks(name)) for name in MIN_VERSIONS]

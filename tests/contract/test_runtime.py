@@ -27,7 +27,9 @@ from shoal.common.clock import SystemClock
 from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from tests.contract.busybox import make_bundle, make_request, make_rootfs
-from tests.contract.oci_programs import EACH, states
+from tests.contract.oci_programs import program, states
+
+__all__ = ["program"]
 
 pytestmark = [
     pytest.mark.root,
@@ -41,11 +43,6 @@ Make = Callable[..., tuple[ContainerRequest, Bundle]]
 @pytest.fixture
 def parent() -> str:
     return f"/shoaltest-{secrets.token_hex(3)}"
-
-
-@pytest.fixture(params=EACH)
-def program(request: pytest.FixtureRequest) -> str:
-    return str(request.param)
 
 
 @pytest.fixture

@@ -27,7 +27,7 @@ TEST_PACKAGES = "conntrack curl iptables"
 TEST_LIBRARIES = "/opt/test-libraries"
 _LIBRARIES = "pytest pytest-asyncio pytest-timeout looptime blockbuster dnslib"
 _BASE = "systemd-sysv,iproute2,ca-certificates"
-_MACHINE = "systemd-sysv,iproute2,busybox-static,openssh-server,dbus,udev,kmod"
+_MACHINE = "systemd-sysv,iproute2,busybox-static,openssh-server,dbus,udev,kmod,apparmor"
 _DEPENDENCIES = f"python3 {' '.join(HOST_PACKAGES)}"
 # Debian's kernel for virtual machines finds an NVMe disk with ext4 without an initrd.
 _DOWNLOAD = f"""
@@ -59,6 +59,7 @@ WantedBy=multi-user.target
 # Each program that starts at boot costs up to a second of the emulator.
 _SERVICES = """
 systemctl enable eth0 ssh
+systemctl disable apparmor
 systemd-machine-id-setup
 cd /lib/systemd
 rm system-generators/* system/multi-user.target.wants/*

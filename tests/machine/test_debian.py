@@ -3,6 +3,7 @@
 Each test goes on where the one before it left the machine.
 """
 
+import base64
 import os
 import platform
 import re
@@ -13,6 +14,7 @@ import pytest
 
 from tests.machine.emulated import Machine, running
 from tests.machine.image import TEST_LIBRARIES, TEST_PACKAGES, image
+from tests.system_calls import system_call_program
 
 pytestmark = [
     pytest.mark.root,
@@ -42,6 +44,7 @@ _CHOSEN = {
     "tests/integration/network/test_encrypted.py": "each_other_and_the_link_shows_nothing",
     "tests/integration/network/test_ports.py": "sctp_by_the_hosts_own_loopback",
     "tests/contract/test_runtime.py": f"crun and ({_CRUN})",
+    "tests/contract/test_seccomp.py": "crun and seccomp",
     "tests/integration/runtime/test_adoption.py": f"crun and ({_ADOPTED})",
 }
 _PYTEST = (
@@ -57,6 +60,35 @@ own=$(dpkg-deb -I shoal_*.deb postinst | sed -n 's|^own=$home|/usr/lib/shoal|p')
 mkdir -p "$own"; cp -alT /usr/lib/shoal/environment "$own"; rm shoal_*.deb
 python3 -m compileall -q "$own/site-packages"
 {_PYTEST} --collect-only
+"""
+# An app whose image has this system's own glibc and tar. GNU tar sets the modes of directories
+# with a glibc function that uses fchmodat2 from version 2.39 on.
+_APP = r"""
+mkdir -p /tmp/site/root/bin /tmp/pages/www; cd /tmp/site
+cp /bin/tar /bin/busybox root/bin/; ln -s busybox root/bin/sh
+cp -L --parents $(ldd /bin/tar | grep -o '/[^ ]*') root/
+echo hello >/tmp/pages/www/hello; ln -s hello /tmp/pages/www/index.html
+chmod 751 /tmp/pages/www; tar -C /tmp/pages -cf root/pages.tar www
+cat >Dockerfile <<END
+FROM scratch
+COPY root/ /
+RUN /bin/tar -xf /pages.tar && cat /proc/self/attr/current >/www/build-profile
+CMD ["busybox", "httpd", "-f", "-h", "/www"]
+END
+cat >compose.yaml <<END
+services:
+  web: {build: ., ports: ["8080:80"], stop_signal: SIGKILL}
+END
+"""
+_PROFILE = "cat /proc/self/attr/current"
+_RUNTIME_AND_PROFILE = "{{.HostConfig.Runtime}} {{.AppArmorProfile}}"
+_DEFAULT_PROFILE = "shoal-default (enforce)"
+# The host's profile for a path that containers have too, and one for `--security-opt`.
+_HOST_PROFILES = """
+apparmor_parser -rK <<END
+profile host-probe /probe { }
+profile custom flags=(attach_disconnected) { file, signal, deny /etc/hostname r, }
+END
 """
 
 
@@ -156,6 +188,55 @@ def test_a_container_has_what_it_asked_for_and_no_more(machine: Machine) -> None
     machine.run("docker rm -f changed greedy")
 
 
+def test_image_with_the_systems_glibc_and_tar_is_built_and_deployed(machine: Machine) -> None:
+    machine.run(f"dpkg -s curl || apt-get install -y curl </dev/null\n{_APP}")
+    machine.run("cd /tmp/site && shoal deploy </dev/null")
+    assert machine.until("curl -fsS http://10.0.2.15:8080/") == "hello"
+    assert machine.run("curl -fsS http://10.0.2.15:8080/build-profile") == _DEFAULT_PROFILE
+    web = machine.run("docker ps -qf name=site_web")
+    details = machine.run(f"docker inspect -f '{_RUNTIME_AND_PROFILE}' {web}")
+    assert details == "crun shoal-default"
+    seen = machine.run(f"docker exec {web} sh -c 'stat -c %a /www; {_PROFILE}'")
+    assert seen.splitlines() == ["751", _DEFAULT_PROFILE]
+    machine.run("docker service rm site_web")
+    await_services(machine, 1)
+
+
+def test_default_apparmor_profile_confines_containers(machine: Machine) -> None:
+    assert "name=apparmor" in machine.run("docker info -f '{{.SecurityOptions}}'")
+    machine.run(_HOST_PROFILES)
+    probe = base64.b64encode(system_call_program(20, bits=32)).decode()  # getpid
+    script = f"""
+        {_PROFILE}
+        echo {probe} | busybox base64 -d >/bin/32; chmod +x /bin/32; /bin/32; echo 32-bit $?
+        busybox mount -t tmpfs none /tmp 2>/dev/null || echo no mount
+        (echo name >/proc/sys/kernel/domainname) 2>/dev/null || echo no sysctl
+        echo 4096 >/proc/sys/kernel/shmmni && echo 100 >/proc/self/oom_score_adj; echo proc $?
+        sleep 100 & kill $!; echo kill $?
+        cp /bin/busybox /probe; ln -s /probe /tmp/cat; /tmp/cat /proc/self/attr/current
+    """
+    # The agent loads the profile again if somebody has unloaded it.
+    machine.run("echo -n shoal-default >/sys/kernel/security/apparmor/.remove")
+    flags = "--cap-add SYS_ADMIN --security-opt systempaths=unconfined"
+    seen = machine.run(f"docker run --rm {flags} busybox sh -c '{script}'")
+    assert seen.splitlines() == [
+        *(_DEFAULT_PROFILE, "32-bit 0", "no mount", "no sysctl", "proc 0", "kill 0"),
+        _DEFAULT_PROFILE,
+    ]
+
+
+def test_apparmor_profile_follows_security_opt_and_privileged(machine: Machine) -> None:
+    assert machine.run(f"docker run --rm --privileged busybox {_PROFILE}") == "unconfined"
+    flags = "--runtime runc --security-opt apparmor=custom --security-opt no-new-privileges"
+    machine.run(f"docker run -d --name custom {flags} busybox sleep 100000")
+    seen = machine.run(f"docker exec custom sh -c '{_PROFILE}; cat /etc/hostname || true'")
+    assert "custom (enforce)" in seen
+    assert "Permission denied" in seen
+    machine.run("docker rm -f custom")
+    refused = machine.run("docker run --rm --security-opt apparmor=nope busybox true || true")
+    assert "AppArmor profile 'nope' is not loaded" in refused
+
+
 def test_containers_outlive_the_unit(machine: Machine) -> None:
     before = machine.run(_LIVES)
     socket = machine.run("stat -Lc %i /run/docker.sock")
@@ -194,12 +275,18 @@ def test_containers_end_in_order_with_the_machine(machine: Machine) -> None:
     waits = f"trap '{ends}' INT; : >/said/how; while :; do sleep 1 & wait; done"
     machine.run(f'docker run -d --stop-signal INT -v said:/said busybox sh -c "{waits}"')
     machine.until("test -e /var/lib/shoal/volumes/said/_data/how")
+    machine.run("rm /usr/sbin/apparmor_parser")  # for the next test
     machine.reboot()
     assert machine.run("cat /var/lib/shoal/volumes/said/_data/how") == "ended"
 
 
-def test_after_a_purge_only_what_it_names_is_left(machine: Machine) -> None:
+def test_containers_run_without_apparmor_parser(machine: Machine) -> None:
     machine.until("test $(pgrep -xc sleep) = 2")
+    assert machine.run("cat /proc/$(pgrep -xn sleep)/attr/current") == "unconfined"
+    assert "install the package apparmor" in machine.run("docker info")
+
+
+def test_after_a_purge_only_what_it_names_is_left(machine: Machine) -> None:
     said = machine.run("dpkg --purge shoal </dev/null")
     assert "  /var/lib/shoal/volumes" in said
     left = machine.run("""

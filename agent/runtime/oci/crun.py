@@ -5,6 +5,7 @@ before the exec. Writing that byte here saves a `crun start` process.
 """
 
 import asyncio
+import base64
 import os
 import re
 import select
@@ -12,12 +13,17 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, ClassVar
 
+import structlog
 from typing_extensions import override
 
 from agent.runtime.oci.oci_program import OciProgram, readable
+from agent.runtime.oci.seccomp_bpf import compile_bpf
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common import oci_runtimes
 
+log = structlog.get_logger()
+
+_BPF_ANNOTATION = "run.oci.seccomp_bpf_data"
 _NOT_FOUND = re.compile(r"executable file `(.*)` not found")
 _NOT_EXECUTABLE = re.compile(
     r"open executable: (?:Permission denied|Operation not permitted)"  # crun 1.8
@@ -53,6 +59,21 @@ class Crun(OciProgram):
             ) from error
         finally:
             os.close(fd)
+
+    @override
+    def container_config(self, config: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Add the compiled seccomp filter, which crun also applies to each exec."""
+        seccomp = config.get("linux", {}).get("seccomp")
+        try:
+            program = compile_bpf(seccomp) if seccomp else None
+        except (OSError, ValueError) as error:
+            # crun reports an invalid profile, and a static crun has its own libseccomp.
+            log.warning("leaving the seccomp filter to crun", reason=str(error))
+            return config
+        if program is None:
+            return config
+        annotation = {_BPF_ANNOTATION: base64.b64encode(program).decode()}
+        return {**config, "annotations": annotation | config.get("annotations", {})}
 
     @override
     def exec_process(self, process: Mapping[str, Any], root: Path) -> Mapping[str, Any]:

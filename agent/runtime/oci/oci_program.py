@@ -64,6 +64,10 @@ class OciProgram(ABC):
         `released` is set once the init has been told to continue.
         """
 
+    def container_config(self, config: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Adapt a container's OCI configuration to this program. Blocking."""
+        return config
+
     @abstractmethod
     def exec_process(self, process: Mapping[str, Any], root: Path) -> Mapping[str, Any]:
         """Adapt an exec's process to this program; `root` is the container's root. Blocking."""

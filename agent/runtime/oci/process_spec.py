@@ -59,6 +59,9 @@ def container_process(request: ContainerRequest) -> dict[str, Any]:
     process["env"] = environment(request)
     process["terminal"] = request.config.tty
     process["oomScoreAdj"] = request.host.oom_score_adj
+    if request.apparmor_profile not in ("", "unconfined"):
+        # runc and crun apply it to each exec, too.
+        process["apparmorProfile"] = request.apparmor_profile
     _set_console_size(process, request.config.tty, request.terminal_size)
     return process
 

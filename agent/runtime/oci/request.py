@@ -70,6 +70,7 @@ class ContainerRequest(msgspec.Struct, frozen=True, kw_only=True):
         cgroup: path of its cgroup, `<parent>/<id>`.
         cgroup_v2: whether the host uses cgroup v2 only.
         seccomp: the compiled filter; None: no filter.
+        apparmor_profile: a loaded profile, `unconfined`, or empty without AppArmor.
         link_env: environment variables about containers that it is linked to.
         init: path of a static init program on the host, for `HostConfig.Init`.
         terminal_size: (height, width) at the start.
@@ -93,6 +94,7 @@ class ContainerRequest(msgspec.Struct, frozen=True, kw_only=True):
     shm: str = ""
     cgroup_v2: bool = False
     seccomp: Mapping[str, Any] | None = None
+    apparmor_profile: str = ""
     link_env: tuple[str, ...] = ()
     init: str = ""
     terminal_size: tuple[int, int] = (0, 0)

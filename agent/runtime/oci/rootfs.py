@@ -32,12 +32,6 @@ _OPEN_ATTEMPTS = 100_000  # a few microseconds each
 _RESOLVE_IN_ROOT = 0x10
 _RESOLVE_BENEATH = 0x08
 _RESOLVE_NO_MAGICLINKS = 0x02
-_32_BIT_LOADERS = (
-    "/lib/ld-linux.so.2",
-    "/lib/ld-musl-i386.so.1",
-    "/lib/ld-linux-armhf.so.3",
-    "/lib/ld-musl-armhf.so.1",
-)
 _READ_LIMIT = 8 << 20
 _PER_CONTAINER = {"pts", "shm", "fd", "mqueue"}  # in /dev; each container has its own
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -117,15 +111,6 @@ def unmount_others(parent: Path, keep: Iterable[str]) -> list[Path]:
             )
             ended.append(parent / owner)
     return list(dict.fromkeys(ended))
-
-
-def has_32_bit_loader(rootfs: Path) -> bool:
-    """Whether the image has a loader for 32-bit programs, as Wine and SteamCMD do."""
-    for loader in _32_BIT_LOADERS:
-        with contextlib.suppress(OSError):
-            os.close(open_inside(rootfs, loader, os.O_PATH))
-            return True
-    return False
 
 
 def resolve_user(rootfs: Path, wanted: str, extra: Iterable[str] = ()) -> User:

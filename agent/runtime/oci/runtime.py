@@ -327,7 +327,7 @@ class OciRuntime(TaskOwner):
         try:
             async with mount_deadline(tracked.remote_mounts), self._slots(tracked):
                 self._programs.remove_state(bundle.id)
-                await asyncio.to_thread(_write_bundle, bundle)
+                await asyncio.to_thread(_write_bundle, bundle, tracked.program)
                 arguments = conmon.container_arguments(self._conmon, tracked.program, bundle)
                 started = await conmon.spawn(
                     self._spawner, arguments, bundle.directory, attach=False
@@ -466,10 +466,10 @@ class OciRuntime(TaskOwner):
 _KILL = int(signal.SIGKILL)
 
 
-def _write_bundle(bundle: Bundle) -> None:
+def _write_bundle(bundle: Bundle, program: OciProgram) -> None:
     conmon.prepare(bundle.directory)
     config = bundle.directory / conmon.CONFIG
-    config.write_bytes(msgspec.json.encode(bundle.spec))
+    config.write_bytes(msgspec.json.encode(program.container_config(bundle.spec)))
     config.chmod(0o600)
 
 

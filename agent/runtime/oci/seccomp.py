@@ -1,12 +1,12 @@
 """Compiles a container's seccomp filter into the format that runc takes. Pure.
 
 The default profile, `seccomp.json`, was derived from Debian's golang-github-containers-common
-(Apache-2.0), which allows more than Docker's profile. Changes: calls that create or enter
-namespaces and mounts need CAP_SYS_ADMIN (`clone` is allowed without namespace flags, and
-`clone3` returns ENOSYS so that libc falls back to `clone`); reboot, memory policy, pidfd_getfd
-and syslog need their capability; keyctl and pivot_root are not allowed; AF_VSOCK sockets are
-refused. Calls that are not allowed return EPERM, as under Docker, so the profile needs no
-explicit EPERM rules.
+(Apache-2.0), and changed to allow the same calls as Docker's default. Calls that create or
+enter namespaces and mounts need CAP_SYS_ADMIN (`clone` is allowed without namespace flags, and
+`clone3` returns ENOSYS so that libc falls back to `clone`). Socket families are listed without
+AF_ALG (38) and AF_VSOCK (40); a rule "greater than 40" would let them through with a high bit
+set, which the kernel ignores. Other calls return EPERM, or ENOSYS if they are newer than the
+profile (`seccomp_bpf`).
 
 runc's format has no `archMap`, `includes` or `excludes`, and runc silently ignores them. So
 runc must only get what `compile_profile` returns. Called by the engine, which also caches the
@@ -85,29 +85,17 @@ def parse_profile(text: str) -> Profile:
 
 
 def compile_profile(
-    profile: Profile,
-    capabilities: Sequence[str],
-    machine: str,
-    *,
-    allow_32_bit: bool = False,
-    full: bool = False,
+    profile: Profile, capabilities: Sequence[str], machine: str
 ) -> dict[str, Any]:
-    """Return the filter for these capabilities on this machine (`platform.machine()`).
-
-    The OCI program compiles the filter at every start and exec, which takes up to 22 ms. So by
-    default it covers only the native architecture, and 32-bit programs are killed; and it omits
-    rules that repeat the default action. `allow_32_bit` is for images with 32-bit programs;
-    `full` keeps both.
-    """
+    """Return the filter for these capabilities on this machine (`platform.machine()`)."""
     arch, native = MACHINES.get(machine, (machine, ""))
     rules = [
         _runc_rule(rule)
         for rule in profile.syscalls or ()
         if _applies(rule, frozenset(capabilities), arch)
-        and (full or not _repeats_default(rule, profile))
     ]
     result: dict[str, Any] = {"defaultAction": profile.default_action, "syscalls": rules}
-    architectures = _architectures(profile, native, allow_32_bit=allow_32_bit or full)
+    architectures = _architectures(profile, native)
     if architectures:
         result["architectures"] = architectures
     if profile.default_errno_ret is not None:
@@ -127,18 +115,6 @@ def _applies(rule: Rule, capabilities: frozenset[str], arch: str) -> bool:
     return arch not in excludes.arches and capabilities.isdisjoint(excludes.caps)
 
 
-def _repeats_default(rule: Rule, profile: Profile) -> bool:
-    """Whether a rule does the same as the profile's default action.
-
-    Rules with another error number are kept; a missing number means EPERM (1).
-    """
-    return (
-        rule.action == profile.default_action
-        and not rule.args
-        and (rule.errno_ret or 1) == (profile.default_errno_ret or 1)
-    )
-
-
 def _runc_rule(rule: Rule) -> dict[str, Any]:
     names = [*rule.names, *([rule.name] if rule.name else [])]
     runc_rule: dict[str, Any] = {"names": names, "action": rule.action}
@@ -149,10 +125,10 @@ def _runc_rule(rule: Rule) -> dict[str, Any]:
     return runc_rule
 
 
-def _architectures(profile: Profile, native: str, *, allow_32_bit: bool) -> list[str]:
+def _architectures(profile: Profile, native: str) -> list[str]:
     if profile.architectures:
         return list(profile.architectures)
     for entry in profile.arch_map or ():
-        if entry.architecture == native and allow_32_bit:
+        if entry.architecture == native:
             return [native, *(entry.sub_architectures or ())]
     return [native] if native else []

@@ -13,6 +13,7 @@ _BOOLEANS = {
     **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
     **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
 }
+_MODULES = {"apparmor": "AppArmor", "label": "SELinux"}
 _FIELD = "HostConfig.SecurityOpt"
 
 
@@ -21,6 +22,7 @@ class Security(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         seccomp: `unconfined` or a profile as JSON; empty: the default profile.
+        apparmor: `unconfined` or the name of a profile; empty: the default profile.
         writable_cgroups: None: writable in privileged containers only.
         unconfined_paths: nothing in /proc and /sys is hidden or read-only.
         lsm_options: options that need AppArmor or SELinux, by these names.
@@ -28,6 +30,7 @@ class Security(msgspec.Struct, frozen=True, kw_only=True):
 
     no_new_privileges: bool = False
     seccomp: str = ""
+    apparmor: str = ""
     writable_cgroups: bool | None = None
     unconfined_paths: bool = False
     lsm_options: Mapping[str, str] = {}
@@ -57,8 +60,10 @@ def security(options: Iterable[str] | None) -> Security:
             case "disable":
                 continue  # disables SELinux labels, which are never set here
             case "apparmor" | "label":
-                if value not in ("unconfined", "disable"):
-                    lsm_options["AppArmor" if kind == "apparmor" else "SELinux"] = option
+                is_off = value in ("unconfined", "disable")
+                if kind == "apparmor":
+                    found["apparmor"] = "unconfined" if is_off else value
+                lsm_options |= {} if is_off else {_MODULES[kind]: option}
             case _:
                 raise InvalidArgument(f'invalid --security-opt 2: "{option}"', field=_FIELD)
     return msgspec.convert({**found, "lsm_options": lsm_options}, Security)

@@ -24,7 +24,9 @@ from shoal.common.inotify import Inotify
 from shoal.common.oci_runtimes import RUNC
 from shoal.model.errors import FailedPrecondition
 from tests.contract.busybox import make_bundle, make_request, make_rootfs
-from tests.contract.oci_programs import EACH, states
+from tests.contract.oci_programs import program, states
+
+__all__ = ["program"]
 
 pytestmark = [
     pytest.mark.root,
@@ -92,9 +94,9 @@ class Host:
         await process.wait()
 
 
-@pytest.fixture(params=EACH)
-async def host(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Host]:
-    made = Host(tmp_path, request.param)
+@pytest.fixture
+async def host(program: str, tmp_path: Path) -> AsyncIterator[Host]:
+    made = Host(tmp_path, program)
     try:
         yield made
     finally:

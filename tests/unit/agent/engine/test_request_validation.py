@@ -6,6 +6,7 @@ import pytest
 
 from agent.engine.limits import Machine, check_limits
 from agent.engine.request_validation import check
+from agent.runtime.oci.apparmor import AppArmor
 from shoal.common.engine_http.body import convert
 from shoal.model.container import ContainerCreate, HostConfig
 from shoal.model.errors import InvalidArgument, Unimplemented
@@ -113,9 +114,9 @@ def test_what_is_not_there_is_said(host: dict[str, Any]) -> None:
 def test_what_the_kernel_could_confine_by_is_not_left_out() -> None:
     asked = {"SecurityOpt": ["label=type:x", "apparmor=y"]}
     run(Host=asked)
-    for name in ("SELinux", "AppArmor"):
-        with pytest.raises(Unimplemented, match=f"{name} is not supported yet"):
-            run(Machine(cpus=2, security_modules=frozenset({name})), Host=asked)
+    run(Machine(cpus=2, apparmor=AppArmor()), Host=asked)
+    with pytest.raises(Unimplemented, match="SELinux is not supported yet"):
+        run(Machine(cpus=2, selinux=True), Host=asked)
 
 
 def test_an_update_is_held_to_the_same_limits() -> None:

@@ -135,7 +135,7 @@ def test_a_successor_waits_for_the_hooks_too() -> None:
         ({"ports": [{"target": 1, "published": "1-2001"}]}, ".ports: at most 2000"),
         ({"post_start": [{"user": "a"}]}, ".post_start[0].command: is missing"),
         ({"runtime": "nvidia"}, ".runtime: GPUs need no runtime of their own here: use gpus"),
-        ({"security_opt": ["apparmor=mine"]}, ".security_opt[0]: containers get no AppArmor"),
+        ({"security_opt": ["label=type:x"]}, ".security_opt[0]: containers get no SELinux"),
         ({"volumes": [bind("./empty")]}, ".volumes[0]: configs cannot be empty"),
         ({"volumes": [bind("./big")]}, ".volumes[0]: it has 1024000 bytes"),
         ({"volumes_from": ["db"]}, ".volumes_from[0]: only named volumes and binds"),

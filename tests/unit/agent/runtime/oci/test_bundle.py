@@ -182,8 +182,5 @@ def test_namespace_and_mount_calls_need_the_capability() -> None:
     assert free.isdisjoint({"unshare", "setns", "mount", "umount2", "clone", "clone3"})
     allowed = {name for rule in admin["syscalls"] for name in rule["names"]}
     assert {"unshare", "setns", "mount"} <= allowed
-    assert plain["architectures"] == ["SCMP_ARCH_X86_64"]
-    for wider in ({"full": True}, {"allow_32_bit": True}):
-        made = compile_profile(profile, DEFAULT_CAPABILITIES, "x86_64", **wider)
-        assert "SCMP_ARCH_X86" in made["architectures"]
+    assert plain["architectures"][:2] == ["SCMP_ARCH_X86_64", "SCMP_ARCH_X86"]
     assert all(not {"includes", "excludes"} & rule.keys() for rule in plain["syscalls"])

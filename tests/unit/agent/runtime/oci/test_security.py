@@ -14,7 +14,8 @@ def test_what_the_options_say_together() -> None:
     assert security(["no-new-privileges:false", "writable-cgroups=0"]) == Security(
         writable_cgroups=False
     )
-    assert security(["label=disable", "apparmor:unconfined", "disable"]) == Security()
+    assert security(["label=disable", "disable"]) == Security()
+    assert security(["apparmor:unconfined"]) == Security(apparmor="unconfined")
     assert security(["systempaths=unconfined"]).unconfined_paths
 
 
