@@ -5,14 +5,16 @@ metadata service, and redirects are not followed.
 """
 
 import asyncio
+import base64
 import hashlib
 import hmac
 import io
 import re
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from datetime import datetime
 from html import escape
+from http import HTTPStatus
 from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 
@@ -20,19 +22,29 @@ import aiohttp
 from yarl import URL
 
 from shoal.common.backup.chunks import ChunkReader
+from shoal.common.backup.s3_retries import RetryPolicy, is_temporary
 from shoal.common.certificates import load_chain
 from shoal.common.clock import Clock
 from shoal.common.error_text import printable, shortened
-from shoal.common.http_client import failure_reason, read_small_body, send_request
+from shoal.common.http_client import failure_reason, read_small_body, retry_after, send_request
 from shoal.model.backup import Credentials, Destination
-from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.errors import (
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    ResourceExhausted,
+    Unavailable,
+)
 
 TIMEOUT = aiohttp.ClientTimeout(sock_connect=15, sock_read=120)
 PART_BYTES = 8 << 20
-_PARTS_OF_ONE_SIZE = 500
-"""An upload has 10,000 parts at most. Parts grow after so many, to 880 GB in all."""
-_REQUEST_SECONDS = 900
-_RETRY_SECONDS = (0.2, 2.0)
+MAX_PARTS = 10_000
+_MAX_PART_BYTES = 84 << 20  # 880 GB in all
+_TAIL_BYTES = 64
+_REQUEST_SECONDS = 900  # for each PART_BYTES of its body
+_ABORT_SECONDS = 10
+_MAX_RETRY_AFTER_SECONDS = 60.0
+_RETRIES = RetryPolicy()
 _ANSWER_BYTES = 4 << 20
 _DEFAULT_REGION = "us-east-1"
 _LOCATION = re.compile(r"s3://([a-z0-9][\w.-]*)(?:/(.*))?", re.ASCII | re.IGNORECASE)
@@ -82,7 +94,11 @@ def signed_headers(
 ) -> dict[str, str]:
     """Return the headers of a request whose URL is encoded and has a sorted query."""
     time, digest = f"{now:%Y%m%dT%H%M%SZ}", hashlib.sha256(body).hexdigest()
-    headers = {"host": url.host_port_subcomponent or "", "x-amz-content-sha256": digest}
+    headers: dict[str, str] = {}  # in alphabetical order, as the signature requires
+    if body or method == "PUT":  # buckets with Object Lock require the checksum
+        checksum = hashlib.md5(body, usedforsecurity=False).digest()
+        headers["content-md5"] = base64.b64encode(checksum).decode()
+    headers |= {"host": url.host_port_subcomponent or "", "x-amz-content-sha256": digest}
     headers["x-amz-date"] = time
     if credentials.session_token:
         headers["x-amz-security-token"] = credentials.session_token
@@ -100,6 +116,17 @@ def signed_headers(
     return headers
 
 
+def part_size(expected_bytes: int | None) -> int:
+    """Return the size of all parts of an upload, with room for twice the expected size.
+
+    Cloudflare R2 requires parts of one size, so it is chosen in advance. A part is held in
+    memory. None: the size is unknown.
+    """
+    if expected_bytes is None:
+        return _MAX_PART_BYTES
+    return min(max(PART_BYTES, 2 * expected_bytes // MAX_PARTS), _MAX_PART_BYTES)
+
+
 class Bucket:
     """Implements `Storage` for the objects under one prefix."""
 
@@ -109,6 +136,8 @@ class Bucket:
         destination: Destination,
         credentials: Credentials,
         clock: Clock,
+        part_bytes: int = PART_BYTES,
+        retries: RetryPolicy = _RETRIES,
     ) -> None:
         self._session = session
         self._bucket, self._prefix = _bucket_and_prefix(destination.location)
@@ -116,11 +145,14 @@ class Bucket:
         self._region = destination.region or _DEFAULT_REGION
         self._credentials = credentials
         self._clock = clock
+        self._part_bytes = part_bytes
+        self._retries = retries
+        self._has_answered = False
 
     async def write(self, name: str, content: AsyncIterable[bytes]) -> None:
         key, reader = self._prefix + name, ChunkReader(content)
-        if len(await reader.peek(PART_BYTES)) < PART_BYTES:
-            await self._call("PUT", key, {}, await reader.read(PART_BYTES))
+        if len(await reader.peek(self._part_bytes)) < self._part_bytes:
+            await self._call("PUT", key, {}, await reader.read(self._part_bytes))
             return
         begun = await self._document("POST", key, {"uploads": ""})
         upload = {"uploadId": begun.findtext("{*}UploadId", "")}
@@ -128,28 +160,74 @@ class Bucket:
             await self._upload_parts(key, upload, reader)
         except (ClusterError, asyncio.CancelledError) as error:
             try:
-                await self._call("DELETE", key, upload)
-            except ClusterError as failure:
-                error.add_note(f"its parts are left in the store: {failure}")
+                async with asyncio.timeout(_ABORT_SECONDS):
+                    await self._call("DELETE", key, upload)
+            except (ClusterError, TimeoutError) as failure:
+                error.add_note(f"its parts are left in the store: {failure_reason(failure)}")
             raise
 
     async def _upload_parts(
         self, key: str, upload: dict[str, str], reader: ChunkReader
     ) -> None:
         parts: list[str] = []
-        while part := await reader.read(PART_BYTES * (1 + len(parts) // _PARTS_OF_ONE_SIZE)):
+        size, tail = 0, b""
+        while part := await reader.read(self._part_bytes):
+            if len(parts) == MAX_PARTS:
+                raise ResourceExhausted(
+                    f"{self._url_of(key)}: the backup is larger than {size // 10**9} GB, the"
+                    " limit of this upload: write it to a file or a pipe"
+                )
             number = str(len(parts) + 1)
             tag, _ = await self._call("PUT", key, upload | {"partNumber": number}, part)
             parts.append(
                 f"<Part><PartNumber>{number}</PartNumber><ETag>{escape(tag)}</ETag></Part>"
             )
+            size, tail = size + len(part), (tail + part[-_TAIL_BYTES:])[-_TAIL_BYTES:]
         listed = f"<CompleteMultipartUpload>{''.join(parts)}</CompleteMultipartUpload>"
-        await self._document("POST", key, upload, listed.encode())
+        try:
+            await self._document("POST", key, upload, listed.encode())
+        except _NoSuchUpload:  # an attempt whose response was lost may have completed it
+            if not await self._ends_with(key, size, tail):
+                raise
 
-    async def read(self, name: str) -> AsyncGenerator[bytes, None]:
-        async with self._request("GET", self._prefix + name, {}, b"") as answer:
-            async for chunk in answer.content.iter_any():
-                yield chunk
+    async def _ends_with(self, key: str, size: int, tail: bytes) -> bool:
+        """Whether an object has this size and end. Encrypted files never share their end."""
+        found = b""
+        try:
+            async with aclosing(self._download(key, size - len(tail))) as chunks:
+                while len(found) <= len(tail) and (chunk := await anext(chunks, b"")):
+                    found += chunk
+        except FailedPrecondition:  # there is no such object, or it is shorter
+            return False
+        return found == tail
+
+    def read(self, name: str) -> AsyncGenerator[bytes, None]:
+        return self._download(self._prefix + name, 0)
+
+    async def _download(self, key: str, offset: int) -> AsyncGenerator[bytes, None]:
+        """Yield an object from an offset on; after a failure, resume where it stopped."""
+        failures, first_tag = 0, ""
+        while True:
+            headers = {"Range": f"bytes={offset}-"} if offset else {}
+            try:
+                async with self._request("GET", key, {}, b"", headers) as answer:
+                    tag = answer.headers.get("ETag", "")
+                    if first_tag and tag != first_tag:
+                        raise FailedPrecondition(
+                            f"{self._url_of(key)} was replaced during the download: try again"
+                        )
+                    first_tag = tag
+                    position = _range_start(answer)
+                    async for chunk in answer.content.iter_any():
+                        position += len(chunk)
+                        if position > offset:  # a store that ignores `Range` starts over
+                            yield chunk[offset - position :]
+                            offset, failures = position, 0
+            except Unavailable as error:
+                await self._wait_or_raise(error, failures)
+                failures += 1
+            else:
+                return
 
     async def names(self, prefix: str) -> list[str]:
         query = {"list-type": "2", "prefix": self._prefix + prefix}
@@ -170,28 +248,43 @@ class Bucket:
     ) -> ElementTree.Element:
         _, content = await self._call(method, key, query, body)
         document = _parse(content)
-        if document.tag == "Error":  # completing an upload can fail after the status 200
-            raise self._refusal(key, 200, document)
+        if document.tag == "Error":
+            raise self._refusal(key, HTTPStatus.OK, document)
         return document
 
     async def _call(
         self, method: str, key: str, query: Mapping[str, str], body: bytes = b""
     ) -> tuple[str, bytes]:
-        """Return ETag and body of the answer; a store that is busy is asked again."""
-        delays = iter(_RETRY_SECONDS)
+        """Return ETag and body of the response; retry after temporary errors."""
+        failures = 0
         while True:
             try:
-                async with self._request(method, key, query, body) as answer:
+                async with self._request(method, key, query, body, {}) as answer:
                     content = await read_small_body(answer, _ANSWER_BYTES)
-                    return answer.headers.get("ETag", ""), content
-            except Unavailable:
-                if (delay := next(delays, None)) is None:
-                    raise
-                await asyncio.sleep(delay)
+                # Completing an upload can fail after the status 200 was sent.
+                if method == "POST" and (document := _parse(content)).findtext("{*}Code"):
+                    raise self._refusal(key, answer.status, document)
+                return answer.headers.get("ETag", ""), content
+            except Unavailable as error:
+                await self._wait_or_raise(error, failures)
+                failures += 1
+
+    async def _wait_or_raise(self, error: Unavailable, failures: int) -> None:
+        """Wait before the next attempt, or raise the error if there is none."""
+        delays = list(self._retries.delays(has_answered=self._has_answered))
+        if failures >= len(delays) or isinstance(error.__cause__, aiohttp.ClientSSLError):
+            raise error
+        requested = min(error.retry_after or 0.0, _MAX_RETRY_AFTER_SECONDS)
+        await asyncio.sleep(max(delays[failures], requested))
 
     @asynccontextmanager
     async def _request(
-        self, method: str, key: str, query: Mapping[str, str], body: bytes
+        self,
+        method: str,
+        key: str,
+        query: Mapping[str, str],
+        body: bytes,
+        unsigned_headers: Mapping[str, str],
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         path = quote(f"{self._bucket}/{key}".rstrip("/"), errors="surrogateescape")
         encoded = urlencode(sorted(query.items()), quote_via=quote)
@@ -205,25 +298,47 @@ class Bucket:
             self._region,
             self._clock.now(),
         )
+        headers.update(unsigned_headers)
         data = io.BytesIO(body) if body else None
         try:
-            async with asyncio.timeout(_REQUEST_SECONDS):
+            async with asyncio.timeout(_REQUEST_SECONDS * max(1, len(body) / PART_BYTES)):
                 answer = await send_request(
                     self._session, method, url, headers, follow_redirects=False, data=data
                 )
+            self._has_answered = True
             async with answer:
                 if answer.status >= 300:
                     content = await read_small_body(answer, _ANSWER_BYTES)
-                    raise self._refusal(key, answer.status, _parse(content))
+                    raise self._refusal(
+                        key, answer.status, _parse(content), retry_after(answer)
+                    )
                 yield answer
         except (aiohttp.ClientError, TimeoutError) as error:
             raise Unavailable(f"{self._endpoint}: {failure_reason(error)}") from error
 
-    def _refusal(self, key: str, status: int, error: ElementTree.Element) -> ClusterError:
-        said = ": ".join(filter(None, map(error.findtext, ("{*}Code", "{*}Message"))))
+    def _refusal(
+        self, key: str, status: int, error: ElementTree.Element, wait: float | None = None
+    ) -> ClusterError:
+        code = error.findtext("{*}Code", "")
+        said = ": ".join(filter(None, (code, error.findtext("{*}Message"))))
         reason = shortened(printable(said)) or f"HTTP status {status} without an answer of S3"
-        kind = Unavailable if status >= 500 else FailedPrecondition
-        return kind(f"s3://{self._bucket}/{key} at {self._endpoint}: {reason}")
+        text = f"{self._url_of(key)}: {reason}"
+        if is_temporary(status, code):
+            return Unavailable(text, retry_after=wait)
+        return _NoSuchUpload(text) if code == "NoSuchUpload" else FailedPrecondition(text)
+
+    def _url_of(self, key: str) -> str:
+        return f"s3://{self._bucket}/{key} at {self._endpoint}"
+
+
+class _NoSuchUpload(FailedPrecondition):
+    """The multipart upload was completed or aborted."""
+
+
+def _range_start(answer: aiohttp.ClientResponse) -> int:
+    """Return the offset of a response's body. Some stores send a range with the status 200."""
+    found = re.match(r"bytes (\d{1,19})-", answer.headers.get("Content-Range", ""))
+    return int(found[1]) if found else 0
 
 
 def _parse(content: bytes) -> ElementTree.Element:

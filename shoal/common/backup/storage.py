@@ -30,11 +30,15 @@ class Storage(Protocol):
 
 @asynccontextmanager
 async def open_storage(
-    destination: Destination, credentials: Credentials, clock: Clock
+    destination: Destination,
+    credentials: Credentials,
+    clock: Clock,
+    expected_bytes: int | None = 0,
 ) -> AsyncIterator[Storage]:
+    """`expected_bytes` is an upper estimate for files to write; None if there is none."""
     if not s3.is_url(destination.location):
         yield Directory(Path(destination.location))
         return
     s3.check_settings(destination, credentials)
     async with http_session(s3.TIMEOUT, extra_roots=destination.ca) as session:
-        yield s3.Bucket(session, destination, credentials, clock)
+        yield s3.Bucket(session, destination, credentials, clock, s3.part_size(expected_bytes))

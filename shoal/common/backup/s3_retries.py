@@ -1,0 +1,45 @@
+"""Which errors of an S3 store are temporary, and how long a request is repeated. Pure."""
+
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from shoal.common.backoff import Backoff
+
+_TEMPORARY_CODES = frozenset(
+    {
+        *("RequestTimeout", "IncompleteBody", "BadDigest"),  # the upload was disturbed
+        *("InternalError", "ServiceUnavailable", "SlowDown", "OperationAborted"),
+    }
+)
+_TIMEOUT, _RATE_LIMIT, _SERVER_ERROR = 408, 429, 500
+_NOT_IMPLEMENTED, _STORAGE_FULL = 501, 507
+
+
+def is_temporary(status: int, code: str) -> bool:
+    """Whether a retry can help after this HTTP status and S3 error code."""
+    if code in _TEMPORARY_CODES or status in (_TIMEOUT, _RATE_LIMIT):
+        return True
+    return status >= _SERVER_ERROR and status not in (_NOT_IMPLEMENTED, _STORAGE_FULL)
+
+
+class RetryPolicy(Struct, frozen=True, kw_only=True):
+    """The pauses between the attempts of one request.
+
+    Attributes:
+        seconds: the pauses add up to at least this.
+        first_contact_seconds: the same while the store has never answered, because the endpoint
+            is then probably wrong.
+    """
+
+    backoff: Backoff = Backoff(first=0.25, cap=10.0)
+    seconds: float = 120.0
+    first_contact_seconds: float = 7.0
+
+    def delays(self, *, has_answered: bool) -> Iterator[float]:
+        left = self.seconds if has_answered else min(self.seconds, self.first_contact_seconds)
+        for delay in self.backoff.without_jitter():
+            if left <= 0:
+                return
+            yield delay
+            left -= delay
