@@ -8,7 +8,7 @@ it is pushed.
 import asyncio
 import os
 import zlib
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import IO
@@ -28,10 +28,11 @@ from agent.images.store import ImageStore
 from shoal.common.credential_helpers import helper_for
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument, NotFound, Unavailable
-from shoal.model.reference import Reference
+from shoal.model.reference import Reference, parse_reference
 from shoal.model.registry_auth import RegistryAuth
 
 _ATTEMPTS = 5
+_MOUNT_ATTEMPTS = 3
 _PARALLEL_UPLOADS = 3
 _CHUNK = 1 << 20
 _COMPRESSION_LEVEL = 6
@@ -103,7 +104,9 @@ class Pusher:
                 for number, image in enumerate(images):
                     directory = work / str(number)
                     directory.mkdir()
-                    contents.append(await self._push(repository, directory, image, progress))
+                    sources = mount_sources(reference, image, self._store.list())
+                    upload = _Upload(repository, directory, self._compressed, sources, progress)
+                    contents.append(await self._push(repository, directory, image, upload))
                 content = contents[0]
                 if len(images) != 1:
                     content = await _put_manifests(repository, images, contents)
@@ -118,19 +121,37 @@ class Pusher:
         return Pushed(tag=reference.tag or "", digest=digest, size=len(content))
 
     async def _push(
-        self, repository: Repository, work: Path, image: Image, progress: OnProgress
+        self, repository: Repository, work: Path, image: Image, upload: "_Upload"
     ) -> bytes:
         """Push all that an image's manifest names, and return the manifest for the registry."""
         manifest, _ = self._store.manifest_and_config(image.id)
         await asyncio.to_thread(link_blobs, self._store, image.manifest_digest, manifest, work)
         content = await asyncio.to_thread((work / image.manifest_digest[7:]).read_bytes)
-        upload = _Upload(repository, work, self._compressed, progress)
         layers = await upload.layers(
             manifest.layers, [diff_id[7:19] for diff_id in image.layers]
         )
         if not await repository.has_blob(manifest.config.digest):
             await upload.blob(manifest.config)
         return content if layers == manifest.layers else _with_layers(content, layers)
+
+
+def mount_sources(
+    target: Reference, image: Image, local: Iterable[Image]
+) -> dict[str, list[str]]:
+    """Return other repositories of the registry that had the image's layers, by short diff id.
+
+    They are those that images of this host were pulled from or pushed to, the latest first.
+    """
+    found: dict[str, list[str]] = {diff_id: [] for diff_id in image.layers}
+    for other in sorted(local, key=lambda each: each.tagged_at, reverse=True):
+        for name in map(parse_reference, other.repo_digests):
+            if name.domain == target.domain and name.path != target.path:
+                for diff_id in found.keys() & other.layers:
+                    found[diff_id].append(name.path)
+    return {
+        diff_id[7:19]: list(dict.fromkeys(paths))[:_MOUNT_ATTEMPTS]
+        for diff_id, paths in found.items()
+    }
 
 
 async def _put_manifests(
@@ -165,11 +186,13 @@ class _Upload:
         repository: Repository,
         work: Path,
         compressed: dict[str, Descriptor],
+        sources: Mapping[str, Sequence[str]],
         on_progress: OnProgress,
     ) -> None:
         self._repository = repository
         self._work = work
         self._compressed = compressed
+        self._sources = sources
         self._on_progress = on_progress
 
     async def layers(
@@ -203,6 +226,10 @@ class _Upload:
             )
             if await self._repository.has_blob(layer.digest):
                 self._on_progress(Progress(status="Layer already exists", layer=name))
+                return layer
+        for source in self._sources.get(name, ()):
+            if await self._repository.mount_blob(layer.digest, source):
+                self._on_progress(Progress(status=f"Mounted from {source}", layer=name))
                 return layer
         self._on_progress(Progress(status="Pushing", layer=name, total=layer.size))
         await self.blob(layer, name)

@@ -12,12 +12,17 @@ from shoal.common.uninterrupted import open_in_thread
 from shoal.model.errors import InvalidArgument, Unimplemented
 
 _MAGIC = b"\x28\xb5\x2f\xfd"
+_SKIPPABLE_MAGIC = b"\x2a\x4d\x18"  # after one of the bytes 0x50 to 0x5f
 _CHUNK = 1 << 18
 
 
 def is_zstd(head: bytes) -> bool:
-    """Whether a stream with this beginning is compressed with zstd."""
-    return head.startswith(_MAGIC)
+    """Whether a stream with this beginning is compressed with zstd.
+
+    It may begin with a skippable frame, as the output of pzstd does.
+    """
+    is_skippable = head[1:4] == _SKIPPABLE_MAGIC and head[0] >> 4 == 5
+    return head.startswith(_MAGIC) or is_skippable
 
 
 @asynccontextmanager

@@ -11,9 +11,8 @@ import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from email.utils import parsedate_to_datetime
 from http import HTTPStatus
-from typing import Any
+from typing import Any, TypeVar
 
 import aiohttp
 import msgspec
@@ -45,6 +44,8 @@ finds a dead connection earlier, by keep-alive."""
 _ERROR_BODY_LIMIT = 1 << 20
 _RATE_LIMITED = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
 _HEADERS = {"User-Agent": f"shoal/{__version__}", "Accept-Encoding": "identity"}
+
+T = TypeVar("T")
 
 OnWait = Callable[[float], None]
 """Called before a wait for a rate limit, with its seconds."""
@@ -120,6 +121,33 @@ class Connection:
             raise unreachable(response.url.authority, _reason(error)) from error
         finally:
             response.release()
+
+    async def retrying(self, operation: Callable[[], Awaitable[T]]) -> T:
+        """Run an operation that is safe to repeat; again after a 5xx or a broken connection.
+
+        A registry that cannot be connected to fails at once, and so do hosts of the cluster.
+        """
+        for delay in self._settings.retry_delays:
+            try:
+                return await operation()
+            except (RegistryError, Unavailable) as error:
+                if not _is_worth_retry(error) or self._endpoints[-1].peer_tls is not None:
+                    raise
+                _log.info("registry request is retried", reason=str(error), seconds=delay)
+                await asyncio.sleep(delay)
+        return await operation()
+
+    def with_scope(self, scope: str) -> "Connection":
+        """Return a connection whose tokens are also for another scope."""
+        return Connection(
+            self._session,
+            self._endpoints,
+            self._settings,
+            self._auth,
+            f"{self._scope} {scope}",
+            self._on_wait,
+            self._find_auth,
+        )
 
     def ask_elsewhere(
         self, request: Request
@@ -239,7 +267,7 @@ class Connection:
             response = await self._send(endpoint, method, url, options)
             if response.status not in _RATE_LIMITED:
                 return response
-            wait = _retry_after(response)
+            wait = http_client.retry_after(response)
             if wait is None and response.status == HTTPStatus.TOO_MANY_REQUESTS:
                 wait = next(defaults, None)
             if wait is None or total_wait + wait > MAX_WAIT:
@@ -294,6 +322,20 @@ def _keep_alive_socket(address: aiohttp.AddrInfoType) -> socket.socket:
     return connection
 
 
+def _is_worth_retry(error: RegistryError | Unavailable) -> bool:
+    if isinstance(error, RegistryError):
+        has_waited = error.status in _RATE_LIMITED and error.retry_after is not None
+        return error.is_temporary and not has_waited
+    broken = (
+        aiohttp.ServerDisconnectedError,
+        aiohttp.ClientPayloadError,
+        aiohttp.ClientOSError,
+    )
+    cause = error.__cause__
+    is_connect_error = isinstance(cause, aiohttp.ClientConnectorError | aiohttp.ClientSSLError)
+    return isinstance(cause, broken) and not is_connect_error
+
+
 def _bearer(token: str) -> str:
     return f"Bearer {token}" if token else ""
 
@@ -308,23 +350,9 @@ async def _error_of(response: aiohttp.ClientResponse, *, password_sent: bool) ->
     return RegistryError(
         response.status,
         body,
-        retry_after=_retry_after(response),
+        retry_after=http_client.retry_after(response),
         is_login_wrong=password_sent and response.status == HTTPStatus.UNAUTHORIZED,
     )
-
-
-def _retry_after(response: aiohttp.ClientResponse) -> float | None:
-    """Return the seconds to wait. A date is compared with the server's own clock."""
-    text = response.headers.get("Retry-After", "").strip()
-    if text.isdecimal():
-        return float(text)
-    try:
-        retry_at, now = (
-            parsedate_to_datetime(each) for each in (text, response.headers["Date"])
-        )
-        return max(0.0, (retry_at - now).total_seconds())
-    except (KeyError, TypeError, ValueError):
-        return None
 
 
 def _reason(error: Exception) -> str:

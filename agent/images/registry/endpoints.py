@@ -37,6 +37,7 @@ class RegistrySettings(msgspec.Struct, frozen=True, kw_only=True):
         certificates: directories with a subdirectory for each registry.
         lookaside: directory of the files that say where simple signatures are.
         credential_helpers: see `shoal.common.credential_helpers`.
+        retry_delays: seconds between the attempts of a request that is no layer's transfer.
     """
 
     insecure: tuple[str, ...] = ()
@@ -44,6 +45,7 @@ class RegistrySettings(msgspec.Struct, frozen=True, kw_only=True):
     certificates: tuple[str, ...] = ("/etc/docker/certs.d", "/etc/containers/certs.d")
     credential_helpers: Mapping[str, str] = {}
     lookaside: str = "/etc/containers/registries.d"
+    retry_delays: tuple[float, ...] = (0.25, 1.0, 2.0, 4.0)
 
 
 class Endpoint(msgspec.Struct, frozen=True, kw_only=True):

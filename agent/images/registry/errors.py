@@ -19,9 +19,13 @@ from shoal.model.errors import (
 from shoal.model.reference import Reference
 
 _UNAUTHORIZED, _FORBIDDEN, _NOT_FOUND, _RATE_LIMIT, _SERVER_ERROR = 401, 403, 404, 429, 500
+_TIMEOUT, _NOT_IMPLEMENTED = 408, 501
 _MAX_TEXT_LENGTH = 500
 _DENIED = "denied: requested access to the resource is denied"
 _USUAL_TEXTS = ("unauthorized: authentication required", "unauthorized: unauthorized")
+_WRONG_LOGIN = "incorrect username or password"
+_REASON_FIELDS = ("details", "error", "error_description", "message", "detail")
+"""Where token services, which do not use the distribution API's errors, put their reason."""
 
 
 class RegistryError(Exception):
@@ -32,6 +36,7 @@ class RegistryError(Exception):
         text: code and message as Docker writes them.
         retry_after: seconds that the registry asks to wait.
         is_login_wrong: the registry did not accept user name or password.
+        is_from_token_service: the registry's token service has refused.
     """
 
     def __init__(
@@ -41,9 +46,15 @@ class RegistryError(Exception):
         *,
         retry_after: float | None = None,
         is_login_wrong: bool = False,
+        is_from_token_service: bool = False,
     ) -> None:
         self.status = status
         self.code, self.text = _reason(status, body)
+        self.is_from_token_service = is_from_token_service
+        self._token_reason = _token_reason(body) if is_from_token_service else ""
+        if is_from_token_service and not self.code:
+            reason = f": {self._token_reason}" if self._token_reason else ""
+            self.text = f"token service answered {status}{reason}"
         self.retry_after = retry_after
         self.is_login_wrong = is_login_wrong
         super().__init__(self.text)
@@ -51,12 +62,16 @@ class RegistryError(Exception):
     @property
     def is_temporary(self) -> bool:
         """Whether the same request may succeed later."""
-        return self.status >= _SERVER_ERROR
+        is_server_error = self.status >= _SERVER_ERROR and self.status != _NOT_IMPLEMENTED
+        return is_server_error or self.status == _TIMEOUT
 
     @property
     def has_own_reason(self) -> bool:
         """Whether it says more than that a login is needed, such as that a token expired."""
-        return self.text not in _USUAL_TEXTS if self.code else self.status == _FORBIDDEN
+        if self.code:
+            return self.text not in _USUAL_TEXTS
+        is_usual = self._token_reason.lower() in ("", "unauthorized", _WRONG_LOGIN)
+        return self.status == _FORBIDDEN or not is_usual
 
 
 def pull_error(reference: Reference, error: RegistryError, helper: str = "") -> ClusterError:
@@ -73,7 +88,7 @@ def pull_error(reference: Reference, error: RegistryError, helper: str = "") -> 
         )
     if error.code == "BLOB_UNKNOWN":
         return NotFound(f"{reference.familiar} is incomplete at its registry: {error.text}")
-    if error.status == _NOT_FOUND:
+    if error.status == _NOT_FOUND and (error.code or not error.is_from_token_service):
         reason = error.text if error.code else "manifest unknown: manifest unknown"
         return NotFound(f"manifest for {reference.familiar} not found: {reason}")
     if error.is_temporary:
@@ -92,7 +107,7 @@ def push_error(
     if error.status == _UNAUTHORIZED and not has_credentials:
         return Unauthenticated(
             "no basic auth credentials: unauthorized: authentication required"
-            f" (docker login {reference.domain} comes first)"
+            f" (docker login {reference.domain} comes first){_own_reason(error)}"
         )
     if error.is_temporary:
         return unreachable(reference.domain, error.text)
@@ -102,7 +117,7 @@ def push_error(
 
 
 def _wrong_login(reference: Reference, helper: str, error: RegistryError) -> Unauthenticated:
-    what = "incorrect username or password"
+    what = _WRONG_LOGIN
     if helper:
         what = f"registry {reference.domain} refuses the credentials of {helper}"
     return Unauthenticated(f"unauthorized: {what}{_own_reason(error)}")
@@ -145,7 +160,22 @@ def _reason(status: int, body: bytes) -> tuple[str, str]:
         first = document["errors"][0]
         code, message = str(first["code"]), str(first.get("message") or "")
     except (msgspec.DecodeError, UnicodeDecodeError, LookupError, TypeError, AttributeError):
-        text = " ".join(body.decode(errors="replace").split())[:_MAX_TEXT_LENGTH]
+        text = _one_line(body.decode(errors="replace"))
         return "", f"unexpected status {status}" + (f": {text}" if text else "")
     words = code.lower().replace("_", " ")
-    return code.upper(), f"{words}: {' '.join(message.split()) or words}"[:_MAX_TEXT_LENGTH]
+    return code.upper(), _one_line(f"{words}: {message.strip() or words}")
+
+
+def _token_reason(body: bytes) -> str:
+    """Return the reason in a token service's JSON, or the start of any other body."""
+    text = body.decode(errors="replace")
+    try:
+        document = msgspec.json.decode(text, type=dict[str, Any])
+    except msgspec.MsgspecError:
+        return _one_line(text)
+    reasons = [each for name in _REASON_FIELDS if isinstance(each := document.get(name), str)]
+    return _one_line(": ".join(filter(None, reasons)) or (text if document else ""))
+
+
+def _one_line(text: str) -> str:
+    return " ".join(text.split())[:_MAX_TEXT_LENGTH]

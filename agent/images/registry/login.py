@@ -17,8 +17,12 @@ async def login(domain: str, auth: RegistryAuth, settings: RegistrySettings) -> 
     endpoints = [each for each in await endpoints_of(domain, settings) if not each.is_mirror]
     async with open_session() as session:
         connection = Connection(session, endpoints, settings, auth)
-        try:
+
+        async def attempt() -> str:
             async with connection.ask(Request(path="/v2/")):
                 return connection.refresh_token
+
+        try:
+            return await connection.retrying(attempt)
         except RegistryError as error:
             raise errors.login_error(domain, error) from error

@@ -1,14 +1,16 @@
 """The distribution API for one repository: manifests, blobs and tags, verified by digest."""
 
 import re
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
+from http import HTTPStatus
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import aiohttp
 import msgspec
+import structlog
 from yarl import URL
 
 from agent.images import manifest as documents
@@ -23,9 +25,11 @@ from agent.images.registry.errors import RegistryError
 from shoal.common.credential_helper_client import ask_helper
 from shoal.common.credential_helpers import helper_for
 from shoal.common.http_client import read_small_body
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.reference import Reference
 from shoal.model.registry_auth import RegistryAuth
+
+_log = structlog.get_logger(__name__)
 
 _MEDIA_TYPES = (
     documents.DOCKER_MANIFEST,
@@ -50,6 +54,8 @@ class Repository:
     def __init__(self, reference: Reference, connection: Connection) -> None:
         self._path = f"/v2/{reference.path}"
         self._connection = connection
+        self._begun_uploads: dict[str, URL] = {}  # by digest, from mounts that were declined
+        self._mount_connections: dict[str, Connection] = {}
 
     def drop_peers(self) -> bool:
         """Ask no other host of the cluster any more; return False if there was none."""
@@ -61,21 +67,38 @@ class Repository:
         Sends a `HEAD` request, which does not count towards the pull limits of registries.
         """
         path = f"{self._path}/manifests/{tag}"
-        head = Request(method="HEAD", path=path, headers=_ACCEPT)
-        try:
-            async with self._connection.ask(head) as response:
-                digest = response.headers.get("Docker-Content-Digest", "")
-        except RegistryError as error:
-            if error.is_login_wrong:
-                raise
-            return ""  # HEAD has no body with a reason: a later `manifest` will raise it
+        # HEAD has no body with a reason: a later `manifest` will raise it.
+        headers = await self._head(Request(method="HEAD", path=path, headers=_ACCEPT)) or {}
+        digest = headers.get("Docker-Content-Digest", "")
         return digest if _DIGEST.fullmatch(digest) else ""
+
+    async def _head(self, request: Request) -> Mapping[str, str] | None:
+        """Return the headers of the response, or None if the registry refuses."""
+
+        async def attempt() -> Mapping[str, str] | None:
+            try:
+                async with self._connection.ask(request) as response:
+                    return response.headers
+            except RegistryError as error:
+                if error.is_login_wrong:
+                    raise
+                return None
+
+        return await self._connection.retrying(attempt)
+
+    async def _send(self, request: Request) -> tuple[aiohttp.ClientResponse, bytes]:
+        """Return a response and its small body. The request must be safe to repeat."""
+
+        async def attempt() -> tuple[aiohttp.ClientResponse, bytes]:
+            async with self._connection.ask(request) as response:
+                return response, await read_small_body(response, documents.DOCUMENT_LIMIT)
+
+        return await self._connection.retrying(attempt)
 
     async def manifest(self, name: str) -> bytes:
         """Return the manifest or index of a tag or digest."""
         path = f"{self._path}/manifests/{name}"
-        async with self._connection.ask(Request(path=path, headers=_ACCEPT)) as response:
-            content = await read_small_body(response, documents.DOCUMENT_LIMIT)
+        _, content = await self._send(Request(path=path, headers=_ACCEPT))
         found = documents.digest_of(content)
         if ":" in name and found != name:
             raise InvalidArgument(
@@ -96,8 +119,7 @@ class Repository:
         """Return the index of the manifests that refer to this one; None if there is none."""
         request = Request(path=f"{self._path}/referrers/{digest}", headers=_ACCEPT)
         try:
-            async with self._connection.ask(request) as response:
-                return await read_small_body(response, documents.DOCUMENT_LIMIT)
+            return (await self._send(request))[1]
         except RegistryError as error:
             if error.is_temporary:
                 raise
@@ -106,8 +128,8 @@ class Repository:
 
     async def config(self, digest: str) -> bytes:
         """Return an image configuration, or another small blob."""
-        async with self.blob(digest) as response:
-            content = await read_small_body(response, documents.DOCUMENT_LIMIT)
+        request = Request(path=f"{self._path}/blobs/{digest}", is_spread=True)
+        _, content = await self._send(request)
         if documents.digest_of(content) != digest:
             raise InvalidArgument(f"wrong digest: blob {digest} is damaged")
         return content
@@ -139,10 +161,9 @@ class Repository:
         found: list[str] = []
         path: str | URL = f"{self._path}/tags/list"
         while path:
-            async with self._connection.ask(Request(path=path)) as response:
-                content = await read_small_body(response, documents.DOCUMENT_LIMIT)
-                following = _NEXT_PAGE.search(response.headers.get("Link", ""))
-                path = response.url.join(URL(following[1], encoded=True)) if following else ""
+            response, content = await self._send(Request(path=path))
+            following = _NEXT_PAGE.search(response.headers.get("Link", ""))
+            path = response.url.join(URL(following[1], encoded=True)) if following else ""
             try:
                 found += msgspec.json.decode(content, type=_Tags).tags or ()
             except msgspec.MsgspecError as error:
@@ -152,24 +173,36 @@ class Repository:
     async def has_blob(self, digest: str) -> bool:
         """Whether the repository reports a blob. Some registries refuse to tell."""
         head = Request(method="HEAD", path=f"{self._path}/blobs/{digest}")
+        return await self._head(head) is not None
+
+    async def mount_blob(self, digest: str, source: str) -> bool:
+        """Link a blob from another repository of the registry; False if it must be uploaded.
+
+        The token is a separate one, because some token services refuse all scopes for one.
+        """
+        query = urlencode({"mount": digest, "from": source})
+        request = Request(method="POST", path=f"{self._path}/blobs/uploads/?{query}")
+        if source not in self._mount_connections:
+            scope = f"repository:{source}:pull"
+            self._mount_connections[source] = self._connection.with_scope(scope)
         try:
-            async with self._connection.ask(head):
-                return True
-        except RegistryError as error:
-            if error.is_login_wrong:
-                raise
+            async with self._mount_connections[source].ask(request) as response:
+                if response.status == HTTPStatus.ACCEPTED and "Location" in response.headers:
+                    self._begun_uploads[digest] = _upload_url(response, digest)
+                return response.status == HTTPStatus.CREATED
+        except (RegistryError, Unavailable) as error:
+            _log.info("layer not mounted", source=source, reason=str(error))
             return False
 
     async def upload_blob(self, digest: str, size: int, body: Callable[[], Any]) -> None:
         """Upload a blob in one request. `body` returns its content."""
-        start = Request(method="POST", path=f"{self._path}/blobs/uploads/")
-        async with self._connection.ask(start) as response:
-            location = response.headers.get("Location", "")
-        separator = "&" if "?" in location else "?"
-        location += f"{separator}digest={quote(digest, safe='')}"
+        if (url := self._begun_uploads.pop(digest, None)) is None:
+            start = Request(method="POST", path=f"{self._path}/blobs/uploads/")
+            async with self._connection.ask(start) as response:
+                url = _upload_url(response, digest)
         upload = Request(
             method="PUT",
-            path=response.url.join(URL(location, encoded=True)),
+            path=url,
             headers={"Content-Type": "application/octet-stream", "Content-Length": str(size)},
             body=body,
         )
@@ -184,8 +217,15 @@ class Repository:
             headers={"Content-Type": documents.media_type_of(content)},
             body=lambda: content,
         )
-        async with self._connection.ask(put):
-            return
+        await self._send(put)
+
+
+def _upload_url(response: aiohttp.ClientResponse, digest: str) -> URL:
+    """Return where to put a blob, given the response that began its upload."""
+    location = response.headers.get("Location", "")
+    separator = "&" if "?" in location else "?"
+    location += f"{separator}digest={quote(digest, safe='')}"
+    return response.url.join(URL(location, encoded=True))
 
 
 @asynccontextmanager

@@ -13,7 +13,7 @@ import msgspec
 from yarl import URL
 
 from agent.images.registry.errors import RegistryError
-from shoal.common.http_client import read_small_body
+from shoal.common.http_client import read_small_body, retry_after
 from shoal.model.registry_auth import RegistryAuth
 
 _PARAMETER = re.compile(r'\b(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,]+))')
@@ -90,7 +90,13 @@ async def _request_token(
         response.release()
     if response.status != _OK:
         is_wrong = response.status == _UNAUTHORIZED and auth is not None
-        raise RegistryError(response.status, body, is_login_wrong=is_wrong)
+        raise RegistryError(
+            response.status,
+            body,
+            retry_after=retry_after(response),
+            is_login_wrong=is_wrong,
+            is_from_token_service=True,
+        )
     try:
         found = msgspec.json.decode(body, type=_TokenResponse)
     except msgspec.MsgspecError as error:
@@ -108,9 +114,9 @@ def _scopes(own: str, challenged: str) -> list[str]:
     A push begins with reading. A token for that alone earns 403 from some registries, and no
     second challenge.
     """
-    resource = own.rpartition(":")[0]
-    others = [one for one in challenged.split() if one.rpartition(":")[0] != resource]
-    return [own, *others] if own else challenged.split()
+    resources = {scope.rpartition(":")[0] for scope in own.split()}
+    others = [each for each in challenged.split() if each.rpartition(":")[0] not in resources]
+    return [*own.split(), *others]
 
 
 def basic_header(auth: RegistryAuth) -> str:

@@ -37,6 +37,7 @@ class Registry:
         self.manifests: dict[str, tuple[str, bytes]] = {}
         self.locked = ""
         self.challenge = ""
+        self.token_refusal = "incorrect username or password"
         self.scopes: list[str] = []
         self.asked = Counter[str]()
         self.begun: list[int] = []
@@ -94,7 +95,7 @@ class Registry:
         form = await request.post()
         known = request.headers.get("Authorization") == f"Basic {encoded(LOGIN)}"
         if not known and form.get("refresh_token") != "kept":
-            return web.json_response({"details": "incorrect username or password"}, status=401)
+            return web.json_response({"details": self.token_refusal}, status=401)
         kept = {"refresh_token": "kept"} if "offline_token" in request.query else {}
         return web.json_response({"token": "good", **kept})
 

@@ -68,10 +68,11 @@ def docker_list(registry: Registry, tag: str, *entries: tuple[str, object]) -> N
     registry.put(tag, json.dumps(content).encode(), DOCKER_LIST)
 
 
+@pytest.mark.parametrize("skippable", [b"", b"P*M\x18\0\0\0\0", b"_*M\x18\2\0\0\0ab"])
 async def test_zstd_in_a_manifest_of_docker(
-    store: ImageStore, host: str, registry: Registry
+    store: ImageStore, host: str, registry: Registry, skippable: bytes
 ) -> None:
-    docker_image(registry, "1", packed(LAYER), f"{DOCKER_LAYER}.zstd")
+    docker_image(registry, "1", skippable + packed(LAYER), f"{DOCKER_LAYER}.zstd")
     image = await store.pull(f"{host}/x:1")
     [lower] = await store.layers(image.id)
     assert (lower / "f").read_bytes() == b"hello"

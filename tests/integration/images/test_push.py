@@ -12,7 +12,9 @@ import pytest
 
 from agent.images.image import Origin, Progress
 from agent.images.push import Pusher
+from agent.images.registry.endpoints import RegistrySettings
 from agent.images.registry.login import login
+from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.model.errors import NotFound, Unauthenticated, Unavailable
@@ -20,7 +22,7 @@ from shoal.model.reference import parse_reference
 from shoal.model.registry_auth import RegistryAuth
 from tests.integration.images.moody_gateway import Gateway
 from tests.loopback import free_port
-from tests.unit.agent.images.crafting import docker_archive, entry, pieces, tar
+from tests.unit.agent.images.crafting import docker_archive, entry, pieces, sha, tar
 
 pytestmark = pytest.mark.root
 
@@ -117,6 +119,50 @@ async def test_a_registry_that_does_not_say_what_it_has(
     async with gateway.serving() as host:
         await store.load(pieces(docker_archive(tar(entry("a")), tags=(f"{host}/x:1",))))
         await Pusher(store).push(parse_reference(f"{host}/x:1"), AUTH, lambda _: None)
+
+
+@pytest.mark.parametrize("source", ["has it", "lost it", "is forbidden"])
+async def test_push_mounts_layers_from_another_repository(
+    store: ImageStore, registry: str, source: str
+) -> None:
+    gateway, layer = Gateway(registry), tar(entry("base", source.encode()))
+    async with gateway.serving() as host:
+        base, app = f"{host}/mount/base:1", f"{host}/mount/app:1"
+        [loaded] = await store.load(pieces(docker_archive(layer, tags=(base,))))
+        if source == "lost it":
+            await store.add_names(loaded.image.id, (), (f"{host}/gone@{sha(layer)}",))
+        else:
+            await Pusher(store).push(parse_reference(base), AUTH, lambda _: None)
+        gateway.moods["POST"] = [403] if source == "is forbidden" else []
+        await store.tag(base, app)
+        steps: list[Progress] = []
+        await Pusher(store).push(parse_reference(app), AUTH, steps.append)
+        expected = "Mounted from mount/base" if source == "has it" else "Pushed"
+        assert steps[-1].status == expected
+        await store.remove(loaded.image.id, force=True)
+        assert (await store.pull(app, AUTH)).id == loaded.image.id
+
+
+async def test_manifests_are_retried_after_temporary_errors(
+    tmp_path: Path, registry: str
+) -> None:
+    settings = ImageSettings(registries=RegistrySettings(retry_delays=(0, 0, 0, 0)))
+    store, gateway = ImageStore(tmp_path / "images", SystemClock(), settings), Gateway(registry)
+    await store.open()
+    async with gateway.serving() as host:
+        name = f"{host}/retried:1"
+        [loaded] = await store.load(pieces(docker_archive(tar(entry("r")), tags=(name,))))
+        await Pusher(store).push(parse_reference(name), AUTH, lambda _: None)
+        gateway.moods["PUT"] = [502, 0]
+        await Pusher(store).push(parse_reference(name), AUTH, lambda _: None)
+        await store.remove(loaded.image.id, force=True)
+        gateway.moods |= {"HEAD": [0, 0, 0, 503], "GET": [503, 408, 0, 0]}
+        assert (await store.pull(name, AUTH)).id == loaded.image.id
+        assert not any(gateway.moods.values())
+        gateway.moods = {"HEAD": [500], "GET": [500] * 6}
+        with pytest.raises(Unavailable, match="unexpected status 500"):
+            await store.pull(name, AUTH)
+        assert gateway.moods["GET"] == [500]
 
 
 async def test_refusals(store: ImageStore, registry: str) -> None:

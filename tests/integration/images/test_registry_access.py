@@ -91,6 +91,23 @@ async def test_the_first_token_of_a_push_allows_to_push(host: str, registry: Reg
     assert registry.scopes == ["repository:x:pull,push", "aws"]
 
 
+async def test_mount_asks_for_a_token_that_may_read_the_source(
+    host: str, registry: Registry
+) -> None:
+    registry.locked = "Bearer"
+    async with open_session() as session:
+        endpoints = (Endpoint(url=URL(f"http://{host}")),)
+        connection = Connection(session, endpoints, PLAIN, ME, "repository:x:pull,push")
+        async with connection.with_scope("repository:base:pull").ask(Request(path="/v2/")):
+            assert registry.scopes == ["repository:x:pull,push", "repository:base:pull"]
+
+
+async def test_login_shows_the_token_services_reason(host: str, registry: Registry) -> None:
+    registry.locked, registry.token_refusal = "Bearer", "personal access token is expired"
+    with pytest.raises(Unauthenticated, match="personal access token is expired"):
+        await login(host, WRONG, PLAIN)
+
+
 async def test_login(host: str, registry: Registry) -> None:
     for locked in ("Basic", "Bearer"):
         registry.locked = locked
@@ -144,8 +161,6 @@ async def test_a_mirror_that_breaks_off_is_left(host: str, registry: Registry) -
             Endpoint(url=URL(f"http://{host}")),
         )
         async with through(endpoints, None) as repository:
-            with pytest.raises(Unavailable):
-                await repository.config(sha(blob))
             assert await repository.config(sha(blob)) == blob
     assert (mirror.asked["GET blob"], registry.asked["GET blob"]) == (1, 1)
 

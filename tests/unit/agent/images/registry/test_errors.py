@@ -75,3 +75,25 @@ def test_of_login() -> None:
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"errors":[]}', b'{"errors":null}', b"\xff<p>"])
 def test_answers_of_another_kind(body: bytes) -> None:
     assert RegistryError(418, body).text.startswith("unexpected status 418")
+
+
+@pytest.mark.parametrize("status", [400, 401, 403, 404])
+@pytest.mark.parametrize("wrong", [False, True])
+@pytest.mark.parametrize(
+    "body",
+    [
+        b'{"details": "the token has expired"}',
+        b'{"error": "invalid_grant", "error_description": "the token has expired"}',
+        b'{"message": "the token has expired", "http_status": 401}',
+        b"the token\nhas expired\n",
+    ],
+)
+def test_token_services_reason_is_shown(status: int, wrong: bool, body: bytes) -> None:
+    cause = RegistryError(status, body, is_login_wrong=wrong, is_from_token_service=True)
+    for error in (
+        pull_error(_X, cause),
+        push_error(_X, cause, has_credentials=False),
+        push_error(_X, cause, has_credentials=True),
+        login_error("r.example", cause),
+    ):
+        assert "the token has expired" in str(error)
