@@ -49,6 +49,7 @@ from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from agent.listening_sockets import ListeningSockets
 from agent.managers_api import ManagersApi
+from agent.metrics.recent_activity import RecentActivity
 from agent.network import default_bridge
 from agent.network.dns.container_dns import ContainerDns
 from agent.network.dns.service_discovery import DnsServiceDiscovery, OptionalDescriptorKeeper
@@ -186,7 +187,7 @@ async def _serve(
     builds = await stack.enter_async_context(Builds(config, engine, images, clock))
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
     RestoreHandlers(membership, engine.volumes, config.manager_socket).add_routes(router)
-    server = await _api_server(config, engine, images, router, stack)
+    server, activity = await _api_server(config, engine, images, router, stack)
     coroutines = {
         "membership": membership.run(),
         "state files": files.run(),
@@ -196,7 +197,7 @@ async def _serve(
         "API for managers": ManagersApi(membership, server).run(),
         "image garbage collection": _garbage_collector(config, images, engine, builds).run(),
         "old images": OldDeployImages(images, ImageRemoval(images, engine.events)).run(),
-        **observe_host(config, engine, gateway, router, clock),
+        **observe_host(config, engine, gateway, router, activity, clock),
     }
     running = _start_background(coroutines, background, stack)
     await _open_sockets(server, gateway, config, ListeningSockets(supervisor, kept), stack)
@@ -212,10 +213,10 @@ async def _api_server(
     images: ImageStore,
     router: Router,
     stack: AsyncExitStack,
-) -> EngineServer:
+) -> tuple[EngineServer, RecentActivity]:
     peers = SocketPeers(config.host.hostname, config.manager_socket, engine.registry.name_of)
     audit = HostLog(config.state / "audit")
-    usage.add_usage_route(router, engine, images, audit, str(config.state))
+    activity = usage.add_usage_route(router, engine, images, audit, str(config.state))
     recorder = Recorder(
         audit,
         config.host.hostname,
@@ -228,7 +229,7 @@ async def _api_server(
     await stack.enter_async_context(
         TcpAccess(config.host, config.socket, peers.on_tcp, SystemClock())
     )
-    return server
+    return server, activity
 
 
 def _connect(

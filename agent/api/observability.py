@@ -16,6 +16,7 @@ from agent.engine.engine import Engine
 from agent.metrics.chart_file import ChartFile
 from agent.metrics.listener import serve_metrics
 from agent.metrics.meter import Meter
+from agent.metrics.recent_activity import RecentActivity
 from agent.metrics.recorder import ChartRecorder
 from shoal.common.background_loops import LoopSupervisor
 from shoal.common.clock import Clock
@@ -26,14 +27,23 @@ from shoal.model.charts import ChartQuery
 
 
 def observe_host(
-    config: AgentConfig, engine: Engine, manager: ManagerClient, router: Router, clock: Clock
+    config: AgentConfig,
+    engine: Engine,
+    manager: ManagerClient,
+    router: Router,
+    activity: RecentActivity,
+    clock: Clock,
 ) -> dict[str, Coroutine[Any, Any, None]]:
     """Add the routes; return background work by name, whose failures do not end the agent."""
     recorder = ChartRecorder(
         Meter(engine, config, clock), ChartFile(config.state / "charts"), clock
     )
     ObservabilityHandlers(engine, recorder, manager, config.host.hostname).add_routes(router)
-    loops = {"charts": recorder.run, "log archive": engine.log_archive.run}
+    loops = {
+        "charts": recorder.run,
+        "log archive": engine.log_archive.run,
+        "recent activity": activity.run,
+    }
     if address := config.host.metrics_address:
         loops["metrics"] = partial(serve_metrics, address, router)
     supervisor = LoopSupervisor(clock, random.SystemRandom())

@@ -6,11 +6,14 @@ from contextlib import suppress
 from pathlib import Path
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from agent.audit.host_log import HostLog
 from agent.engine.engine import Engine
 from agent.images.store import ImageStore
+from agent.metrics.recent_activity import RecentActivity
 from shoal import __version__
+from shoal.common.clock import SystemClock
 from shoal.common.disk_space import full_disk_warning
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
@@ -22,23 +25,36 @@ from shoal.model.host_usage import (
     HostUsage,
 )
 
-_TRIAL_SECONDS = 0.5
+_TRIAL_SECONDS = _REFRESH_SECONDS = 0.5
 
 
 def add_usage_route(
     router: Router, engine: Engine, images: ImageStore, audit: HostLog, directory: str
-) -> None:
-    """Add the route for the host with this state directory."""
+) -> RecentActivity:
+    """Add the route for the host with this state directory; the caller runs the result."""
+    activity = RecentActivity(lambda: engine.registry, SystemClock())
+
+    async def measure() -> HostUsage:
+        # A Traefik that hangs must not make this host look silent.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_REFRESH_SECONDS):
+                await activity.refresh()
+        return replace(
+            _measure(engine, images, audit, directory),
+            cpu_percent=activity.cpu_percent,
+            failing_routes=activity.failing_routes,
+        )
 
     async def serve(call: Call) -> web.StreamResponse:
         stream = await call.stream("application/json")
-        await stream.json(_measure(engine, images, audit, directory))
+        await stream.json(await measure())
         while call.flag("follow"):
             await asyncio.sleep(USAGE_SECONDS)
-            await stream.json(_measure(engine, images, audit, directory))
+            await stream.json(await measure())
         return stream.response
 
     router.add("GET", USAGE_PATH, serve, stream=True)
+    return activity
 
 
 def add_health_trial_route(router: Router, engine: Engine) -> None:

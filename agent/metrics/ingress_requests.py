@@ -2,8 +2,8 @@
 
 import asyncio
 import re
-from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 
 import aiohttp
 import structlog
@@ -21,6 +21,7 @@ _SERIES = re.compile(
     r'(?P<series>traefik_router_requests_total\{code="(?P<code>\d+)",.*'
     r'router="(?:https?|redirect)-[^@]*\.(?P<service>[\w-]+)@file".*\}) (?P<value>\S+)'
 )
+_ROUTER = re.compile(r'router="https?-([^@]*)\.[\w-]+@file"')
 
 Series = Mapping[tuple[str, str, str], int]
 """Traefik's counters by service, status and their whole name."""
@@ -35,32 +36,58 @@ class IngressRequests:
 
     async def read(self, running: Iterable[Container]) -> dict[tuple[str, str], int]:
         """Return the requests so far, by service and status."""
-        pids = [
-            each.state.pid
-            for each in running
-            if each.service_name == PROXY_SERVICE and SOURCE_LABEL in each.record.config.labels
-        ]
-        return self.add({pid: await self._series(pid) for pid in pids})
+        return self.add(await read_series(running, self._last))
 
     def add(self, by_process: Mapping[int, Series]) -> dict[tuple[str, str], int]:
         """Add what is new in the counters; forget the services that no Traefik knows."""
         totals = Counter[tuple[str, str]]()
-        for pid, series in by_process.items():
-            before = self._last.get(pid, {})
-            for key, count in series.items():
-                totals[key[:2]] += int(increase(before.get(key, 0), count))
+        for key, count in _increases(self._last, by_process):
+            totals[key[:2]] += count
         totals.update({key: self._totals[key] for key in totals})
         self._last, self._totals = by_process, totals
         return dict(totals)
 
-    async def _series(self, pid: int) -> Series:
+
+async def read_series(
+    running: Iterable[Container], last: Mapping[int, Series]
+) -> dict[int, Series]:
+    """Return the counters of each Traefik by pid; the `last` ones if it does not answer."""
+    pids = [
+        each.state.pid
+        for each in running
+        if each.service_name == PROXY_SERVICE and SOURCE_LABEL in each.record.config.labels
+    ]
+    found: dict[int, Series] = {}
+    for pid in pids:
         try:
             async with asyncio.timeout(_SECONDS):
                 text = await read_metrics(f"/proc/{pid}/ns/net")
         except (OSError, aiohttp.ClientError) as error:
             _log.debug("no metrics of Traefik", reason=str(error))
-            return self._last.get(pid, {})
-        return await asyncio.to_thread(parse_requests, text)
+            found[pid] = last.get(pid, {})
+        else:
+            found[pid] = await asyncio.to_thread(parse_requests, text)
+    return found
+
+
+def requests_by_route(
+    before: Mapping[int, Series], now: Mapping[int, Series]
+) -> dict[tuple[str, str], Counter[int]]:
+    """Return the new requests by service, router and status, without redirects to HTTPS."""
+    found = defaultdict[tuple[str, str], Counter[int]](Counter)
+    for (service, code, name), count in _increases(before, now):
+        if count and (router := _ROUTER.search(name)):
+            found[service, router[1]][int(code)] += count
+    return found
+
+
+def _increases(
+    before: Mapping[int, Series], now: Mapping[int, Series]
+) -> Iterator[tuple[tuple[str, str, str], int]]:
+    for pid, series in now.items():
+        earlier = before.get(pid, {})
+        for key, count in series.items():
+            yield key, int(increase(earlier.get(key, 0), count))
 
 
 def parse_requests(text: str) -> Series:

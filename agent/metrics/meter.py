@@ -86,10 +86,15 @@ class Meter:
         )
 
 
-def _read_host(config: AgentConfig) -> HostReading:
+def cpu_seconds() -> float:
+    """Return how long all cores together have been busy since the boot."""
     ticks = map(int, Path("/proc/stat").read_text().split(maxsplit=8)[1:8])
     user, nice, system, _idle, _waiting, interrupts, soft_interrupts = ticks
     busy = user + nice + system + interrupts + soft_interrupts
+    return busy / os.sysconf("SC_CLK_TCK")
+
+
+def _read_host(config: AgentConfig) -> HostReading:
     rows = map(str.split, Path("/proc/meminfo").read_text().splitlines())
     memory = {row[0]: int(row[1]) * 1024 for row in rows}
     disk = shutil.disk_usage(config.state)
@@ -100,7 +105,7 @@ def _read_host(config: AgentConfig) -> HostReading:
     received, sent = _traffic([interfaces[name] for name in physical or foreign])
     return HostReading(
         cpus=os.cpu_count() or 1,
-        cpu_seconds=busy / os.sysconf("SC_CLK_TCK"),
+        cpu_seconds=cpu_seconds(),
         memory=memory["MemTotal:"],
         memory_available=memory["MemAvailable:"],
         disk=disk.total,

@@ -25,7 +25,10 @@ class IngressHandlers:
         return call.json(ingress_status((await self._backend.read(call)).memory))
 
     async def turn_on(self, call: Call) -> web.StreamResponse:
-        await self._backend.operations.ingress.turn_on(await call.body(IngressSpec))
+        spec = await call.body(IngressSpec)
+        if call.flag("keep"):
+            spec = ingress_status((await self._backend.read(call)).memory).spec
+        await self._backend.operations.ingress.turn_on(spec)
         return await self.status(call)
 
     async def turn_off(self, call: Call) -> web.StreamResponse:

@@ -1,5 +1,7 @@
 """How full a host is: agents answer `GET /shoal/usage` with a line, or with `follow` many."""
 
+from datetime import datetime
+
 from shoal.model.json_names import SwarmJSON
 
 USAGE_PATH = "/shoal/usage"
@@ -7,6 +9,21 @@ USAGE_SECONDS = 2.0
 """The time between two lines."""
 HEALTH_TRIAL_PATH = "/shoal/health-trial"
 """With a container's id: a `HealthCheck` ahead of its first regular one, or no content."""
+
+
+class FailingRoute(SwarmJSON, frozen=True, kw_only=True):
+    """A router of this host's ingress whose latest `requests` got mostly 5xx `errors`.
+
+    `status` is the most frequent of those.
+    """
+
+    service: str
+    router: str
+    requests: int
+    errors: int
+    status: int
+    since: datetime
+    last_error_at: datetime
 
 
 class HostUsage(SwarmJSON, frozen=True, kw_only=True):
@@ -29,6 +46,8 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     audit_entries: int = 0
     inventory_changes: int = 0
     images: int = 0
+    cpu_percent: int | None = None
+    failing_routes: tuple[FailingRoute, ...] = ()
 
 
 class HealthCheck(SwarmJSON, frozen=True):

@@ -27,8 +27,8 @@ from shoal.model.problems import Problem
 
 _MANY_SUSPECTS = 50
 _QUORUM_SECONDS = 1.5
-_USAGE_SECONDS = 30.0
-"""`current` asks the hosts about their disks at most so often."""
+_USAGE_SECONDS, _INGRESS_USAGE_SECONDS = 30.0, 10.0
+"""`current` asks the hosts at most so often; routes fail faster than disks fill."""
 _INGRESS_SECONDS, _QUIET_INGRESS_SECONDS = 3.0, 60.0
 
 
@@ -68,7 +68,8 @@ class ProblemWatch:
         had_quorum = self.lost_quorum_at is None
         await self._check_quorum()
         now = self._clock.monotonic()
-        if now - self._asked_at >= _USAGE_SECONDS or (had_quorum and self.lost_quorum_at):
+        pause = _INGRESS_USAGE_SECONDS if active_settings(self._view) else _USAGE_SECONDS
+        if now - self._asked_at >= pause or (had_quorum and self.lost_quorum_at):
             await self.hosts.ask()
             self._asked_at = now
         return await self.look()

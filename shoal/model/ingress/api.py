@@ -1,7 +1,7 @@
 """The bodies of `/shoal/v1/ingress`.
 
 `GET` returns an `IngressStatus`, `POST` takes an `IngressSpec` and turns it on, `DELETE`
-turns it off.
+turns it off. `POST` with `?keep=1` ignores its body and uses the stored settings.
 """
 
 import msgspec

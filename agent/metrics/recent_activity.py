@@ -1,0 +1,58 @@
+"""Measures what needs two readings: the host's CPU use, and the errors of routes."""
+
+import asyncio
+import os
+from collections.abc import Callable, Iterable
+
+from agent.engine.container import Container
+from agent.metrics.ingress_requests import Series, read_series, requests_by_route
+from agent.metrics.meter import cpu_seconds
+from agent.metrics.route_errors import RouteErrors
+from shoal.common.clock import Clock
+from shoal.model.host_usage import FailingRoute
+
+_IDLE_SECONDS = 10.0
+_FRESH_SECONDS = 1.0
+
+
+class RecentActivity:
+    """Reads every few seconds, and more often while a manager asks.
+
+    Attributes:
+        cpu_percent: of all cores, between the last two readings; None before the second.
+    """
+
+    def __init__(self, containers: Callable[[], Iterable[Container]], clock: Clock) -> None:
+        self._containers = containers
+        self._clock = clock
+        self._routes = RouteErrors()
+        self._series: dict[int, Series] = {}
+        self._last: tuple[float, float] | None = (
+            None  # the time, and the CPU seconds until then
+        )
+        self._reading = asyncio.Lock()  # older counters after newer ones would count twice
+        self.cpu_percent: int | None = None
+
+    @property
+    def failing_routes(self) -> tuple[FailingRoute, ...]:
+        return tuple(self._routes.failing.values())
+
+    async def run(self) -> None:
+        """Read until cancelled, so that a manager's first request finds recent values."""
+        while True:
+            await self.refresh()
+            await asyncio.sleep(_IDLE_SECONDS)
+
+    async def refresh(self) -> None:
+        async with self._reading:
+            now, last = self._clock.monotonic(), self._last
+            if last is not None and now - last[0] < _FRESH_SECONDS:
+                return
+            busy = cpu_seconds()
+            running = [container for container in self._containers() if container.state.running]
+            series = await read_series(running, self._series)
+            if last is not None:  # at the agent's start, Traefik's counters may be days old
+                share = (busy - last[1]) / (now - last[0]) / (os.cpu_count() or 1)
+                self.cpu_percent = min(max(round(100 * share), 0), 100)
+                self._routes.add(self._clock.now(), requests_by_route(self._series, series))
+            self._series, self._last = series, (now, busy)
