@@ -1,4 +1,4 @@
-"""A cluster of the first version goes over to this one, host by host, while it is used."""
+"""A cluster of each release is upgraded to this version, host by host, while it is used."""
 
 import os
 from collections.abc import Iterator
@@ -10,29 +10,42 @@ import pytest
 
 from tests.e2e.cluster import Cluster, build_images, container_of, eventually, pid_of, vip_of
 from tests.e2e.load import Load
+from tests.upgrade.apps_and_settings import AppsAndSettings, apps_and_settings
 from tests.upgrade.belongings import OWNERS, PORT, bring
 from tests.upgrade.difference import lost
-from tests.upgrade.inventory import inventory
-from tests.upgrade.versions import TODAY, Version
+from tests.upgrade.inventory import Inventory, inventory
+from tests.upgrade.versions import FIRST, TODAY, Version
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 PAUSE = 0.05
 """Of each thread that asks, so that most of the machine's time is left to the daemons."""
 
 
 @pytest.fixture
-def cluster(first: Version) -> Iterator[Cluster]:
-    """Three managers and two workers of the first version, and what people have on them."""
+def cluster(release: Version) -> Iterator[Cluster]:
+    """Three managers and two workers of a release, with services, containers and volumes."""
     build_images()
     found = Cluster(f"u{os.getpid() % 100000}")
-    found.shoal = (str(first.shoal),)
+    found.shoal = (str(release.shoal),)
     try:
         found.up(3, 2)
         bring(found)
         yield found
     finally:
         found.sandbox("down")
+
+
+@pytest.fixture
+def added_data(
+    cluster: Cluster, release: Version, tmp_path: Path
+) -> Iterator[AppsAndSettings | None]:
+    """The data that 0.2.0 added; None for the release before it."""
+    if release.commit == FIRST:
+        yield None
+        return
+    with apps_and_settings(cluster, tmp_path) as data:
+        yield data
 
 
 def take(cluster: Cluster, host: str, version: Version) -> None:
@@ -117,7 +130,7 @@ def step_back(cluster: Cluster, host: str, version: Version) -> None:
 
 
 def check_that_it_starts_anew(cluster: Cluster) -> None:
-    """What the first version has stored serves new containers."""
+    """The objects that the release stored serve new containers."""
     cluster.docker("m1", "service", "update", "--force", "front")
     host = cluster.tasks("m1", "front")[0][0]
     front = container_of(cluster, host, "front")
@@ -139,8 +152,13 @@ def logged(cluster: Cluster, text: str) -> list[str]:
     return [line for log in logs for line in log.read_text().splitlines() if text in line]
 
 
-def test_it_goes_over_host_by_host_and_nobody_notices(cluster: Cluster, first: Version) -> None:
-    before = inventory(cluster)
+def test_rolling_upgrade_loses_no_data_and_no_request(
+    cluster: Cluster, release: Version, added_data: AppsAndSettings | None
+) -> None:
+    def everything() -> Inventory:
+        return {**inventory(cluster), **(added_data.inventory() if added_data else {})}
+
+    before = everything()
     asked = vip_of(cluster, "front", "sealed")
     loads = (
         Load(cluster.hosts["w1"]["address"], PORT, pause=PAUSE),
@@ -150,26 +168,28 @@ def test_it_goes_over_host_by_host_and_nobody_notices(cluster: Cluster, first: V
         for load in loads:
             stack.enter_context(load)
         take(cluster, "w1", TODAY)
-        change_role(cluster, "w1")  # it joins managers of the first version
+        change_role(cluster, "w1")  # it joins managers of the release
         take(cluster, "m2", TODAY)
         use(cluster, "m2", "m1")
         begin_slow_update(cluster)
         take(cluster, "m1", TODAY)
         take(cluster, "m3", TODAY)
         end_slow_update(cluster)
-        step_back(cluster, "m3", first)
+        step_back(cluster, "m3", release)
         assert cluster.leader("m2") != "m3"
         use(cluster, "m3", "m1")
-        change_role(cluster, "w2")  # one of the first version joins those of this one
+        change_role(cluster, "w2")  # a host of the release joins managers of this version
         take(cluster, "m3", TODAY)
         take(cluster, "w2", TODAY)
-    gone = list(lost(before, inventory(cluster)))
+    gone = list(lost(before, everything()))
     # a host whose daemons are away for more than 15 s is down, and its tasks go elsewhere
     assert not gone, "\n".join([*gone, *logged(cluster, '"reason": "node down"')])
     for load in loads:
         assert load.failures == {}
         assert load.answered > 100
     check_that_it_starts_anew(cluster)
+    if added_data:
+        added_data.check_usable()
     failures = logged(cluster, '"exception"') + logged(cluster, '"cause": "exit status 1"')
     # of a session that is cancelled as its manager ends gRPC may tell so, too
     unexpected = [line for line in failures if "CancelledError" not in line]

@@ -33,6 +33,7 @@ class Version(NamedTuple):
     """A version of the programs: the Python that imports them, with `shoal` beside it."""
 
     python: Path
+    commit: str = "HEAD"
 
     @property
     def shoal(self) -> Path:
@@ -93,7 +94,7 @@ def earlier(commit: str) -> Iterator[Version]:
             capture_output=True,
         )
         subprocess.run(["tar", "-x", "-C", place], input=packed.stdout, check=True)
-        yield Version(_environment(root))
+        yield Version(_environment(root), commit)
 
 
 def _environment(root: Path) -> Path:

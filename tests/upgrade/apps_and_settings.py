@@ -1,0 +1,184 @@
+"""The data that 0.2.0 added: apps, certificates, users, alerts and backups."""
+
+import json
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from manager.ca.authority import IngressAuthority
+from shoal.common.certificates import new_key_pem
+from shoal.common.clock import SystemClock
+from tests.acme_server import ORDERS, Pebble
+from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.http_receiver import HttpReceiver, http_receiver
+from tests.tools import tool
+from tests.upgrade.inventory import Inventory
+
+ACME_DOMAIN, LOCAL_DOMAIN, OWN_DOMAIN = "shop.example.com", "shop.localhost", "a.example.org"
+PASSWORD = "correct horse"
+USER_PORT = 2385
+
+_COMPOSE = f"""
+services:
+  db:
+    image: demo/web:1
+    volumes: [data:/data]
+    stop_grace_period: 1s
+    deploy: {{update_config: {{monitor: 1ms}}}}
+  web:
+    image: demo/web:${{TAG}}
+    secrets: [key]
+    stop_grace_period: 1s
+    deploy:
+      update_config: {{monitor: 1ms}}
+      labels: {{shoal.ingress.host: "{ACME_DOMAIN},{LOCAL_DOMAIN},{OWN_DOMAIN}"}}
+volumes: {{data: }}
+secrets: {{key: {{file: key.txt}}}}
+"""
+_PATHS = (
+    "apps/shop/history",
+    "apps/shop/source",
+    "ingress/certificates",
+    "ingress/ca",
+    "access",
+    "alerts",
+    "backup",
+)
+
+
+class AppsAndSettings:
+    """Creates the data with the cluster's current `shoal`, and uses it after an upgrade."""
+
+    def __init__(
+        self, cluster: Cluster, folder: Path, pebble: Pebble, webhook: HttpReceiver
+    ) -> None:
+        self._cluster, self._folder = cluster, folder
+        self._pebble, self._webhook = pebble, webhook
+        self._roots: dict[str, str] = {}
+
+    def create(self) -> None:
+        self._create_certificates()
+        self._create_app()
+        self._await_served("demo/web:2")
+        self._shoal("access", "add", "ci", "--role=deployer", "--dir=ci")
+        self._shoal("access", "add", "bob", "--password", stdin=PASSWORD)
+        self._shoal("dashboard", "--no-open")
+        self._shoal("alerts", "add", "webhook", self._webhook.url, "--token-stdin", stdin="t0k")
+        self._shoal("alerts", "silence", "yearly", "--for=8h")
+        (self._folder / "backups").mkdir()
+        self._shoal("backup", "schedule", "@yearly", f"--to={self._folder / 'backups'}")
+        self._shoal("volume", "backup", "shop_data", "volume.backup")
+
+    def _create_app(self) -> None:
+        (self._folder / "compose.yaml").write_text(_COMPOSE)
+        for tag in ("1", "2"):
+            (self._folder / ".env").write_text(f"TAG={tag}\n")
+            (self._folder / "key.txt").write_text(f"key {tag}")
+            self._shoal("deploy", "--name=shop")
+        self._exec("db", "sh", "-c", "echo kept >/data/row")
+
+    def _create_certificates(self) -> None:
+        now, key = SystemClock().now(), new_key_pem()
+        own = IngressAuthority.create(now)
+        pem = key + own.sign(key, [OWN_DOMAIN], [], now)
+        self._shoal("ingress", "certificates", "add", "-", stdin=pem.decode())
+        acme = (
+            f"--acme-directory={self._pebble.directory}",
+            f"--acme-ca={self._pebble.ca_file}",
+        )
+        self._shoal("ingress", "on", f"--traefik={tool('traefik')}", *acme)
+        self._roots = {
+            ACME_DOMAIN: self._pebble.root(),
+            LOCAL_DOMAIN: self._shoal("ingress", "ca"),
+            OWN_DOMAIN: own.roots_pem.decode(),
+        }
+
+    def inventory(self) -> Inventory:
+        found = {path: self._cluster.call("m1", f"/shoal/v1/{path}") for path in _PATHS}
+        assert [path for path in _PATHS if found[path] is None] == []
+        del found["alerts"]["Alerts"]  # a host that restarts may cause one
+        return found
+
+    def check_usable(self) -> None:
+        """Each kind of data still does its job."""
+        self._await_served("demo/web:2")
+        assert self._pebble.count(ORDERS) == 1
+        self._check_app()
+        self._check_users()
+        self._shoal("alerts", "test")
+        assert self._webhook.requests[-1].headers["Authorization"] == "Bearer t0k"
+        (scheduled,) = (self._folder / "backups").iterdir()
+        self._shoal("backup", "verify", str(scheduled))
+        self._shoal("backup", "now")
+        assert len(list(scheduled.parent.iterdir())) == 2
+        self._shoal("volume", "restore", "restored", "volume.backup", "--node=w1")
+        assert "ci" in self._shoal("audit", "ci")
+
+    def _check_app(self) -> None:
+        containers = partial(self._cluster.containers_of, "shop_db")
+        before = containers(), self._cluster.containers_of("shop_web")
+        self._shoal("deploy", "--name=shop")
+        assert (containers(), self._cluster.containers_of("shop_web")) == before
+        self._shoal("rollback", "shop", "1")
+        self._await_served("demo/web:1")
+        assert self._exec("web", "cat", "/run/secrets/key") == "key 1"
+        assert self._exec("db", "cat", "/data/row") == "kept"
+
+    def _check_users(self) -> None:
+        keys = self._folder / "ci"
+        url = f"https://{self._cluster.hosts['m2']['address']}:{USER_PORT}"
+        curl = ["curl", "-sSf", "--noproxy", "*", "--cacert", str(keys / "ca.pem")]
+        login = json.dumps({"name": "bob", "password": PASSWORD})
+        session: Any = json.loads(
+            subprocess.check_output([*curl, "--json", login, f"{url}/auth/login"])
+        )
+        assert session["token"]
+        curl += ["--cert", str(keys / "cert.pem"), "--key", str(keys / "key.pem")]
+        assert b"shop_web" in subprocess.check_output([*curl, f"{url}/services"])
+
+    def _await_served(self, text: str) -> None:
+        """Wait until each domain answers a client that trusts only its own CA."""
+        address = self._cluster.hosts["w1"]["address"]
+        for domain, root in self._roots.items():
+            command = ["curl", "-sS", "-m", "30", "--noproxy", "*", "--cacert", "/dev/stdin"]
+            command += ["--connect-to", f"::{address}:", f"https://{domain}"]
+            ask = partial(subprocess.run, command, input=root, capture_output=True, text=True)
+            eventually(ask, lambda done: text in done.stdout, seconds=120, pause=0.3)
+
+    def _exec(self, service: str, *command: str) -> str:
+        host = self._cluster.tasks("m1", f"shop_{service}")[0][0]
+        container = container_of(self._cluster, host, f"shop_{service}")
+        return self._cluster.docker(host, "exec", container, *command)
+
+    def _shoal(self, *words: str, stdin: str = "") -> str:
+        variables = {
+            "DOCKER_HOST": self._cluster.hosts["m1"]["docker_host"],
+            "SHOAL_BACKUP_PASSPHRASE": PASSWORD,
+        }
+        done = subprocess.run(
+            [*self._cluster.shoal, *words],
+            cwd=self._folder,
+            env=os.environ | variables,
+            input=stdin,
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=False,
+        )
+        assert done.returncode == 0, f"shoal {' '.join(words)}: {done.stdout}{done.stderr}"
+        return done.stdout
+
+
+@contextmanager
+def apps_and_settings(cluster: Cluster, folder: Path) -> Iterator[AppsAndSettings]:
+    """Create the data, with an ACME server and a webhook on the machine."""
+    address, worker = cluster.machine_address, cluster.hosts["w1"]["address"]
+    with closing(Pebble(folder, address, worker, 80)) as pebble, http_receiver(address) as hook:
+        pebble.start()
+        data = AppsAndSettings(cluster, folder, pebble, hook)
+        data.create()
+        yield data
