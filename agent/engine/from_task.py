@@ -4,8 +4,6 @@ Docker's own executor does the same. Service specs and `docker run` end in one f
 task's container is inspected, logged and stopped like any other.
 """
 
-from collections.abc import Iterator
-
 from agent.network.desired_state import GWBRIDGE, Attachment
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, LogConfig, PortBinding, Ulimit
@@ -13,6 +11,7 @@ from shoal.model.ids import ServiceID
 from shoal.model.log_options import usable_options
 from shoal.model.run_options import DOMAINNAME, PUBLISH, with_run_options
 from shoal.model.spec.task import ContainerSpec, Limit
+from shoal.model.validate.container_settings import extra_hosts
 
 _SECOND = 1_000_000_000
 
@@ -89,7 +88,7 @@ def _host_config(task: AssignedTask, spec: ContainerSpec) -> HostConfig:
         )
         or None,
         oom_score_adj=spec.oom_score_adj,
-        extra_hosts=tuple(each for line in spec.hosts for each in _extra_hosts(line)) or None,
+        extra_hosts=tuple(each for line in spec.hosts for each in extra_hosts(line)) or None,
         dns=dns.nameservers if dns is not None else (),
         dns_search=dns.search if dns is not None else (),
         dns_options=dns.options if dns is not None else (),
@@ -138,9 +137,3 @@ def _seconds(nanoseconds: int | None) -> int | None:
 
 def _port_key(port: int, protocol: str) -> str:
     return f"{port}/{protocol or 'tcp'}"
-
-
-def _extra_hosts(line: str) -> Iterator[str]:
-    """Convert a line of hosts(5), `IP name alias...`, to `name:IP` for each name."""
-    address, *names = line.split()
-    return (f"{name}:{address}" for name in names)

@@ -2,6 +2,7 @@
 
 import random
 from datetime import datetime
+from functools import partial
 
 import msgspec
 
@@ -41,6 +42,7 @@ from shoal.model.validate.spec_errors import (
     out_of_sequence,
     unimplemented,
 )
+from shoal.model.validate.updates import check_update
 
 
 class ServiceUpdate(msgspec.Struct, frozen=True, kw_only=True):
@@ -156,8 +158,7 @@ class Services:
 
 def new_service(view: View, spec: ServiceSpec, identity: ServiceID, now: datetime) -> Service:
     """Return the service to store for a spec, or raise why the cluster cannot have it."""
-    check_service(spec)
-    check_schedule(spec, now)
+    _check_spec(spec, now)
     full = resolve_networks(view, canonical_service(spec))
     if view.service_named(full.name) is not None:
         raise already_exists("service", full.name)
@@ -181,6 +182,11 @@ def changed_service(
     return _updated_service(service, spec, now, request.rolls_back)
 
 
+def _check_spec(spec: ServiceSpec, now: datetime) -> None:
+    check_service(spec)
+    check_schedule(spec, now)
+
+
 def _check_against_cluster(view: View, spec: ServiceSpec, owner: ServiceID) -> None:
     """Refuse a spec that needs what does not exist, or what another service has."""
     check_references(view, spec)
@@ -197,8 +203,7 @@ def _requested_spec(service: Service, request: ServiceUpdate, now: datetime) -> 
             )
         return service.previous_spec
     spec = request.spec
-    check_service(spec)
-    check_schedule(spec, now)
+    check_update(spec, service.spec, partial(_check_spec, now=now))
     if spec.name != service.spec.name:
         raise unimplemented("Name", "renaming services is not supported")
     if mode_of(spec) is not mode_of(service.spec):

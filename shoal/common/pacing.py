@@ -1,4 +1,4 @@
-"""Keeps long work from holding the event loop, which no request may do for 50 ms."""
+"""Keeps long work from holding the event loop."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable

@@ -27,6 +27,9 @@ from typing import Self
 class ClusterError(Exception):
     """Base class of all errors that a caller may see. `str()` is the sentence for the user."""
 
+    field = ""
+    """The path of the request's field that caused it, if there is one."""
+
 
 class InvalidArgument(ClusterError):
     """The request itself is wrong.

@@ -165,7 +165,7 @@ def _pattern_fault(text: str) -> str:
 
 
 def usable_options(stored: Mapping[str, str]) -> dict[str, str]:
-    """Leave out the patterns that an earlier version has stored, and that are too costly."""
+    """Leave out the patterns that an earlier version has stored, and that are too large."""
     return {
         option: value
         for option, value in stored.items()
@@ -198,7 +198,10 @@ def _selected(
     found = {name: given[name] for name in names if name in given}
     if pattern := usable_options(options).get(f"{option}-regex"):
         matches = patterns_of(pattern).search
-        found |= {name: value for name, value in given.items() if matches(name)}
+        try:
+            found.update((name, value) for name, value in given.items() if matches(name))
+        except TooCostly as error:
+            found[f"{option}-regex-error"] = str(error)
     return found
 
 

@@ -8,7 +8,7 @@ targets, volume labels and volume driver options. An unknown field is an error, 
 """
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
 import msgspec
@@ -55,7 +55,6 @@ _FIELDS = {
 _LABEL = ".Service.Labels"
 _MAX_SHOWN = 80
 _MAX_EXPANDED = 8 << 20
-_MAX_PLACEHOLDERS = 32 << 10
 
 
 PAYLOAD_FUNCTIONS = ("secret", "config", "env")
@@ -74,11 +73,15 @@ def expand(text: str, context: Context, functions: Functions = MappingProxyType(
     if text.rfind("{{") > text.rfind("}}"):  # first, or the search takes quadratic time
         raise _template_error(text, "{{ without }}")
     pieces: list[str] = []
+    values: dict[str, str] = {}
     length, end, trims_next = 0, 0, False
     for found in _ACTION.finditer(text):
         before = text[end : found.start()]
         before = before.lstrip(_SPACE) if trims_next else before
-        value = _expand_action(found[1].strip(), text, context, functions)
+        if (value := values.get(found[1])) is None:
+            value = values[found[1]] = _expand_action(
+                found[1].strip(), text, context, functions
+            )
         length += len(value)
         _check_length(length, text)
         pieces += before.rstrip(_SPACE) if found[0].startswith("{{-") else before, value
@@ -148,61 +151,58 @@ class _AnyLabel(dict[str, str]):
 
 def check_payload_template(text: str) -> None:
     """Refuse a secret or config with invalid placeholders, whichever service uses it."""
-    check_template_size([text], {})
     functions = dict.fromkeys(PAYLOAD_FUNCTIONS, lambda _: "")
     expand(text, Context(service_labels=_AnyLabel()), functions)
 
 
-def check_template_size(texts: Iterable[str], labels: Mapping[str, str]) -> None:
-    """Refuse templates that would keep a manager busy, which expands them for each task."""
-    longest, size, from_labels = max(map(len, labels.values()), default=0), 0, 0
-    for text in texts:
-        for found in _ACTION.finditer(text, 0, text.rfind("}}") + 2):
-            size += len(found[0])
-            if size > _MAX_PLACEHOLDERS:
-                limit = f"{_MAX_PLACEHOLDERS >> 10} KiB"
-                raise _template_error(text, f"all placeholders together may have {limit}")
-            from_labels += longest * found[0].count(_LABEL)
-            _check_length(from_labels, text)
-
-
 def expand_container(spec: ContainerSpec, context: Context) -> ContainerSpec:
     """Return a container spec with all its placeholders replaced."""
+    length = 0
+
+    def expanded(text: str) -> str:
+        nonlocal length
+        result = expand(text, context)
+        length += len(result) - len(text)
+        _check_length(length, text)
+        return result
+
     env = spec.env
     if "{{" in "".join(env):  # or all tasks share one tuple
-        env = tuple([_expand_env(one, context) if "{{" in one else one for one in env])
+        env = tuple([_expand_env(entry, expanded) if "{{" in entry else entry for entry in env])
     return msgspec.structs.replace(
         spec,
-        hostname=expand(spec.hostname, context),
+        hostname=expanded(spec.hostname),
         env=env,
-        mounts=tuple(_expand_mount(mount, context) for mount in spec.mounts),
+        mounts=tuple(_expand_mount(mount, expanded) for mount in spec.mounts),
     )
 
 
-def _expand_env(entry: str, context: Context) -> str:
+def _expand_env(entry: str, expanded: Callable[[str], str]) -> str:
     name, equals, value = entry.partition("=")
-    return name + equals + expand(value, context)
+    return name + equals + expanded(value)
 
 
-def _expand_mount(mount: Mount, context: Context) -> Mount:
+def _expand_mount(mount: Mount, expanded: Callable[[str], str]) -> Mount:
     return msgspec.structs.replace(
         mount,
-        source=expand(mount.source, context),
-        target=expand(mount.target, context),
-        volume_options=_expand_volume(mount.volume_options, context),
+        source=expanded(mount.source),
+        target=expanded(mount.target),
+        volume_options=_expand_volume(mount.volume_options, expanded),
     )
 
 
-def _expand_volume(options: VolumeOptions | None, context: Context) -> VolumeOptions | None:
+def _expand_volume(
+    options: VolumeOptions | None, expanded: Callable[[str], str]
+) -> VolumeOptions | None:
     if options is None:
         return None
     driver = options.driver_config
     return msgspec.structs.replace(
         options,
-        labels={key: expand(value, context) for key, value in options.labels.items()},
+        labels={key: expanded(value) for key, value in options.labels.items()},
         driver_config=DriverConfig(
             name=driver.name,
-            options={key: expand(value, context) for key, value in driver.options.items()},
+            options={key: expanded(value) for key, value in driver.options.items()},
         )
         if driver is not None
         else None,

@@ -1,34 +1,34 @@
 """Regular expressions that users give in filters and log options. Pure.
 
-RE2 matches them: it has the syntax of Go, as Docker does, and takes linear time. Python's `re`
-can take years, and keeps the interpreter's lock meanwhile. It serves only what RE2 lacks, such
-as `^(?!SECRET)`, where the number of its steps is known to be small.
+RE2 matches them where it can: it has the syntax of Go, as Docker does, and takes linear time.
+Other patterns, such as `^(?!SECRET)`, need backtracking, which can take years. `regex` matches
+those, because unlike Python's `re` it has a timeout.
 """
 
+import math
 import re
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Any
 
-_MAX_LENGTH = 4096
+_MAX_LINEAR_SIZE = 4096
 _MAX_INSTRUCTIONS = 5000
 _MAX_BYTES = 256 << 10
-_MAX_BACKTRACKING_LENGTH = 256
-_MAX_STEPS = 600_000
-_USUAL_NAME_LENGTH = 64
+_MAX_SIZE = 64 << 10
+_MATCH_SECONDS = 0.05
 _SPECIAL = frozenset("\\.+*?()|[]{}^$")
-_REPEATED_GROUP = re.compile(r"\)\s*[*+{#]")
-_UNLESS_WORDS = re.compile(r"(?<!\\)\((?:\?:)?\(\?![\w|.-]*\)\.\)")
-"""`((?!SECRET).)` matches one character in one way, so it may be repeated like a dot."""
-_WIDE_RANGE = re.compile(r"-(?:\\[uUN]|[^\x00-\xff])")  # `re` compiles it letter by letter
+_UNICODE_CLASS_SIZE = 200
+_TOKEN = re.compile(
+    r"\\.|\[\^?+\]?+(?:\\.|[^\]\\])*+\]|\{([0-9]{1,9})(?:,[0-9]*+)?\}|.", re.DOTALL
+)
+_HIDING_SYNTAX = re.compile(r"\(\?(?:#|[a-zA-Z0-9]*?[xV])|\[:")
+"""Comments, verbose mode and nested classes, which `_TOKEN` does not understand."""
+_DIGITS = re.compile(r"[0-9]+")
 _COUNT = re.compile(r"[{,]([0-9]{1,4})(?=,?\})")
-_UNICODE_CLASS_LENGTH = 200
-_CHOICE = re.compile(r"\||(?<!\()\?|\\\(\?")
-_UNANCHORED = re.compile(r"(?!\^)|.*\|", re.DOTALL)
 
 
 class TooCostly(ValueError):
-    """The patterns would take too long."""
+    """The patterns are too large, or a match took too long."""
 
     def __init__(self) -> None:
         super().__init__("it takes too long to match: use a shorter pattern, in Go's syntax")
@@ -43,50 +43,44 @@ class Patterns:
 
     def __init__(self, patterns: Iterable[str]) -> None:
         given = set(patterns)
-        self._plain = {one for one in given if _SPECIAL.isdisjoint(one)}
+        self._plain = {pattern for pattern in given if _SPECIAL.isdisjoint(pattern)}
         self._linear: list[Any] = []
-        self._backtracking: list[re.Pattern[str]] = []
+        self._backtracking: list[Any] = []
         self.are_valid = True
-        if sum(map(_expanded_length, given - self._plain)) > _MAX_LENGTH:
+        others = sorted(given - self._plain)
+        if sum(map(len, others)) > _MAX_SIZE:
             raise TooCostly
-        instructions = 0
-        for pattern in given - self._plain:
-            if (compiled := _compile_linear(pattern)) is None:
-                self._add_backtracking(pattern)
-                continue
-            self._linear.append(compiled)
-            instructions += compiled.programsize
-            if instructions > _MAX_INSTRUCTIONS:
+        size_left, instructions_left, unrolled = _MAX_LINEAR_SIZE, _MAX_INSTRUCTIONS, 0
+        for pattern in others:
+            size_left -= _linear_size(pattern)
+            compiled = (
+                _compile_linear(pattern) if min(size_left, instructions_left) > 0 else None
+            )
+            if compiled is not None:
+                self._linear.append(compiled)
+                instructions_left -= compiled.programsize
+            elif (unrolled := unrolled + _unrolled_size(pattern)) > _MAX_SIZE:
                 raise TooCostly
-
-    def _add_backtracking(self, pattern: str) -> None:
-        if len(pattern) > _MAX_BACKTRACKING_LENGTH or _WIDE_RANGE.search(pattern):
-            raise TooCostly
-        try:
-            self._backtracking.append(re.compile(pattern))
-        except (re.error, OverflowError):
-            self.are_valid = False
-            return
-        repeats_group = _REPEATED_GROUP.search(_UNLESS_WORDS.sub(".", pattern))
-        if repeats_group or self._steps(_USUAL_NAME_LENGTH) > _MAX_STEPS:
-            raise TooCostly
-
-    def _steps(self, length: int) -> int:
-        """Return in how many ways, at most, `re` tries a text of this length."""
-        steps = 0
-        for pattern in (one.pattern for one in self._backtracking):
-            repeats = sum(map(pattern.count, "*+{")) + bool(_UNANCHORED.match(pattern))
-            steps += (length + 1) ** repeats << len(_CHOICE.findall(pattern))
-        return steps
+            elif (compiled := _compile_backtracking(pattern)) is not None:
+                self._backtracking.append(compiled)
+            else:
+                self.are_valid = False
 
     def search(self, text: str) -> bool:
-        """Whether one matches somewhere in a text; those for `re` skip one that is too long."""
-        if any(one in text for one in self._plain):
+        """Whether a pattern matches somewhere in a text.
+
+        Raises:
+            TooCostly: backtracking took over 50 ms of processor time.
+        """
+        if any(pattern in text for pattern in self._plain):
             return True
-        if any(one.search(text.encode(errors="replace")) for one in self._linear):
+        if any(pattern.search(text.encode(errors="replace")) for pattern in self._linear):
             return True
-        is_short = self._steps(len(text)) <= _MAX_STEPS
-        return is_short and any(one.search(text) for one in self._backtracking)
+        timeout = _MATCH_SECONDS / max(1, min(len(self._backtracking), 10))
+        try:
+            return any(pattern.search(text, timeout=timeout) for pattern in self._backtracking)
+        except TimeoutError as error:
+            raise TooCostly from error
 
 
 @lru_cache(maxsize=16)
@@ -94,23 +88,54 @@ def patterns_of(*patterns: str) -> Patterns:
     return Patterns(patterns)
 
 
-def _expanded_length(pattern: str) -> int:
+def _linear_size(pattern: str) -> int:
     """RE2 writes out counts and Unicode's classes before it finds a pattern too large."""
-    classes = pattern.lower().count("\\p") * _UNICODE_CLASS_LENGTH
+    classes = pattern.lower().count("\\p") * _UNICODE_CLASS_SIZE
     return len(pattern) + classes + sum(map(int, _COUNT.findall(pattern)))
 
 
+def _unrolled_size(pattern: str) -> int:
+    """`regex` keeps a copy of a repeated part for each repetition that is required."""
+    if _HIDING_SYNTAX.search(pattern):  # assume that each repetition contains all others
+        counts = (
+            10 ** min(len(digits), 9) for digits in _DIGITS.findall(pattern.partition("{")[2])
+        )
+        return len(pattern) * math.prod(counts) << min(pattern.count("+"), 64)
+    outer: list[int] = []  # the size before each open group
+    size = last = 0
+    for token in _TOKEN.finditer(pattern):
+        if token[0] == "(":
+            outer.append(size)
+        elif token[0] == ")" and outer:
+            last = size - outer.pop()
+        elif token[0] == "+" or token[1]:
+            size += last * int(token[1] or 1)
+        else:
+            size, last = size + 1, 1
+        if size > _MAX_SIZE:
+            break
+    return size
+
+
 def _compile_linear(pattern: str) -> Any:
-    """Return None if RE2 does not know the syntax."""
+    """Return None if RE2 does not know the syntax, or finds the pattern too large."""
     import re2
 
     options = re2.Options()
     options.log_errors, options.never_capture, options.max_mem = False, True, _MAX_BYTES
     try:
         return re2.compile(pattern.encode(errors="replace"), options)
-    except re2.error as error:
-        if "pattern too large" in str(error):
-            raise TooCostly from error
+    except re2.error:
         return None
     finally:
         re2.purge()  # its own cache would keep 128 of them
+
+
+def _compile_backtracking(pattern: str) -> Any:
+    """Return None for an invalid pattern."""
+    import regex
+
+    try:
+        return regex.compile(pattern, cache_pattern=False)
+    except (regex.error, OverflowError, RecursionError):
+        return None

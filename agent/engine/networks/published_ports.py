@@ -16,7 +16,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.numbers import parse_integer_in_range
 
 _HOST_PORTS = re.compile(r"(\d{1,5})?(?:-(\d{1,5}))?", re.ASCII)
-_MAX_EXPOSED = 65535
+_MAX_EXPOSED = 3 * 65535  # TCP, UDP and SCTP
 
 
 def port_bindings(

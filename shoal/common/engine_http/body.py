@@ -6,7 +6,6 @@ with status 400 and a message that names the field.
 
 import base64
 import re
-from itertools import chain
 from typing import Any, TypeVar
 
 import msgspec
@@ -24,9 +23,6 @@ _SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]")
 _DECODER = msgspec.json.Decoder(float_hook=float)  # 1e400 becomes inf, which checks refuse
 _PIECE_BYTES, _PIECE_DEPTH = 256 << 10, 4
 _ONE_LEVEL = msgspec.json.Decoder(dict[str, msgspec.Raw])
-_MAX_MEMBERS, _MAX_VALUES = 70_000, 400_000
-"""Enough for a container that publishes every port."""
-_NO_STRUCTURE = bytes(set(range(256)) - set(b'[]{},"\\/bfnrtu'))
 _DECODE_ERROR = re.compile(r"JSON is malformed: (.*) \(byte (\d+)\)")
 _GO_WORDING = {
     "object keys must be strings": "looking for beginning of object key string",
@@ -72,8 +68,6 @@ def parse(data: bytes) -> object:
     Raises:
         InvalidArgument: it is malformed, or has more after the JSON.
     """
-    if len(data) > _MAX_MEMBERS:
-        _check_counts(data)
     try:
         return _decode_in_pieces(data, _PIECE_DEPTH)
     except msgspec.DecodeError as error:
@@ -82,35 +76,6 @@ def parse(data: bytes) -> object:
         raise InvalidArgument(_NOT_UTF8) from error
     except RecursionError as error:
         raise InvalidArgument("invalid JSON: it is nested too deeply") from error
-
-
-def _check_counts(data: bytes) -> None:
-    """Refuse what would stop all threads for long, each time that it is decoded or encoded."""
-    pieces = [
-        data[at : at + _PIECE_BYTES].translate(None, _NO_STRUCTURE).decode()
-        for at in range(0, len(data), _PIECE_BYTES)
-    ]
-    if sum(piece.count(one) for piece in pieces for one in ",[{") <= _MAX_MEMBERS:
-        return
-    members, values, is_text = [0], 0, False
-    characters = chain.from_iterable(pieces)
-    for char in characters:
-        if char == "\\":
-            next(characters, "")
-        elif char == '"':
-            is_text = not is_text
-        elif not is_text and char in ",[{":
-            if char != ",":
-                members.append(0)
-            members[-1] += 1
-            values += 1
-            if members[-1] > _MAX_MEMBERS or values > _MAX_VALUES:
-                raise InvalidArgument(
-                    f"request body too large: the limit is {_MAX_MEMBERS} values in one list or"
-                    f" object, and {_MAX_VALUES} in all"
-                )
-        elif not is_text and char in "]}" and len(members) > 1:
-            members.pop()
 
 
 def _decode_in_pieces(data: bytes | msgspec.Raw, depth: int) -> object:

@@ -11,7 +11,7 @@ import msgspec
 from shoal.model.errors import InvalidArgument
 from shoal.model.reference import parse_reference
 from shoal.model.spec.task import ContainerSpec, Privileges
-from shoal.model.template import Context, check_template_size, expand_container
+from shoal.model.template import Context, expand_container
 from shoal.model.validate import container_settings
 from shoal.model.validate.mounts import check_mounts
 from shoal.model.validate.references import check_references
@@ -25,8 +25,6 @@ def check_container(spec: ContainerSpec, service_name: str, labels: Mapping[str,
     _check_image(spec.image)
     container_settings.check_environment(spec.env, f"{CONTAINER}.Env", SWARM_WORDING)
     try:
-        mounts = (msgspec.json.encode(mount).decode() for mount in spec.mounts)
-        check_template_size((spec.hostname, *spec.env, *mounts), labels)
         expanded = expand_container(
             spec, Context(service_name=service_name, service_labels=labels)
         )
@@ -84,8 +82,7 @@ def _check_name_resolution(spec: ContainerSpec) -> None:
         path, words = f"{CONTAINER}.Hosts[{position}]", entry.split()
         if len(words) < 2:
             raise invalid(path, f"{entry!r} must be an address and a name")
-        for name in words[1:]:
-            container_settings.check_extra_host(name, words[0], path, SWARM_WORDING)
+        container_settings.check_extra_host(words[1], words[0], path, SWARM_WORDING)
     dns, path = spec.dns_config, f"{CONTAINER}.DNSConfig"
     if dns is not None:
         container_settings.check_name_servers(

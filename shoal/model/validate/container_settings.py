@@ -146,6 +146,15 @@ def check_extra_host(name: str, address: str, path: str, wording: Wording) -> No
         raise wording.invalid(path, f'invalid IP address in add-host: "{address}"')
 
 
+def extra_hosts(line: str) -> list[str]:
+    """Convert a line of hosts(5), `IP name alias... # comment`, to `name:IP` for each name.
+
+    Swarm reads only the first name, so an alias that is no host name is left out.
+    """
+    address, *names = line.partition("#")[0].split()
+    return [f"{name}:{address}" for name in names if _EXTRA_HOST_NAMES.fullmatch(name)]
+
+
 def check_name_servers(servers: Iterable[str], path: str, wording: Wording) -> None:
     """Refuse name servers that are not IP addresses."""
     for position, server in enumerate(servers):

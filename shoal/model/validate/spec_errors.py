@@ -34,7 +34,9 @@ def plain_sentence(error: ClusterError) -> str:
 def unimplemented(path: str, sentence: str) -> Unimplemented:
     """Return the error for a value that would be valid but is not supported."""
     text = f"{path}: {sentence}" if path else sentence
-    return Unimplemented(f"rpc error: code = Unimplemented desc = {text}")
+    error = Unimplemented(f"rpc error: code = Unimplemented desc = {text}")
+    error.field = path
+    return error
 
 
 def failed_precondition(sentence: str) -> FailedPrecondition:

@@ -147,13 +147,23 @@ def test_a_pattern_that_would_backtrack_selects() -> None:
     assert list(log_details({"labels-regex": "(a+)+$"}, source).values()) == ["all"]
 
 
-@pytest.mark.parametrize("pattern", ["^((?!IZ).)*$", "^(?:(?!IZ|KEY|PASS).)+$"])
+@pytest.mark.parametrize(
+    "pattern", ["^((?!IZ).)*$", "^(?:(?!IZ|KEY|PASS).)+$", "^(?!.*(IZ|TOKEN|PASSWORD|KEY)).*$"]
+)
 def test_the_usual_pattern_for_all_but_a_word(pattern: str) -> None:
     assert logging_fault("local", {"env-regex": pattern}) is None
     assert log_details({"env-regex": pattern}, LOGGED) == {"COLOR": "red"}
 
 
-def test_a_stored_pattern_that_is_too_costly_keeps_no_task_from_starting() -> None:
-    stored = {"env-regex": "(?=a)(a+)+$", "labels-regex": "^t", "tag": "("}
+def test_a_match_that_times_out_is_reported_in_the_details() -> None:
+    labels = {"a": "short", "a" * 99 + "!": "slow"}
+    source = LogSource(id="", name="", image_id="", image="", labels=labels)
+    details = log_details({"labels-regex": "(?=a)(a|aa)+$"}, source)
+    assert details["a"] == "short"
+    assert "takes too long" in details["labels-regex-error"]
+
+
+def test_a_stored_pattern_that_is_too_large_keeps_no_task_from_starting() -> None:
+    stored = {"env-regex": "a{999999}", "labels-regex": "^t", "tag": "("}
     assert logging_fault("local", stored) is not None
     assert usable_options(stored) == {"labels-regex": "^t", "tag": "("}

@@ -5,7 +5,9 @@ import pytest
 from shoal.model.errors import InvalidArgument
 from shoal.model.log_options import logging_fault
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.template import Context, check_template_size, expand
+from shoal.model.spec.task import ContainerSpec
+from shoal.model.template import Context, expand, expand_container
+from shoal.model.user_patterns import Patterns, TooCostly
 from shoal.model.validate.network import check_name
 from shoal.model.validate.service import check_service
 
@@ -30,7 +32,27 @@ def test_a_template_that_repeats_a_long_label(text: str) -> None:
         expand(text.replace("A", ".Service.Labels.a"), context)
 
 
-def test_placeholders_count_together() -> None:
-    check_template_size(["{{.Task.Slot}}"] * 2000, {})
-    with pytest.raises(InvalidArgument, match="together may have 32 KiB"):
-        check_template_size(["{{.Task.Slot}}"] * 3000, {})
+def test_expanded_variables_count_together() -> None:
+    context = Context(service_labels={"a": "a" * 100_000})
+    assert (
+        expand_container(ContainerSpec(env=("A={{.Task.Slot}}",) * 9000), context).env[0]
+        == "A=1"
+    )
+    with pytest.raises(InvalidArgument, match="more than 8 MiB"):
+        expand_container(ContainerSpec(env=("A={{.Service.Labels.a}}",) * 99), context)
+
+
+@pytest.mark.parametrize(
+    "pattern",
+    [
+        "(?=a)a{999999999}",
+        "(?=a)((a{999}){999}){999}",
+        "(?=a)" + "(" * 40 + "a" + ")+" * 40,
+        "(?x)(?=a)((a{ 999 } ) { 999 }) { 9 9 9 }",
+        "(?=a)(a{999}(?#())){999}",
+        "(?=a)(a{999}[[:alpha:](]){999}",
+    ],
+)
+def test_a_pattern_that_would_fill_the_memory_is_refused(pattern: str) -> None:
+    with pytest.raises(TooCostly):
+        Patterns([pattern])

@@ -109,9 +109,9 @@ def test_a_large_body_is_decoded_like_a_small_one() -> None:
             body.parse(spoiled)
 
 
-def test_too_many_values_are_refused_but_commas_in_a_text_are_none() -> None:
-    allowed = ["\n", "\\", '"' + "," * 80_000, [0] * 70_000, [0]]
-    assert body.parse(json.dumps(allowed).encode()) == allowed
-    for refused in (["\n", [0] * 70_001], [[0] * 60_000] * 7):
-        with pytest.raises(InvalidArgument, match="request body too large"):
-            body.parse(json.dumps(refused).encode())
+def test_a_body_may_expose_every_port_of_every_protocol() -> None:
+    protocols = ("tcp", "udp", "sctp")
+    ports: dict[str, object] = {
+        f"{n}/{name}": {} for n in range(1, 65536) for name in protocols
+    }
+    assert body.parse(json.dumps({"ExposedPorts": ports}).encode()) == {"ExposedPorts": ports}

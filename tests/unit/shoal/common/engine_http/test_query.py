@@ -53,9 +53,7 @@ def test_a_pattern_that_would_backtrack_is_answered(pattern: str) -> None:
     assert not filters.pattern("name", "a" * 200 + "!")
 
 
-@pytest.mark.parametrize(
-    "pattern", ["(?=a)(a+)+$", "(?=a)" + "a?" * 40, r"\pL{999}", "." * 5000]
-)
+@pytest.mark.parametrize("pattern", ["(?=a)(a|aa)+$", "a{999999}", "." * 70_000])
 def test_a_pattern_that_never_ends_is_refused(pattern: str) -> None:
     filters = parse_filters(json.dumps({"name": [pattern]}), {"name"})
     with pytest.raises(InvalidArgument, match=r"invalid filter 'name=.*takes too long"):
@@ -75,6 +73,10 @@ def test_a_pattern_that_never_ends_is_refused(pattern: str) -> None:
         ("^[[:alpha:]]+$", True),
         ("^(?!.*db).*", True),
         ("^(?!we)", False),
+        ("(?=.*w)(?=.*b).*", True),
+        ("(?=w)" + "w?" * 40, True),
+        (r"\pL{999}", False),
+        ("|".join(f"^{n}web" for n in range(1000)) + "|^web", True),
         ("(" * 200, False),
         ("a{99999999999}", False),
     ],

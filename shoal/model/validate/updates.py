@@ -1,0 +1,55 @@
+"""Check an update without refusing a stored field that it leaves unchanged. Pure.
+
+An earlier version may have stored a value that this one refuses. Its service must still be
+scaled, and get a new image.
+"""
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import msgspec
+
+from shoal.model.errors import InvalidArgument, Unimplemented
+
+Spec = TypeVar("Spec", bound=msgspec.Struct)
+
+
+def check_update(spec: Spec, stored: Spec, check: Callable[[Spec], None]) -> None:
+    """Raise what `check` raises for `spec`, except for unchanged fields that were invalid."""
+    try:
+        check(spec)
+    except (InvalidArgument, Unimplemented):
+        kept = _invalid_fields(stored, check)
+        wanted = msgspec.to_builtins(spec)
+        for path, value in kept.items():
+            holder, key = _locate(wanted, path)
+            if key in holder and holder[key] == value:
+                del holder[key]
+        check(msgspec.convert(wanted, type(spec)))
+
+
+def _invalid_fields(stored: Spec, check: Callable[[Spec], None]) -> dict[str, Any]:
+    """Return, by path, the values without which a stored spec would be valid."""
+    rest = msgspec.to_builtins(stored)
+    found: dict[str, Any] = {}
+    while True:
+        try:
+            check(msgspec.convert(rest, type(stored)))
+        except (InvalidArgument, Unimplemented) as error:
+            holder, key = _locate(rest, error.field)
+            if key not in holder:  # a required field, or no single one
+                return {}
+            found[error.field] = holder.pop(key)
+        else:
+            return found
+
+
+def _locate(document: dict[str, Any], path: str) -> tuple[dict[str, Any], str]:
+    """Return the object and key of a path. A list counts as one field; keys may have dots."""
+    while path not in document:
+        name, dot, path = path.partition(".")
+        inner = document.get(name)
+        if not dot or not isinstance(inner, dict):
+            return document, name.partition("[")[0]
+        document = inner
+    return document, path
