@@ -23,6 +23,7 @@ class HttpReceiver:
     def __init__(self) -> None:
         self.url = ""
         self.status = 200
+        self.body = b""
         self.requests: list[Received] = []
 
     def alerts(self, cause: str) -> list[Any]:
@@ -44,6 +45,7 @@ def http_receiver(address: str = "127.0.0.1") -> Iterator[HttpReceiver]:
             self.send_response(receiver.status)
             self.send_header("Location", "/elsewhere")
             self.end_headers()
+            self.wfile.write(receiver.body)
 
         def do_GET(self) -> None:
             self.do_POST()

@@ -1,12 +1,13 @@
 """Checks a channel's spec. No refusal quotes its address, which may be a credential."""
 
 import re
+from urllib.parse import unquote
 
 from cryptography import x509
 from msgspec.structs import replace
 from yarl import URL
 
-from shoal.model.alert_api import ChannelKind, ChannelSpec
+from shoal.model.alert_api import ChannelKind, ChannelSpec, channel_kind
 from shoal.model.errors import InvalidArgument
 from shoal.model.problems import Severity
 
@@ -16,6 +17,11 @@ _MAILBOX = re.compile(
     r"[\w!#$%&'*+/=^`{|}~-]+(\.[\w!#$%&'*+/=^`{|}~-]+)*@[\w-]+(\.[\w-]+)*", re.ASCII
 )
 _TOKEN = re.compile(r"[!-~]*")
+_TELEGRAM_PATH = re.compile(
+    r"(.*?)(?:/bot(\d+(?::|%3[Aa])[\w-]+)(?:/sendMessage)?)?/?", re.ASCII
+)
+_TELEGRAM_TOKEN = re.compile(r"\d+:[\w-]+", re.ASCII)
+_TELEGRAM_CHAT = re.compile(r"-?\d+|@\w+", re.ASCII)
 _MAX_TEXT = 4096
 _MAX_MAILBOX = 254
 _MAX_CA = 64 << 10
@@ -24,7 +30,7 @@ _MAX_RECIPIENTS = 20
 
 def checked(spec: ChannelSpec) -> ChannelSpec:
     """Return the spec with its defaults, and with the URL's credentials in their own fields."""
-    kind, severity = spec.kind.lower(), spec.severity.lower()
+    kind, severity = channel_kind(spec.kind), spec.severity.lower()
     for field, value, known in (("Kind", kind, ChannelKind), ("Severity", severity, Severity)):
         if value not in list(known):
             raise InvalidArgument(f"{field}: give one of {', '.join(known)}", field=field)
@@ -48,6 +54,8 @@ def checked(spec: ChannelSpec) -> ChannelSpec:
     _check_credentials(spec)
     if kind == ChannelKind.MAIL:
         return _checked_mail(spec, url)
+    if kind == ChannelKind.TELEGRAM:
+        spec = _checked_telegram(spec, url)
     if spec.to or spec.sender or spec.no_tls:
         raise InvalidArgument(f"To, Sender and NoTLS are for mail, not for a {kind}")
     if kind == ChannelKind.NTFY and not url.name:
@@ -100,6 +108,31 @@ def _check_credentials(spec: ChannelSpec) -> None:
             x509.load_pem_x509_certificates(spec.ca.encode())
     except ValueError as error:
         raise InvalidArgument("CA: give certificates in PEM", field="CA") from error
+
+
+def _checked_telegram(spec: ChannelSpec, url: URL) -> ChannelSpec:
+    """Put the bot's token and the chat into the URL of `sendMessage`.
+
+    A leader without this kind posts a webhook's JSON there, whose `text` Telegram accepts.
+    """
+    path = _TELEGRAM_PATH.fullmatch(url.raw_path)
+    prefix, token = (path[1], unquote(path[2] or "")) if path else ("", "")
+    if not token:  # a secret beside a token in the URL is for a proxy
+        token, spec = spec.secret.removeprefix("bot"), replace(spec, secret="")
+    if not _TELEGRAM_TOKEN.fullmatch(token):
+        raise InvalidArgument(
+            "Secret: give the bot's token, which looks like 123456:ABC-def, with --token-stdin",
+            field="Secret",
+        )
+    chats = [chat.strip() for chat in spec.to if chat.strip()] or url.query.getall(
+        "chat_id", []
+    )
+    if len(chats) != 1 or not _TELEGRAM_CHAT.fullmatch(chats[0]):
+        raise InvalidArgument(
+            "To: give one chat id with --to, such as -1001234567890 or @channel", field="To"
+        )
+    target = url.origin().with_path(f"{prefix}/bot{token}/sendMessage", encoded=True)
+    return replace(spec, url=str(target.with_query({**url.query, "chat_id": chats[0]})), to=())
 
 
 def _checked_mail(spec: ChannelSpec, url: URL) -> ChannelSpec:

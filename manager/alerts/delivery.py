@@ -1,17 +1,15 @@
 """Sends one message to one channel."""
 
 import asyncio
-import base64
-import html
-import re
+import contextlib
 from datetime import datetime
 
 import aiohttp
-import msgspec
 from yarl import URL
 
+from manager.alerts.formats import base64_of, encode_message
 from manager.alerts.messages import Message
-from manager.alerts.rules import RESOLVED
+from manager.alerts.responses import REPORT_ERRORS_IN_BODY, failure_of
 from manager.store.codec import decode
 from manager.store.encryption import Sealer
 from shoal.common.error_text import printable
@@ -22,10 +20,8 @@ from shoal.model.alerts import AlertChannel
 from shoal.model.errors import Unavailable
 
 _SECONDS = 15.0
-_NTFY_BYTES = 4000  # a longer message would become an attachment
-_CHAT_BYTES = 2000  # Discord's limit
-_NTFY_PRIORITIES = {"critical": "5", "error": "4"}
-_MENTION = re.compile(r"(?<![A-Za-z0-9])@(?=\w)")
+_BODY_SECONDS = 2.0
+_BODY_BYTES = 16 << 10
 
 
 async def deliver(
@@ -47,8 +43,7 @@ async def deliver(
 
                 await send_mail(spec, message, now)
             else:
-                encode = _for_ntfy if spec.kind == ChannelKind.NTFY else _for_webhook
-                headers, body = encode(message)
+                headers, body = encode_message(spec, message)
                 await _request(spec, "POST", {**headers, "X-Shoal-Alert": message.id}, body)
     except (aiohttp.ClientConnectorError, TimeoutError) as error:
         raise Unavailable(printable(failure_reason(error))) from error
@@ -60,7 +55,7 @@ async def _request(
     spec: ChannelSpec, method: str, headers: dict[str, str], body: bytes | None
 ) -> None:
     if spec.user:
-        headers["Authorization"] = f"Basic {_base64(f'{spec.user}:{spec.secret}')}"
+        headers["Authorization"] = f"Basic {base64_of(f'{spec.user}:{spec.secret}')}"
     elif spec.secret:
         headers["Authorization"] = f"Bearer {spec.secret}"
     url = URL(spec.url, encoded=True)
@@ -68,36 +63,20 @@ async def _request(
         answer = await send_request(
             session, method, url, headers, follow_redirects=False, data=body
         )
-        answer.close()
-    if answer.status // 100 != 2:
-        hint = ": give the address that it redirects to" if answer.status // 100 == 3 else ""
-        raise Unavailable(f"it answers with status {answer.status}{hint}")
+        with contextlib.closing(answer):
+            has_details = answer.status // 100 != 2 or spec.kind in REPORT_ERRORS_IN_BODY
+            content = await _beginning_of(answer) if has_details else b""
+    if failure := failure_of(spec, answer.status, content):
+        raise Unavailable(failure)
 
 
-def _for_webhook(message: Message) -> tuple[dict[str, str], bytes]:
-    """Slack and Mattermost show `text`, Discord `content`; a log line must not call anybody."""
-    text = f"{message.subject}\n{message.body(_CHAT_BYTES - len(message.subject) - 1)}"
-    fields = {
-        **msgspec.structs.asdict(message),
-        "text": _MENTION.sub("@\N{ZERO WIDTH SPACE}", html.escape(text, quote=False)),
-        "content": text,
-        "allowed_mentions": {"parse": []},
-    }
-    return {"Content-Type": "application/json"}, msgspec.json.encode(fields)
-
-
-def _for_ntfy(message: Message) -> tuple[dict[str, str], bytes]:
-    title, is_over = message.subject, message.status == RESOLVED
-    is_plain = title.isascii() and "=?" not in title
-    headers = {
-        "Content-Type": "text/plain; charset=utf-8",
-        "Title": title if is_plain else f"=?UTF-8?B?{_base64(title)}?=",
-        "Priority": "2" if is_over else _NTFY_PRIORITIES.get(message.severity, "3"),
-        "Tags": "white_check_mark" if is_over else "warning",
-        "Click": message.link,
-    }
-    return headers, message.body(_NTFY_BYTES).encode()
-
-
-def _base64(text: str) -> str:
-    return base64.b64encode(text.encode()).decode()
+async def _beginning_of(answer: aiohttp.ClientResponse) -> bytes:
+    """Return as much of a body as arrives soon. The status decides if nothing does."""
+    content = b""
+    with contextlib.suppress(aiohttp.ClientError, TimeoutError):
+        async with asyncio.timeout(_BODY_SECONDS):
+            while len(content) < _BODY_BYTES and (
+                chunk := await answer.content.read(_BODY_BYTES)
+            ):
+                content += chunk
+    return content

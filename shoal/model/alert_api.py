@@ -13,6 +13,18 @@ class ChannelKind(StrEnum):
     NTFY = "ntfy"
     MAIL = "mail"
     HEARTBEAT = "heartbeat"
+    SLACK = "slack"
+    DISCORD = "discord"
+    TEAMS = "teams"
+    GOOGLE_CHAT = "google-chat"
+    TELEGRAM = "telegram"
+
+
+def channel_kind(text: str) -> str:
+    """Return a kind in its usual spelling; `Google Chat` and `googlechat` are the same."""
+    kind = text.strip().lower()
+    is_google_chat = kind in ("google chat", "google_chat", "googlechat")
+    return ChannelKind.GOOGLE_CHAT.value if is_google_chat else kind
 
 
 class ChannelSpec(FullJSON, frozen=True, kw_only=True):
@@ -20,7 +32,8 @@ class ChannelSpec(FullJSON, frozen=True, kw_only=True):
 
     Attributes:
         severity: the least that it gets.
-        secret: the password of `user`; without a user, a bearer token.
+        secret: the password of `user`; without a user, a bearer token or a Telegram bot's.
+        to: the recipients of a mail, or the id of a Telegram chat.
         ca: PEM of authorities to trust besides the system's.
         no_tls: talk to a mail server in plain text, even to log in.
     """

@@ -16,11 +16,12 @@ from shoal.model.alert_api import (
     ChannelSpec,
     SettingsSpec,
     SilenceSpec,
+    channel_kind,
 )
 from shoal.model.alerts import ALERTS_PATH, CHANNELS_PATH, SETTINGS_PATH, SILENCES_PATH
 from shoal.model.errors import FailedPrecondition, Unavailable
 
-_NO_CHANNEL = "no alerts are sent: add a channel with `shoal alerts add webhook|ntfy|mail URL`"
+_NO_CHANNEL = "no alerts are sent: add a channel with `shoal alerts add KIND URL`"
 _SETTINGS = {
     "delay": "how long a problem must last to be told, and be gone to be resolved",
     "repeat": "between reminders; 0 for none",
@@ -62,7 +63,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def _add_channel_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("kind", type=str.lower, choices=list(map(str, ChannelKind)))
+    add("kind", type=channel_kind, choices=list(map(str, ChannelKind)))
     add("url", metavar="URL", help="https://..., or for mail smtp://HOST[:PORT] or smtps://...")
     add("--name", default="", help="default: its kind")
     add("--severity", default="warning", help="the least: warning (default), error or critical")
@@ -71,10 +72,16 @@ def _add_channel_arguments(parser: argparse.ArgumentParser) -> None:
         "--password-stdin",
         "--token-stdin",
         action="store_true",
-        help="read the user's password, or else a bearer token, from standard input",
+        help="read the user's password, or else a bearer or bot token, from standard input",
     )
     add("--ca", metavar="FILE", help="also trust this CA")
-    add("--to", metavar="ADDRESS", action="append", default=[], help="mail: may be repeated")
+    add(
+        "--to",
+        metavar="ADDRESS",
+        action="append",
+        default=[],
+        help="mail: may be repeated; Telegram: the chat id",
+    )
     add("--from", metavar="ADDRESS", dest="sender", default="", help="mail: the sender")
     add("--no-tls", action="store_true", help="mail: use plain text, even to log in")
 

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import email.policy
+import json
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -96,6 +97,89 @@ async def test_a_refusal_is_told_without_the_address(status: int) -> None:
         with pytest.raises(Unavailable, match=f"^it answers with status {status}[^/]*$"):
             await send("heartbeat", f"{server.url}/t0ken")
     assert [one.method for one in server.requests] == ["GET"]
+
+
+async def posted(kind: str, path: str = "/hook", **more: Any) -> tuple[str, Any]:
+    with http_receiver() as server:
+        await send(kind, server.url + path, **more)
+    (request,) = server.requests
+    assert request.headers["Content-Type"] == "application/json"
+    assert request.headers["Authorization"] is None
+    return request.path, json.loads(request.body)
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields", "limit"),
+    [
+        ("slack", ["text", "mrkdwn", "unfurl_links"], 4000),
+        ("discord", ["content", "allowed_mentions", "flags"], 2000),
+        ("Google Chat", ["text"], 4096),
+    ],
+)
+async def test_chat_gets_only_its_own_fields(kind: str, fields: list[str], limit: int) -> None:
+    _, document = await posted(kind)
+    assert list(document) == fields
+    text = document[fields[0]]
+    assert len(text) <= limit
+    assert all(part in text for part in ("wéb is down", "no database", LINK))
+    assert "<!channel>" not in text or document["allowed_mentions"] == {"parse": []}
+
+
+async def test_teams_gets_an_adaptive_card() -> None:
+    _, document = await posted("teams")
+    (attachment,) = document["attachments"]
+    assert attachment["contentType"] == "application/vnd.microsoft.card.adaptive"
+    card = attachment["content"]
+    assert (document["type"], card["type"]) == ("message", "AdaptiveCard")
+    lines = [block["inlines"][0]["text"] for block in card["body"]]
+    assert lines[0].startswith("[critical] wéb is down")
+    assert "  no database" in lines
+    assert card["actions"][0]["url"] == LINK
+
+
+@pytest.mark.parametrize(
+    ("path", "more"),
+    [
+        ("", {"secret": "12:A-b", "to": ("-100",)}),
+        ("/bot12:A-b/", {"to": ("-100",)}),
+        ("/bot12%3AA-b/sendMessage?chat_id=-100", {}),
+    ],
+)
+async def test_telegram_gets_the_chat_and_plain_text(path: str, more: dict[str, Any]) -> None:
+    target, document = await posted("telegram", path, **more)
+    assert target == "/bot12:A-b/sendMessage?chat_id=-100"
+    assert (document["chat_id"], "parse_mode" in document) == ("-100", False)
+    assert len(document["text"]) <= 4096
+    assert document["text"].startswith("[critical] wéb is down")
+
+
+@pytest.mark.parametrize(
+    ("kind", "status", "body", "reason"),
+    [
+        ("slack", 404, b"no_service", "no_service"),
+        ("slack", 200, b'{"ok": false, "error": "not_in_channel"}', "not_in_channel"),
+        ("discord", 404, b'{"message": "Unknown Webhook", "code": 10015}', "Unknown Webhook"),
+        ("google-chat", 400, b'{"error": {"message": "Invalid JSON"}}', "Invalid JSON"),
+        ("teams", 200, b"Webhook message delivery failed", "Webhook message delivery failed"),
+        ("telegram", 400, b'{"ok": false, "description": "chat not found"}', "chat not found"),
+        (
+            "webhook",
+            404,
+            b"<p>Cannot POST /bot1:t0ken?sig=s3cret</p>",
+            "Cannot POST ***?sig=***",
+        ),
+        ("ntfy", 403, b"t0ken \x1b[2J\r\n" + b"x" * 99_000, "*** \\x1b[2J " + "x" * 291),
+    ],
+    ids=range(8),
+)
+async def test_receivers_error_is_shown_without_credentials(
+    kind: str, status: int, body: bytes, reason: str
+) -> None:
+    with http_receiver() as server:
+        server.status, server.body = status, body
+        with pytest.raises(Unavailable) as failure:
+            await send(kind, f"{server.url}/bot1:t0ken?sig=s3cret&chat_id=7")
+    assert str(failure.value) == f"it answers with status {status}: {reason}"
 
 
 async def test_a_closed_port_is_named() -> None:

@@ -30,6 +30,8 @@ MAIL = {"kind": "mail", "url": "smtp://a.test", "to": ("a@b.test",)}
             )
         ),
         ({"kind": "ntfy"}, "topic"),
+        ({"kind": "telegram", "secret": "t0ken", "to": ("1",)}, "bot's token"),
+        ({"kind": "telegram", "secret": "1:t0ken"}, "one chat id"),
         ({"secret": "t0ken\r\nA: b"}, "one line"),
         ({"ca": "text"}, "PEM"),
         ({"to": ("a@b.test",)}, "for mail"),

@@ -6,6 +6,11 @@ import { ActionButton, Card, Field, Notice, Table } from "@/ui";
 const CHANNELS = "/shoal/v1/alerts/channels";
 const KINDS: Record<string, [example: string, hint: string]> = {
   webhook: ["https://hooks.example.com/…", "Gets each alert as JSON"],
+  slack: ["https://hooks.slack.com/services/…", "The URL of an incoming webhook"],
+  discord: ["https://discord.com/api/webhooks/…", "The URL of a channel's webhook"],
+  teams: ["https://….api.powerplatform.com/…", "The URL of a workflow that posts webhook alerts to a channel"],
+  "google-chat": ["https://chat.googleapis.com/v1/spaces/…", "The URL of a space's webhook"],
+  telegram: ["https://api.telegram.org", "The Bot API server. Enter the bot's token below"],
   ntfy: ["https://ntfy.example.com/ops", "The server and the topic"],
   mail: ["smtp://mail.example.com:587", "smtp:// uses STARTTLS, smtps:// begins with TLS"],
   heartbeat: ["https://checks.example.com/ping/…", "Is called regularly, and should alarm when that stops"],
@@ -75,7 +80,7 @@ export function Channels({ status, reload }: { status: AlertsStatus; reload: () 
           label="Channels"
           rows={status.Channels}
           rowKey={(each) => each.Name}
-          empty="Alerts can go to a webhook, to ntfy and by mail."
+          empty="Alerts can go to Slack, Discord, Teams, Google Chat, Telegram, ntfy, a webhook or by mail."
           columns={[
             { title: "Name", cell: (each) => each.Name },
             { title: "Kind", cell: (each) => each.Kind, minor: true },
@@ -111,6 +116,11 @@ function ChannelFields() {
       <Field label="Name">
         <input name="Name" placeholder={kind} />
       </Field>
+      {kind === "telegram" && (
+        <Field label="Chat ID">
+          <input name="To" placeholder="-1001234567890" required />
+        </Field>
+      )}
       {kind === "mail" && (
         <>
           <Field label="Recipients">
