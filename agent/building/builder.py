@@ -26,6 +26,7 @@ from agent.building.remote_cache import RemoteCache
 from agent.building.request import BuildOutput, BuildRequest
 from agent.building.run_mounts import RunMounts
 from agent.building.run_step import CONTAINER_IDS, BuildContainers, remove_abandoned
+from agent.building.shared_steps import SharedSteps
 from agent.building.source_reader import SourceReader
 from agent.building.stage_builder import BuildTools
 from agent.building.stage_runner import StageRunner
@@ -67,8 +68,10 @@ class Builder:
         self._engine = engine
         self._images = images
         self._directory = directory
+        self._clock = clock
         self._maker = ImageMaker(images, clock)
         self._reader = SourceReader()
+        self._shared = SharedSteps()
 
     async def open(self) -> Self:
         """Remove what builds of an earlier agent process have left.
@@ -109,39 +112,9 @@ class Builder:
             dockerfile = stages.up_to(dockerfile, target)
         dockerfile = stages.with_labels(dockerfile, request.labels, target)
         images = BaseImages(self._images, request)
-        managers = ManagerCaches(self._images, self._maker)
-        numbers = itertools.count()
-        main_files = context.files or ReceivedFiles(context.root)
-        main_files.plan(context_paths(dockerfile.stages, target))
-
-        def tools_for(
-            stage: int, stage_output: BuildOutput, files: ContextFiles | None = None
-        ) -> BuildTools:
-            name = dockerfile.stages[stage].name if stage >= 0 else ""
-            resolve = partial(runner.resolve_from, current=stage, output=stage_output)
-            build_files = BuildFiles(
-                work / "files" / str(next(numbers)),
-                files or main_files,
-                self._images,
-                resolve,
-                self._reader,
-            )
-            namespace = request.build_args.get(_CACHE_NAMESPACE) or ""
-            return BuildTools(
-                maker=self._maker,
-                cache=self._cache(request, managers, name),
-                containers=BuildContainers(
-                    self._engine, request, stage_output, work / CONTAINER_IDS
-                ),
-                files=build_files,
-                mounts=RunMounts(build_files, self.cache_mounts, request.client, namespace),
-                output=stage_output,
-                platform=images.platform,
-                keep_image=images.keep,
-                request=request,
-            )
-
-        runner = StageRunner(request, dockerfile, images, output, tools_for, context.named)
+        if context.files is not None:
+            context.files.plan(context_paths(dockerfile.stages, target))
+        runner = self._runner(request, dockerfile, context, images, work, output)
         try:
             image = await runner.run(target)
             if request.is_buildkit:
@@ -162,13 +135,59 @@ class Builder:
         labels = image.config.labels
         self._engine.events.publish_image("tag", image.id, familiar(tag), labels)
 
-    def _cache(self, request: BuildRequest, managers: ManagerCaches, stage: str) -> BuildCache:
+    def _runner(
+        self,
+        request: BuildRequest,
+        dockerfile: Dockerfile,
+        context: Context,
+        images: BaseImages,
+        work: Path,
+        output: BuildOutput,
+    ) -> StageRunner:
+        managers = ManagerCaches(self._images, self._maker)
+        fresh = self._shared.fresh(request)
+        numbers = itertools.count()
+        main_files = context.files or ReceivedFiles(context.root)
+
+        def tools_for(
+            stage: int, stage_output: BuildOutput, files: ContextFiles | None = None
+        ) -> BuildTools:
+            name = dockerfile.stages[stage].name if stage >= 0 else ""
+            resolve = partial(runner.resolve_from, current=stage, output=stage_output)
+            build_files = BuildFiles(
+                work / "files" / str(next(numbers)),
+                files or main_files,
+                self._images,
+                resolve,
+                self._reader,
+            )
+            namespace = request.build_args.get(_CACHE_NAMESPACE) or ""
+            is_renewed = not request.use_cache or name in request.uncached_stages
+            return BuildTools(
+                clock=self._clock,
+                maker=self._maker,
+                cache=self._cache(request, managers, fresh if is_renewed else None),
+                step_lock=partial(self._shared.lock, work if is_renewed else request.confined),
+                containers=BuildContainers(
+                    self._engine, request, stage_output, work / CONTAINER_IDS
+                ),
+                files=build_files,
+                mounts=RunMounts(build_files, self.cache_mounts, request.client, namespace),
+                output=stage_output,
+                platform=images.platform,
+                keep_image=images.keep,
+                request=request,
+            )
+
+        runner = StageRunner(request, dockerfile, images, output, tools_for, context.named)
+        return runner
+
+    def _cache(
+        self, request: BuildRequest, managers: ManagerCaches, fresh: dict[str, str] | None
+    ) -> BuildCache:
         sources = self._cache_sources(request)
-        disabled = not request.use_cache or stage in request.uncached_stages
         remote = RemoteCache(self._maker, request.cached_images)
-        return BuildCache(
-            self._images, self._maker, sources, remote, managers, disabled=disabled
-        )
+        return BuildCache(self._images, self._maker, sources, remote, managers, fresh=fresh)
 
     def _cache_sources(self, request: BuildRequest) -> list[Image] | None:
         """Return the images of `--cache-from`, without those that are not on this host."""

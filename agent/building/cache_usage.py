@@ -49,7 +49,7 @@ class BuildCacheUsage:
         return removed
 
     async def _describe(self, image: Image) -> CacheUsage:
-        """Describe a step. The image's own time is that of its input, not of the build."""
+        """Describe a step. The image's own time may be SOURCE_DATE_EPOCH."""
         status = await asyncio.to_thread(self._images.blob_path(image.id).stat)
         made_at = datetime.fromtimestamp(status.st_mtime, UTC)
         below = len(self._images.find(image.parent).layers) if image.parent else 0

@@ -35,7 +35,7 @@ _FILE: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _CHUNK: Final = 1 << 26
 _MAX_DEPTH: Final = 400
-_KEPT_ATTRIBUTES: Final = ("user.", "security.capability")
+KEPT_ATTRIBUTES: Final = ("user.", "security.capability")
 _SHIFTS: Final = {"u": 6, "g": 3, "o": 0}
 _PERMISSIONS: Final = {
     "r": 0o444,
@@ -249,7 +249,7 @@ class Copier:
         os.fchown(target, *(self._owner or (status.st_uid, status.st_gid)))
         os.fchmod(target, self.new_mode(status))
         for name in os.listxattr(source):
-            if name.startswith(_KEPT_ATTRIBUTES):
+            if name.startswith(KEPT_ATTRIBUTES):
                 os.setxattr(target, name, os.getxattr(source, name))
         os.utime(target, ns=(status.st_atime_ns, status.st_mtime_ns))
 

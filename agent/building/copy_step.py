@@ -243,7 +243,7 @@ class BuildFiles:
         name = await http_sources.download(url, directory, authorization)
         if not name and target.endswith("/"):
             raise InvalidArgument(f"ADD failed: cannot determine filename for source {url}")
-        [source] = await asyncio.to_thread(sources.find_sources, directory, name or "unnamed")
+        source = await asyncio.to_thread(sources.find_path, directory, name or "unnamed")
         return LocatedSource(root=directory, source=source)
 
     def new_directory(self) -> Path:

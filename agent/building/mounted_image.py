@@ -13,7 +13,7 @@ import msgspec
 from agent.building.sources import Source
 from agent.dockerfile.file_modes import FileMode
 from agent.engine.files import chroot
-from agent.engine.files.copy import NewFileTimes, layer_of
+from agent.engine.files.copy import LayerTimes, layer_of
 from agent.images.written_files import WrittenFiles
 from agent.runtime.oci import rootfs
 from agent.runtime.oci.rootfs import open_inside
@@ -79,24 +79,26 @@ class MountedImage:
 
     @asynccontextmanager
     async def layer(
-        self, times: NewFileTimes | None = None
+        self, latest: int | None = None
     ) -> AsyncIterator[AsyncIterator[bytes] | None]:
-        """Yield the written files as an archive for a layer, or None if nothing was written."""
+        """Yield the written files as an archive for a layer, or None if nothing was written.
+
+        `latest` is as in `LayerTimes`.
+        """
         upper = self._directory / rootfs.UPPER
         paths = await asyncio.to_thread(_paths_below, upper)
         if not paths:
             yield None
             return
-        async with layer_of(upper, paths, times) as archive:
+        async with layer_of(upper, paths, LayerTimes(latest=latest)) as archive:
             yield archive
 
-    def written_files(self, times: NewFileTimes | None) -> WrittenFiles:
+    def written_files(self, latest: int | None) -> WrittenFiles:
         """Return the files of `layer`, for the image store to take once that has been read."""
 
         def packed_time(nanoseconds: int) -> int:
-            if times is not None and nanoseconds >= times.since:
-                return times.at
-            return int(nanoseconds / 10**9)  # rounded like the float that tarfile starts from
+            seconds = int(nanoseconds / 10**9)  # rounded like the float that tarfile reads
+            return seconds if latest is None else min(seconds, latest)
 
         return WrittenFiles(
             directory=self._directory / rootfs.UPPER,

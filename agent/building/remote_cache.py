@@ -1,7 +1,7 @@
 """Build cache that is elsewhere: images whose layers are only fetched for steps that match.
 
-An image's history names its steps, so an image is the cache of its own build. The image of a
-matching step is made again, from the layer and the history entry.
+An image's history has the keys of its steps, so an image is the cache of its own build. The
+image of a matching step is made again, from the layer and the history entry.
 """
 
 import asyncio
@@ -14,7 +14,6 @@ import structlog
 from agent.images.image import Image, ImageDocument
 from agent.images.manifest import Descriptor
 from agent.images.new_image import Draft, ImageMaker
-from agent.images.platforms import is_same
 from shoal.common.uninterrupted import open_in_thread
 from shoal.model.errors import ClusterError
 
@@ -83,8 +82,7 @@ def _has_step(cached: ImageDocument, parent: Image | None, draft: Draft) -> bool
     base_layers = parent.layers if parent is not None else ()
     return (
         len(history) > len(base_history)
-        and history[len(base_history)].created_by == draft.created_by
+        and history[len(base_history)].cache_key == draft.cache_key
         and history[: len(base_history)] == base_history
         and layers[: len(base_layers)] == base_layers
-        and is_same(cached.platform, draft.platform)
     )

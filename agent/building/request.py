@@ -22,6 +22,7 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
         target: the last stage to build; empty: all.
         use_cache: use the build cache.
         uncached_stages: names of stages for which it is not used.
+        group: builds with the same one renew a common step only once; may be empty.
         cache_from: if not empty, only the steps of these images count as cache.
         cached_images: elsewhere; their steps count as cache, too.
         pull: pull base images even if they are here.
@@ -45,6 +46,7 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     target: str = ""
     use_cache: bool = True
     uncached_stages: tuple[str, ...] = ()
+    group: str = ""
     cache_from: tuple[str, ...] = ()
     cached_images: tuple[CachedImage, ...] = ()
     pull: bool = False

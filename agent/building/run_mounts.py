@@ -62,7 +62,7 @@ class _OpenMount(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def digest(self) -> str:
-        return str(self.source or "")
+        return "" if self.source is None else sources.combined_digest([self.source])
 
 
 class RunMounts:
@@ -118,7 +118,7 @@ class OpenMounts:
     """The mounts of one RUN, whose sources are known.
 
     Attributes:
-        digests: of the files that are mounted; a change of them makes another step.
+        digests: of the files that are mounted or fill a cache; they are inputs of the step.
     """
 
     def __init__(
@@ -129,7 +129,7 @@ class OpenMounts:
         client: BuildClient,
         namespace: str,
     ) -> None:
-        self.digests = tuple(each.digest for each in mounts if each.mount.type == "bind")
+        self.digests = tuple(each.digest for each in mounts if each.source is not None)
         self._mounts = mounts
         self._files = files
         self._caches = caches

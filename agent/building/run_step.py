@@ -13,7 +13,7 @@ from agent.building.request import BuildOutput, BuildRequest
 from agent.building.run_mounts import CommandMounts
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.engine.files.copy import NewFileTimes
+from agent.engine.files.copy import LayerTimes
 from agent.runtime.runtime import STDERR, STDOUT, Attachment
 from shoal.common.random_values import new_hex_id
 from shoal.common.uninterrupted import uninterrupted
@@ -145,7 +145,7 @@ class BuildContainers:
 
     @asynccontextmanager
     async def layer(
-        self, container: Container, times: NewFileTimes | None = None
+        self, container: Container, times: LayerTimes
     ) -> AsyncIterator[AsyncIterator[bytes] | None]:
         """Yield a command's changes as a layer archive, or None if there are none."""
         found = await self._engine.container_files.changes(container)

@@ -59,4 +59,4 @@ class SourceReader:
 
 
 def _count_paths(sources: list[Source]) -> int:
-    return sum(1 + len(each.selected or ()) for each in sources)
+    return sum(1 + len(each.selected or ()) + len(each.hard_links) for each in sources)

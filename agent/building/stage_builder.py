@@ -2,8 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterable, Callable, Sequence
-from contextlib import suppress
-from functools import partial
+from contextlib import AsyncExitStack, suppress
 
 import msgspec
 from msgspec.structs import replace
@@ -11,24 +10,25 @@ from msgspec.structs import replace
 from agent.building import buildkit_copy
 from agent.building.cache import BuildCache
 from agent.building.copy_step import BuildFiles, destination
-from agent.building.file_times import shown_time, step_times, time_variable
+from agent.building.file_times import command_times, creation_time, time_variable
 from agent.building.mounted_image import MountedImage
 from agent.building.request import BuildOutput, BuildRequest
 from agent.building.run_mounts import OpenMounts, RunMounts
 from agent.building.run_script import add_script
 from agent.building.run_step import BuildContainers
+from agent.building.step_keys import cache_key
 from agent.dockerfile import config_instructions, words
 from agent.dockerfile.build_args import BuildArgs
 from agent.dockerfile.config_instructions import StageState
 from agent.dockerfile.instructions import Instruction, parse_trigger
 from agent.dockerfile.run_options import RunOptions, parse_run_options
 from agent.engine.container_create import config_of_image
-from agent.engine.files.copy import NewFileTimes
-from agent.images.image import Image
+from agent.images.image import Image, platform_of
 from agent.images.new_image import Draft, ImageMaker, image_config
 from agent.images.platforms import Platform
 from agent.images.written_files import WrittenFiles
-from shoal.model.container import ContainerConfig
+from shoal.common.clock import Clock
+from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import InvalidArgument, PermissionDenied, Unimplemented
 
 _HOST_NETWORK = "network.host"
@@ -42,11 +42,14 @@ class BuildTools(msgspec.Struct, frozen=True, kw_only=True):
     """What a stage is built with.
 
     Attributes:
+        step_lock: as `SharedSteps.lock`.
         keep_image: protects an image from removal until the build ends.
     """
 
+    clock: Clock
     maker: ImageMaker
     cache: BuildCache
+    step_lock: Callable[[Draft], asyncio.Lock]
     containers: BuildContainers
     files: BuildFiles
     mounts: RunMounts
@@ -72,7 +75,8 @@ class StageBuilder:
         self._tools = tools
         self._build_args = build_args
         self._escape = escape
-        self._times: NewFileTimes | None = None
+        self._epoch = tools.request.epoch if tools.request.is_buildkit else None
+        self._step_end = AsyncExitStack()
         self._state = StageState(
             config=_initial_config(image), author=image.author if image else ""
         )
@@ -102,7 +106,10 @@ class StageBuilder:
     async def run(self, instruction: Instruction) -> None:
         """Run one instruction."""
         self.is_cached = False
-        self._times = step_times(self._tools.request, self.image)
+        async with self._step_end:
+            await self._run(instruction)
+
+    async def _run(self, instruction: Instruction) -> None:
         config = self._state.config
         variables = self._build_args.variables(config_instructions.variables_of(config))
         expanded = await asyncio.to_thread(
@@ -119,7 +126,7 @@ class StageBuilder:
                 await self._make_working_directory()
                 return
             draft = self._draft_without_command(f" {self._state.history_text}")
-            if await self._use_cached(draft):
+            if await self._use_cached(draft, is_constant=True):
                 return
             if expanded.name == "VOLUME":
                 await self._check_volumes(expanded.words)
@@ -141,7 +148,7 @@ class StageBuilder:
     async def _make_working_directory(self) -> None:
         """Create the directory of a WORKDIR. BuildKit gives it to the USER."""
         draft = self._draft_without_command(self._state.history_text)
-        if await self._use_cached(draft):
+        if await self._use_cached(draft, is_constant=True):
             return
         config, files, owner = self._state.config, self._tools.files, None
         if self._tools.request.is_buildkit:
@@ -178,24 +185,28 @@ class StageBuilder:
         config = self._state.config
         command = config_instructions.command_line(config, instruction)
         variables = self._build_args.environment(config.env or ())
-        known_time = time_variable(self._times, (*(config.env or ()), *variables))
+        known_time = time_variable(self._epoch, (*(config.env or ()), *variables))
         history_args = self._build_args.for_history(variables)
         recorded = (f"|{len(history_args)}", *history_args, *command) if variables else command
         scripts = instruction.documents
         texts = (each.content for each in scripts)
-        draft = self._draft((*options.written, *mounts.digests, *recorded, *texts))
+        draft = self._draft(
+            (*options.written, *mounts.digests, *recorded, *texts),
+            (options, command, history_args, _visible_options(self._tools.request.host_config)),
+        )
         if await self._use_cached(draft):
             return
         if self.image is None:
             raise InvalidArgument(
                 "there is nothing to run: the stage is from scratch and empty"
             )
+        times = command_times(self._epoch, self._tools.clock.now())
         async with mounts.make(self.image, config.working_dir) as made:
             made = await add_script(made, scripts, self._tools.files.new_directory())
             container = await self._tools.containers.run(
                 self.image_id, config, command, (*variables, *known_time), made, options.network
             )
-        async with self._tools.containers.layer(container, self._times) as layer:
+        async with self._tools.containers.layer(container, times) as layer:
             await self._make_image(draft, layer)
 
     async def _copy_files_with_options(self, instruction: Instruction) -> None:
@@ -206,7 +217,9 @@ class StageBuilder:
         ) as sources:
             for warning in sources.warnings:
                 await self._tools.output.warn(warning)
-            draft = self._draft_without_command(f"{instruction.name} {sources} in {target} ")
+            draft = self._draft_without_command(
+                f"{instruction.name} {sources} in {target} ", _copy_options(instruction)
+            )
             if await self._use_cached(draft):
                 return
             name = instruction.flags.get("chown", "")
@@ -229,7 +242,7 @@ class StageBuilder:
         async with files.find_sources(instruction) as sources:
             flag = f"--chown={owner} " if owner else ""
             draft = self._draft_without_command(
-                f"{instruction.name} {flag}{sources} in {target} "
+                f"{instruction.name} {flag}{sources} in {target} ", _copy_options(instruction)
             )
             if await self._use_cached(draft):
                 return
@@ -238,9 +251,17 @@ class StageBuilder:
                 await sources.copy_to(mounted, destination(config.working_dir, target), owner)
                 await self._commit(draft, mounted)
 
-    async def _use_cached(self, draft: Draft) -> bool:
-        """Continue from a cached image if the cache has one for this step."""
-        cached = await self._tools.cache.find(self.image, draft)
+    async def _use_cached(self, draft: Draft, *, is_constant: bool = False) -> bool:
+        """Continue from a cached image if the cache has one for this step.
+
+        The classic builder's `--no-cache` renews every step, also one that `is_constant`.
+        """
+        is_buildkit = self._tools.request.is_buildkit
+        if is_buildkit:
+            await self._step_end.enter_async_context(self._tools.step_lock(draft))
+        cached = await self._tools.cache.find(
+            self.image, draft, is_constant=is_constant and is_buildkit
+        )
         if cached is None:
             return False
         await self._tools.output.write(" ---> Using cache\n")
@@ -250,8 +271,8 @@ class StageBuilder:
 
     async def _commit(self, draft: Draft, mounted: MountedImage) -> None:
         """Make an image of what was written to the mounted one, which cannot be used again."""
-        async with mounted.layer(self._times) as layer:
-            await self._make_image(draft, layer, mounted.written_files(self._times))
+        async with mounted.layer(self._epoch) as layer:
+            await self._make_image(draft, layer, mounted.written_files(self._epoch))
 
     async def _make_image(
         self,
@@ -259,33 +280,51 @@ class StageBuilder:
         layer: AsyncIterable[bytes] | None,
         written: WrittenFiles | None = None,
     ) -> None:
-        created = partial(shown_time, self._times) if self._times is not None else None
-        self._set_image(await self._tools.maker.make(draft, layer, created, written))
+        image = await self._tools.maker.make(draft, layer, written)
+        self._tools.cache.add(draft, image)
+        self._set_image(image)
 
     def _set_image(self, image: Image) -> None:
         self.image = image
         self._tools.keep_image(image)
 
-    def _draft_without_command(self, text: str) -> Draft:
+    def _draft_without_command(self, text: str, inputs: object = None) -> Draft:
         """Return the draft for an instruction without a command, `#(nop)` in the history."""
-        return self._draft(
-            (*config_instructions.shell_of(self._state.config), f"#(nop) {text}")
-        )
+        shell = config_instructions.shell_of(self._state.config)
+        return self._draft((*shell, f"#(nop) {text}"), inputs)
 
-    def _draft(self, command: Sequence[str]) -> Draft:
+    def _draft(self, command: Sequence[str], inputs: object) -> Draft:
+        """Return a step's draft. `inputs` is whatever else decides its result."""
+        state, is_buildkit = self._state, self._tools.request.is_buildkit
+        step = {**image_config(state.config), "Cmd": command}
+        platform = platform_of(self.image) if self.image is not None else self._tools.platform
+        stage = (image_config(state.config), state.author, platform, is_buildkit, self._epoch)
         return Draft(
-            config=self._state.config,
+            config=state.config,
             base=self.image_id,
             platform=self._tools.platform,
-            author=self._state.author,
+            author=state.author,
             created_by=" ".join(command),
-            is_cache=self._tools.request.is_buildkit,
-            step={
-                **image_config(self._state.config),
-                "Cmd": command,
-                **({"Time": self._times.at} if self._times is not None else {}),
-            },
+            created=creation_time(self._epoch),
+            is_cache=is_buildkit,
+            step=step,
+            cache_key=cache_key(stage, command, inputs),
         )
+
+
+def _copy_options(instruction: Instruction) -> object:
+    """Return the flags of an ADD or COPY for its cache key. A stage may be renamed freely."""
+    return {**instruction.flags, "from": "from" in instruction.flags}
+
+
+def _visible_options(host: HostConfig) -> object:
+    """Return the options of a build that its commands can see, for their cache keys.
+
+    Names of networks are left out: CI systems create a new network for each job.
+    """
+    network = host.network_mode if host.network_mode in ("host", "none") else ""
+    ulimits = sorted((each.name, each.soft, each.hard) for each in host.ulimits or ())
+    return network, sorted(host.extra_hosts or ()), ulimits, host.shm_size
 
 
 def _initial_config(image: Image | None) -> ContainerConfig:

@@ -15,6 +15,7 @@ from agent.buildkit.file_lists import SECOND, ListedFile, check_tree, unchanged_
 from agent.buildkit.file_sync import Chunks, FileTransfer
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model import go_file_mode
+from shoal.model.build_protocol import CAPABILITY
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 _MAX_SIZE = 64 << 30
@@ -35,9 +36,13 @@ async def update_copy(
     try:
         new = await uninterrupted(asyncio.to_thread(_change_entries, root, before, now))
         wanted = {n: each for n, each in new.items() if each.is_regular and each.size}
+        total = 0
         async for chunks in transfer.read_contents(wanted):
+            size = sum(len(data) for _, data in chunks)
+            total += size
+            _check_size(total)  # files may be larger than listed
             await uninterrupted(asyncio.to_thread(_append, root, chunks))
-            on_received(sum(len(data) for _, data in chunks))
+            on_received(size)
         touched = [each for n, each in enumerate(now) if n in new or each.is_directory]
         await uninterrupted(asyncio.to_thread(_set_attributes, root, touched))
     except OSError as error:
@@ -49,8 +54,7 @@ def _change_entries(
 ) -> dict[int, ListedFile]:
     """Remove what has changed, and create it without content. Return that by its numbers."""
     check_tree(now)
-    if sum(each.size for each in now if each.is_regular) > _MAX_SIZE:
-        raise InvalidArgument(f"the build context is larger than {_MAX_SIZE >> 30} GiB")
+    _check_size(sum(each.size for each in now if each.is_regular))
     if not before:
         state_files.empty(root)
     kept = unchanged_paths(before, now)
@@ -61,6 +65,11 @@ def _change_entries(
     for each in new.values():
         _create(root, each)
     return new
+
+
+def _check_size(size: int) -> None:
+    if size > _MAX_SIZE:
+        raise InvalidArgument(f"the build context is larger than {_MAX_SIZE >> 30} GiB")
 
 
 def _is_copied(file: ListedFile) -> bool:
@@ -93,5 +102,7 @@ def _set_attributes(root: Path, files: Sequence[ListedFile]) -> None:
         os.lchown(path, each.uid, each.gid)
         if not each.mode & go_file_mode.SYMLINK:
             os.chmod(path, go_file_mode.to_permissions(each.mode))
+        if each.capability and not (each.is_directory or each.mode & go_file_mode.SYMLINK):
+            os.setxattr(path, CAPABILITY, each.capability)  # after chown, which clears it
         seconds = each.modified // SECOND  # layers have no finer times
         os.utime(path, (seconds, seconds), follow_symlinks=False)

@@ -11,6 +11,7 @@ _NOT_REGULAR = (
     go_file_mode.DIRECTORY | go_file_mode.SYMLINK | go_file_mode.FIFO | go_file_mode.SOCKET
 )
 SECOND = 10**9
+_SMALL_FILES, _SMALL_BYTES = 1000, 16 << 20
 
 
 class ListedFile(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -20,6 +21,8 @@ class ListedFile(msgspec.Struct, frozen=True, array_like=True, gc=False):
         mode: with the bits of Go's os.FileMode.
         modified: in nanoseconds since 1970.
         link: the target of a symbolic link, or the first path of a file that has several.
+        capability: the value of its attribute `security.capability`.
+        change_id: differs after any change of the file; empty if the client does not send it.
     """
 
     path: str
@@ -29,6 +32,8 @@ class ListedFile(msgspec.Struct, frozen=True, array_like=True, gc=False):
     size: int = 0
     modified: int = 0
     link: str = ""
+    capability: bytes = b""
+    change_id: bytes = b""
 
     @property
     def is_directory(self) -> bool:
@@ -68,22 +73,26 @@ def check_tree(files: Sequence[ListedFile]) -> None:
         seen[path] = each
 
 
-def has_true_times(files: Sequence[ListedFile]) -> bool:
-    """Whether a file that changes gets another time.
+def unverified_paths(files: Sequence[ListedFile]) -> set[str]:
+    """Return the files that must be sent again even if the list shows no change.
 
-    Nix and scripts for reproducible builds give all files the same whole second.
+    Without a `change_id`, only size and time show one. A time in whole seconds proves nothing:
+    npm, Nix and archives set such times. Other times can be set, too, so a directory that is
+    quick to send is always sent.
     """
-    times = {each.modified for each in files if each.is_regular}
-    return len(times) != 1 or bool(times.pop() % SECOND)
+    unknown = [each for each in files if each.is_regular and each.size and not each.change_id]
+    is_small = len(unknown) <= _SMALL_FILES and sum(f.size for f in unknown) <= _SMALL_BYTES
+    return {each.path for each in unknown if is_small or not each.modified % SECOND}
 
 
 def unchanged_paths(before: Sequence[ListedFile], now: Sequence[ListedFile]) -> set[str]:
     """Return the paths that can stay in a copy. Hard links cannot: their file may be new."""
     directories = {each.path for each in before if each.is_directory}
-    known = set(before)
+    known, unverified = set(before), unverified_paths(now)
     return {
         each.path
         for each in now
         if (each.path in directories if each.is_directory else each in known)
         and not each.is_hard_link
+        and each.path not in unverified
     }

@@ -14,6 +14,7 @@ from google.protobuf.message import DecodeError
 
 from agent.buildkit.file_lists import ListedFile
 from proto.buildkit import filesync_pb2
+from shoal.model.build_protocol import CAPABILITY, CHANGE_ID
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _Packet = filesync_pb2.Packet
@@ -35,10 +36,7 @@ class FileTransfer:
         """Return the client's list, which is not checked yet."""
         found: list[ListedFile] = []
         while batch := (await self._read(filesync_pb2.StatBatch)).stat:
-            found += (
-                ListedFile(it.path, it.mode, it.uid, it.gid, it.size, it.modTime, it.linkname)
-                for it in batch
-            )
+            found += map(_listed_file, batch)
             if len(found) > _MAX_FILES:
                 raise InvalidArgument(f"the directory has more than {_MAX_FILES} files")
         return found
@@ -47,34 +45,36 @@ class FileTransfer:
         """Yield the chunks of files, which are given by their numbers, in batches."""
         numbers = list(wanted)
         for start in range(0, len(numbers), _BATCH_FILES):
-            missing = {n: wanted[n].size for n in numbers[start : start + _BATCH_FILES]}
-            for number in missing:
+            sizes = dict.fromkeys(numbers[start : start + _BATCH_FILES], 0)
+            for number in sizes:
                 await self._write(_Packet(type=_Packet.PACKET_REQ, ID=number))
-            while missing:
-                yield await self._read_batch(wanted, missing)
+            while sizes:
+                yield await self._read_batch(wanted, sizes)
 
     async def _read_batch(
-        self, files: Mapping[int, ListedFile], missing: dict[int, int]
+        self, files: Mapping[int, ListedFile], sizes: dict[int, int]
     ) -> Chunks:
-        """Read some chunks, and subtract them from the bytes that each file is `missing`."""
+        """Read some chunks. `sizes` has the bytes received of each file that is not complete.
+
+        A file may have another size than listed, like a log that grows. But an answer without
+        any content is how clients report a file that they cannot open.
+        """
         chunks: Chunks = []
         size = 0
-        while missing and size < _BATCH_BYTES:
+        while sizes and size < _BATCH_BYTES:
             packet = await self._read()
             number, data = packet.ID, packet.data
-            if packet.type != _Packet.PACKET_DATA or number not in missing:
+            if packet.type != _Packet.PACKET_DATA or number not in sizes:
                 raise InvalidArgument("the client sends a file that was not asked for")
-            missing[number] -= len(data)
-            if missing[number] < 0 or (missing[number] and not data):
-                raise InvalidArgument(
-                    f"{files[number].path} has changed while it was sent, or the client may"
-                    " not read it"
-                )
             if data:
                 chunks.append((files[number], data))
+                sizes[number] += len(data)
                 size += len(data)
-            else:
-                del missing[number]
+            elif not sizes.pop(number):
+                raise InvalidArgument(
+                    f"the client cannot read {files[number].path}, or it was emptied or removed"
+                    " during the build: check its permissions, or add it to .dockerignore"
+                )
         return chunks
 
     async def finish(self) -> None:
@@ -102,3 +102,14 @@ class FileTransfer:
             reason = packet.data.decode(errors="replace")
             raise InvalidArgument(f"the client cannot send its files: {reason}")
         return packet
+
+
+def _listed_file(stat: Any) -> ListedFile:
+    """Convert an entry of the list. Other attributes are dropped: checkouts differ in them."""
+    attributes = stat.xattrs
+    extra = (
+        (attributes.get(CAPABILITY, b""), attributes.get(CHANGE_ID, b"")) if attributes else ()
+    )
+    return ListedFile(
+        stat.path, stat.mode, stat.uid, stat.gid, stat.size, stat.modTime, stat.linkname, *extra
+    )

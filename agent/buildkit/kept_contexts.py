@@ -1,11 +1,12 @@
 """Copies of clients' directories that stay in the build cache for the next build.
 
-A file counts as unchanged if its size, time, mode and owner are, as in BuildKit and rsync. A
-copy belongs to one build at a time; another build at the same moment gets one of its own.
+`file_lists` decides which files are sent again. A copy belongs to one build at a time; another
+build at the same moment gets one of its own.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+import hashlib
+from collections.abc import Callable, Collection, Sequence
 from contextlib import AsyncExitStack
 from datetime import timedelta
 from pathlib import Path
@@ -16,7 +17,7 @@ from agent.building.cache_mounts import CacheMounts
 from agent.building.cache_pruning import LOCAL_SOURCE
 from agent.building.source_reader import Origin
 from agent.buildkit.directory_copy import update_copy
-from agent.buildkit.file_lists import ListedFile, has_true_times
+from agent.buildkit.file_lists import ListedFile, unverified_paths
 from agent.buildkit.file_sync import FileTransfer
 from agent.runtime.oci.pidfd import boot_id
 from shoal.common.random_values import new_hex_id
@@ -32,11 +33,13 @@ class _Listing(msgspec.Struct, frozen=True):
     Attributes:
         boot: files are not synced to the disk, so they count only until the machine restarts.
         version: as in `Origin`.
+        unverified: digest of the files that each build receives again.
     """
 
     boot: str = ""
     version: str = ""
     files: list[ListedFile] = []
+    unverified: str = ""
 
 
 class KeptContexts:
@@ -76,16 +79,27 @@ class KeptContexts:
         root, file = directory / "tree", directory / "listing"
         files = await transfer.read_list()
         listing = _Listing()
-        if self._use_cache and has_true_times(files):
+        if self._use_cache:
             listing = await asyncio.to_thread(_read_listing, file)
-        if not listing.version or listing.files != files:
+        unverified = await asyncio.to_thread(unverified_paths, files)
+        if not listing.version or listing.files != files or unverified:
             await self._caches.trim(LOCAL_SOURCE, _MAX_COPIES, _MAX_AGE)
             async with self._caches.changing(directory):
                 await update_copy(root, listing.files, files, transfer, on_received)
-                listing = _Listing(boot_id(), new_hex_id(), files)
-                content = msgspec.msgpack.encode(listing)
-                await uninterrupted(asyncio.to_thread(file.write_bytes, content))
+                digest = await uninterrupted(asyncio.to_thread(_digest_of, root, unverified))
+                if (listing.files, listing.unverified) != (files, digest):
+                    listing = _Listing(boot_id(), new_hex_id(), files, digest)
+                    content = msgspec.msgpack.encode(listing)
+                    await uninterrupted(asyncio.to_thread(file.write_bytes, content))
         return Origin(root=root, version=listing.version)
+
+
+def _digest_of(root: Path, paths: Collection[str]) -> str:
+    digest = hashlib.sha256()
+    for path in sorted(paths):
+        with open(f"{root}/{path}", "rb") as content:
+            digest.update(hashlib.file_digest(content, "sha256").digest())
+    return digest.hexdigest()
 
 
 def _read_listing(file: Path) -> _Listing:
@@ -93,4 +107,5 @@ def _read_listing(file: Path) -> _Listing:
         listing = msgspec.msgpack.decode(file.read_bytes(), type=_Listing)
     except (FileNotFoundError, msgspec.MsgspecError):
         return _Listing()
-    return listing if listing.boot == boot_id() else _Listing()
+    # Versions before 0.3 write no digest, and their copies may have stale files.
+    return listing if listing.boot == boot_id() and listing.unverified else _Listing()

@@ -14,6 +14,7 @@ from agent.building.request import BuildRequest
 from agent.buildkit.definitions import IMAGE, image_of, remote_source_of
 from agent.buildkit.outputs import parse_epoch
 from agent.images.platforms import is_same, parse_platform
+from shoal.model.build_protocol import BUILD_GROUP
 from shoal.model.container import Ulimit
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.numbers import parse_integer
@@ -40,6 +41,7 @@ _KNOWN_FEATURES = frozenset({"inputs", "contexts", "gitquerystring", "subrequest
 HOST_GATEWAY_ADDRESS = "192.0.2.1"
 """Stands for `host-gateway`. Clients need an address, but each network has its own gateway."""
 
+_MAX_GROUP_LENGTH = 100
 _INPUT = "input:"
 _FEATURE = "moby.buildkit.frontend."
 
@@ -247,6 +249,7 @@ def _with_host(request: BuildRequest, **fields: Any) -> BuildRequest:
 
 _SETTERS: dict[str, Callable[[BuildRequest, str], BuildRequest]] = {
     "target": lambda request, value: replace(request, target=value),
+    BUILD_GROUP: lambda request, value: replace(request, group=value[:_MAX_GROUP_LENGTH]),
     "requestid": _check_call,
     "no-cache": _set_no_cache,
     "frontend.caps": _check_features,

@@ -21,6 +21,7 @@ from agent.buildkit.solver import Solver
 from proto.buildkit import control_pb2, control_pb2_grpc, gateway_pb2, gateway_pb2_grpc
 from shoal import __version__
 from shoal.common.uninterrupted import uninterrupted
+from shoal.model.build_protocol import BUILD_GROUP
 from shoal.model.errors import ClusterError, Unimplemented
 
 _BUILD_ID = "buildkit-controlapi-buildid"
@@ -48,6 +49,7 @@ _LABELS = {
     "org.mobyproject.buildkit.worker.moby.host-gateway-ip": HOST_GATEWAY_ADDRESS,
     # A sign for clients that the engine writes archives and caches, and pushes by itself.
     "org.mobyproject.buildkit.worker.snapshotter": "overlayfs",
+    BUILD_GROUP: "true",
 }
 
 

@@ -44,13 +44,19 @@ class ImageConfig(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
 
 
 class HistoryEntry(msgspec.Struct, frozen=True, kw_only=True):
-    """One build step. `empty_layer`: the step has no layer."""
+    """One build step.
+
+    Attributes:
+        empty_layer: the step has no layer.
+        cache_key: digest of the step's inputs, if Shoal built it: `agent.building.step_keys`.
+    """
 
     created: str | None = None
     created_by: str | None = None
     author: str | None = None
     comment: str | None = None
     empty_layer: bool = False
+    cache_key: str | None = msgspec.field(name="shoal.cache_key", default=None)
 
 
 class RootFS(msgspec.Struct, frozen=True, kw_only=True):

@@ -5,7 +5,7 @@ result is added to the store like any other image.
 """
 
 import asyncio
-from collections.abc import AsyncIterable, Callable, Mapping
+from collections.abc import AsyncIterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -34,7 +34,8 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
         tag: its full name; may be empty.
         base: id of the image below; empty: none.
         platform: used only if there is no base.
-        step: for builds: the configuration with the step's command, for the build cache.
+        step: for builds: the configuration with the step's command.
+        cache_key: for builds: as in `HistoryEntry`.
         created: RFC 3339; empty: now.
         is_cache: as in `catalog.ImageRecord`.
     """
@@ -47,6 +48,7 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
     comment: str = ""
     created_by: str = ""
     step: Mapping[str, Any] | None = None
+    cache_key: str = ""
     created: str = ""
     is_cache: bool = False
 
@@ -73,12 +75,10 @@ class ImageMaker:
         self,
         draft: Draft,
         layer: AsyncIterable[bytes] | None,
-        created: Callable[[], str] | None = None,
         written: WrittenFiles | None = None,
     ) -> Image:
         """Make an image and add it to the store. Without `layer`, it has no new layer.
 
-        `created` returns the draft's time if that is only known once the layer was read.
         `written` are the files that the layer is packed from; they may be moved away.
         """
         async with self._store.temporary_directory() as work:
@@ -91,8 +91,6 @@ class ImageMaker:
                     file.write_bytes(_EMPTY_TAR)
                 blob = await asyncio.to_thread(_describe_layer, file)
                 blobs, files = [blob], {blob.digest: file}
-            if created is not None:
-                draft = msgspec.structs.replace(draft, created=created())
             incoming = self._incoming_image(draft, blobs, files)
             if written is not None:
                 incoming = msgspec.structs.replace(
@@ -144,6 +142,7 @@ def compose_config(
         "author": draft.author,
         "comment": draft.comment,
         "empty_layer": not diff_ids,
+        "shoal.cache_key": draft.cache_key,
     }
     rootfs: Mapping[str, Any] = base_config.get("rootfs") or {}
     return {

@@ -93,6 +93,7 @@ def test_only_changed_files_travel_again(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nCOPY . /all\n")
+    (tmp_path / "large").write_bytes(bytes(17 << 20))  # a small context is always sent whole
     for number in range(300):
         (tmp_path / f"{number}.txt").write_text("old\n")
     client.metadata(tmp_path, "files:7")

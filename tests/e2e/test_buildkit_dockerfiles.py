@@ -180,7 +180,8 @@ def test_a_repository_as_the_context(
     client.metadata(f"{url}?branch=app&subdir=sub", "cases:git")
     assert host.docker("m1", "run", "--rm", "cases:git", "ls", "/git") == "Dockerfile\nold"
     client.buildx("bake", "--no-cache", f"{url}#app")
-    first, second = host.docker(
-        "m1", "inspect", "-f{{.Id}}", "cases:git", "cases:baked"
-    ).split()
+    listing = ("stat", "-c", "%n %a %s %Y", "/git/Dockerfile", "/git/old")
+    first, second = (
+        host.docker("m1", "run", "--rm", image, *listing) for image in ("cases:git", "cases:baked")
+    )
     assert first == second

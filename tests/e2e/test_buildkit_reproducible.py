@@ -1,4 +1,4 @@
-"""The same input gives the same image, whenever it is built."""
+"""File times in built images: real by default, reproducible with SOURCE_DATE_EPOCH."""
 
 import io
 import json
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 DOCKERFILE = """
 FROM busybox AS made
 WORKDIR /work
-RUN mkdir -p a/b && echo 1 > a/b/c && ln -s c a/b/d && rm /bin/vi && sleep 1.1
+RUN mkdir -p a/b && echo 1 > a/b/c && ln -s c a/b/d && rm /bin/vi && sleep 0.3
 ARG SOURCE_DATE_EPOCH
 FROM busybox
 ENV A=1
@@ -53,22 +53,41 @@ def times(archive: Path) -> dict[str, int]:
     return found
 
 
-def test_the_same_image_again(
+def test_files_have_their_real_times(
     host: Cluster, client: BuildKitClient, context: Path, tmp_path: Path
 ) -> None:
-    flags = ("--no-cache", "--output=type=image", f"-otype=docker,dest={tmp_path}/image.tar")
-    first, second = (client.metadata(context, "again", *flags) for _ in "12")
-    assert first["containerimage.digest"] == second["containerimage.digest"]
-    [about] = json.loads(host.docker("m1", "inspect", "again"))
+    started = int((context / "Dockerfile").stat().st_mtime)
+    client.metadata(context, "real", "-otype=image", f"-otype=docker,dest={tmp_path}/image.tar")
     seen = times(tmp_path / "image.tar")
-    assert seen["in/given"] == EDITED  # as Docker keeps it
-    newest = max(seen.values())
-    assert host.docker("m1", "run", "--rm", "again", "cat", "/seen") == f"{EDITED}\n{newest}"
-    assert about["Created"].startswith("20")
-    assert seen["work/a/b/c"] <= seen["seen"] == newest
+    assert seen["in/given"] == EDITED
+    assert started <= seen["work/a/b/c"] <= seen["seen"]
+    assert host.docker("m1", "run", "--rm", "real", "cat", "/seen") == str(EDITED)
 
 
-def test_times_that_the_client_sets(
+def test_file_touched_in_a_later_step_is_newer(
+    host: Cluster, client: BuildKitClient, context: Path
+) -> None:
+    """The steps follow each other within a second, which is the usual resolution of a layer."""
+    steps = [f"RUN touch /{number}" for number in range(4)]
+    report = "RUN stat -c %y /0 /1 /2 /3 > /times"
+    (context / "Dockerfile").write_text("\n".join(("FROM busybox", *steps, report)))
+    client.metadata(context, "touched")
+    seen = host.docker("m1", "run", "--rm", "touched", "cat", "/times").splitlines()
+    assert seen == sorted(set(seen))
+
+
+def test_stages_with_a_common_step_give_the_same_image_again(
+    client: BuildKitClient, context: Path
+) -> None:
+    stage = "FROM busybox AS {0}\nWORKDIR /common\nRUN touch same\nRUN touch {0}\n"
+    text = f"{stage.format('a')}{stage.format('b')}COPY --from=a /common /from-a\n"
+    (context / "Dockerfile").write_text(text)
+    for flags in ((), ("--no-cache",)):
+        first = client.metadata(context, "common", *flags)["containerimage.digest"]
+        assert client.metadata(context, "common")["containerimage.digest"] == first
+
+
+def test_source_date_epoch_gives_the_same_image_without_cache(
     host: Cluster, client: BuildKitClient, context: Path, tmp_path: Path
 ) -> None:
     """With SOURCE_DATE_EPOCH, not even the times of the client's files count."""

@@ -49,22 +49,20 @@ class Listing(msgspec.Struct, frozen=True, rename="pascal"):
     truncated: bool
 
 
-class NewFileTimes(msgspec.Struct):
-    """What a layer says of files that were made for it, instead of the true time.
+class LayerTimes(msgspec.Struct, frozen=True, kw_only=True):
+    """Exceptions to the modification times in a layer, which are whole seconds since 1970.
 
     Attributes:
-        since: files with this time or a later one were made for the layer; in nanoseconds.
-        at: the seconds since 1970 that they get. If another file of the layer is newer, they
-            get its time. That is known here after the layer was read.
+        latest: newer files get this time.
+        exact_second: files modified in this second keep the fraction of their time.
     """
 
-    since: int
-    at: int
+    latest: int | None = None
+    exact_second: int | None = None
 
 
 class _Outcome(chroot.Outcome):
     stat: Stat | None = None
-    new_at: int = 0
     entries: tuple[Stat, ...] = ()
     truncated: bool = False
 
@@ -120,7 +118,7 @@ class ContainerFiles:
         self,
         container: Container,
         changes: Sequence[tuple[int, str]],
-        times: NewFileTimes | None = None,
+        times: LayerTimes | None = None,
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """Return these `changes` as an image layer.
 
@@ -224,7 +222,7 @@ class ContainerFiles:
 
 @asynccontextmanager
 async def layer_of(
-    upper: Path, paths: Sequence[str], times: NewFileTimes | None = None
+    upper: Path, paths: Sequence[str], times: LayerTimes | None = None
 ) -> AsyncIterator[AsyncIterator[bytes]]:
     """Return these paths of an overlay's upper directory as an image layer."""
     request = {
@@ -234,8 +232,7 @@ async def layer_of(
         "path": "/",
         "read_only": False,
         "mounts": [],
-        "new_since": times.since if times is not None else None,
-        "new_at": times.at if times is not None else 0,
+        **msgspec.structs.asdict(times or LayerTimes()),
     }
 
     async def named() -> AsyncIterator[bytes]:
@@ -243,7 +240,7 @@ async def layer_of(
 
     async with _start_program(request) as child:
         await _feed(child, named())  # the program reads all names before it writes
-        yield _output(child, times)
+        yield _output(child)
 
 
 @asynccontextmanager
@@ -313,9 +310,7 @@ def _mounts(container: Container, prepared_mounts: PreparedMounts) -> list[dict[
 
 
 async def _output(
-    child: asyncio.subprocess.Process,
-    times: NewFileTimes | None = None,
-    remote: Sequence[str] = (),
+    child: asyncio.subprocess.Process, remote: Sequence[str] = ()
 ) -> AsyncIterator[bytes]:
     assert child.stdout is not None  # noqa: S101 - it was asked for
     while True:
@@ -323,9 +318,7 @@ async def _output(
             if not (data := await child.stdout.read(_CHUNK)):
                 break
         yield data
-    outcome = _parse_outcome(await _read_stderr(child))
-    if times is not None:
-        times.at = outcome.new_at
+    _parse_outcome(await _read_stderr(child))
 
 
 async def _outcome(child: asyncio.subprocess.Process, remote: Sequence[str]) -> _Outcome:

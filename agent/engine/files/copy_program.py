@@ -53,6 +53,8 @@ _GO_TYPE_BITS: Final = {
 _OPAQUE: Final = "trusted.overlay.opaque"
 _REDIRECT: Final = "trusted.overlay.redirect"
 _LAYER_XATTRS: Final = ("user.", "security.capability")
+_OVERLAY_XATTRS: Final = "user.overlay."
+_PAX_XATTR: Final = "SCHILY.xattr."
 _GO_MODE_BITS: Final = (
     (stat.S_ISUID, 1 << 23),
     (stat.S_ISGID, 1 << 22),
@@ -216,20 +218,15 @@ def _with_leading_slash(member: tarfile.TarInfo) -> tarfile.TarInfo:
 def layer(request: dict[str, Any]) -> dict[str, Any]:
     """Write an image layer to stdout, of the overlay's paths that are named on stdin.
 
-    Files that were made since the nanosecond `new_since` get the time `new_at`, or that of the
-    newest other file if that is later.
+    `latest` and `exact_second` are as in `copy.LayerTimes`.
     """
     names = [os.fsdecode(name) for name in sys.stdin.buffer.read().split(b"\0")]
-    new_since, new_at = request["new_since"], request["new_at"]
-    if new_since is not None:
-        times = (os.lstat(name).st_mtime_ns for name in names if not _is_deleted(name))
-        new_at = max(new_at, *(time // 10**9 for time in times if time < new_since), 0)
     with _archive_on_stdout() as archive:
         for name in names:
-            _add_change(archive, name, new_since, new_at)
+            _add_change(archive, name, request)
             archive.members = []  # type: ignore[attr-defined]  # else all stay in memory
     sys.stdout.buffer.flush()
-    return {"new_at": new_at}
+    return {}
 
 
 def _is_deleted(path: str) -> bool:
@@ -238,9 +235,7 @@ def _is_deleted(path: str) -> bool:
     return stat.S_ISCHR(found.st_mode) and found.st_rdev == 0
 
 
-def _add_change(
-    archive: tarfile.TarFile, path: str, new_since: int | None, new_at: int
-) -> None:
+def _add_change(archive: tarfile.TarFile, path: str, request: dict[str, Any]) -> None:
     """Add one path to a layer.
 
     Overlay's marks for deleted and replaced become whiteout files.
@@ -253,13 +248,15 @@ def _add_change(
     member = archive.gettarinfo(path, name)
     if member is None:  # a socket, which is of no use in another container
         return
-    is_new = new_since is not None and os.lstat(path).st_mtime_ns >= new_since
-    member.mtime = new_at if is_new else int(member.mtime)
+    if int(member.mtime) != request["exact_second"]:
+        member.mtime = int(member.mtime)
+    if request["latest"] is not None:
+        member.mtime = min(member.mtime, request["latest"])
     attributes = {a: os.getxattr(path, a, follow_symlinks=False) for a in _attributes(path)}
     if _REDIRECT in attributes:
         raise Failure("Internal", f"{path} was renamed by a kernel that keeps that to itself")
     member.pax_headers = {
-        f"SCHILY.xattr.{attribute}": os.fsdecode(value)
+        f"{_PAX_XATTR}{attribute}": os.fsdecode(value)
         for attribute, value in attributes.items()
         if attribute.startswith(_LAYER_XATTRS)
     }
@@ -322,6 +319,24 @@ def _extract(
     if name != ".":
         _remove_replaced(name, member, keep_directories=request["no_overwrite"])
     archive.extract(member, ".", numeric_owner=True)
+    if member.isreg() or member.isdir():
+        _set_attributes(member)
+
+
+def _set_attributes(member: tarfile.TarInfo) -> None:
+    """Set a member's extended attributes. Call it after `chown`, which clears capabilities."""
+    for key, value in member.pax_headers.items():
+        attribute = key.removeprefix(_PAX_XATTR)
+        if attribute == key or attribute.startswith(_OVERLAY_XATTRS):
+            continue
+        if not attribute.startswith(_LAYER_XATTRS):
+            continue  # security labels and ACLs of another machine mean nothing here
+        try:
+            os.setxattr(member.name, attribute, os.fsencode(value), follow_symlinks=False)
+        except OSError as error:
+            if error.errno != errno.ENOTSUP:  # some volumes cannot store attributes
+                reason = f"cannot set {attribute} on {member.name!r}: {error.strerror}"
+                raise Failure("InvalidArgument", reason) from error
 
 
 def _unfiltered(member: tarfile.TarInfo, path: str) -> tarfile.TarInfo:

@@ -3,7 +3,9 @@
 import asyncio
 import os
 import stat
+import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote_plus
@@ -15,6 +17,7 @@ from proto.buildkit import filesync_pb2, filesync_pb2_grpc
 from shoal.cli.build.file_listing import FileFilter, list_files
 from shoal.cli.build.solve_request import CONTEXT
 from shoal.model import go_file_mode
+from shoal.model.build_protocol import CAPABILITY, CHANGE_ID
 from shoal.model.errors import ClusterError, InvalidArgument
 
 _Packet = filesync_pb2.Packet
@@ -80,6 +83,7 @@ def _describe(root: Path, filters: Sequence[FileFilter], only: Sequence[str]) ->
                 size=status.st_size if stat.S_ISREG(mode) else 0,
                 modTime=status.st_mtime_ns,
                 linkname=os.readlink(root / path) if stat.S_ISLNK(mode) else "",
+                xattrs=_attributes(f"{root}/{path}", status) if stat.S_ISREG(mode) else None,
             )
         except UnicodeError as error:
             raise InvalidArgument(
@@ -87,6 +91,17 @@ def _describe(root: Path, filters: Sequence[FileFilter], only: Sequence[str]) ->
             ) from error
         files.append(described)
     return files
+
+
+def _attributes(path: str, status: os.stat_result) -> dict[str, bytes]:
+    """Return a file's capabilities, and its change time, which no program can set back."""
+    found = {}
+    if status.st_ctime_ns % 10**9:  # whole seconds are too coarse to show every change
+        found[CHANGE_ID] = f"{status.st_ino}:{status.st_ctime_ns}".encode()
+    if sys.platform == "linux":
+        with suppress(OSError):  # it has none, or the file system has no attributes
+            found[CAPABILITY] = os.getxattr(path, CAPABILITY)
+    return found
 
 
 async def _send(

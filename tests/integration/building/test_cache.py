@@ -4,9 +4,13 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from agent.building.cache import BuildCache
+from agent.building.remote_cache import CachedImage, RemoteCache
+from agent.building.step_keys import OwnSteps, cache_key
 from agent.images.image import Image
+from agent.images.manifest import parse_config
 from agent.images.new_image import Draft, ImageMaker, image_config
 from agent.images.platforms import Platform
 from agent.images.settings import ImageSettings
@@ -42,6 +46,7 @@ def step(base: Image | None, command: str, **said: str) -> Draft:
         platform=_PLATFORM,
         created_by=command,
         step={**image_config(config), "Cmd": (command,)},
+        cache_key=cache_key(command, said),
     )
 
 
@@ -56,12 +61,36 @@ async def test_the_same_step_on_the_same_image(images: ImageStore, maker: ImageM
     assert await cache.find(None, step(None, "a")) == first
     assert await cache.find(first, step(first, "b", user="me")) == second
     assert await cache.find(first, step(first, "b", user="you")) is None
-    assert await cache.find(None, step(None, "a")) is None  # after a miss, all is done anew
-    cache = BuildCache(images, maker, None)
-    assert await cache.find(None, step(None, "a")) == first
-    assert (
-        await BuildCache(images, maker, None, disabled=True).find(None, step(None, "a")) is None
+
+
+async def test_no_cache_uses_only_renewed_and_constant_steps(
+    images: ImageStore, maker: ImageMaker
+) -> None:
+    draft = step(None, "a")
+    old = await maker.make(draft, content("a"))
+    cache = BuildCache(images, maker, None, fresh={})
+    assert await cache.find(None, draft) is None
+    assert await cache.find(None, draft, is_constant=True) == old
+    renewed = await maker.make(draft, content("b"))
+    cache.add(draft, renewed)
+    assert await cache.find(None, draft) == renewed
+    await images.remove(renewed.id)
+    assert await cache.find(None, draft) is None
+
+
+async def test_steps_of_earlier_versions_are_not_used(
+    images: ImageStore, maker: ImageMaker
+) -> None:
+    draft = step(None, "a")
+    old = await maker.make(replace(draft, cache_key=""), content("a"))
+    manifest, config = images.manifest_and_config(old.id)
+    exported = CachedImage(
+        config=parse_config(config), layers=manifest.layers, read=lambda _: content("a")
     )
+    for sources in (None, [old]):
+        cache = BuildCache(images, maker, sources, RemoteCache(maker, [exported]))
+        assert await cache.find(None, draft) is None
+    assert OwnSteps(images).newest() == []
 
 
 async def test_admins_take_no_step_of_a_deployer(images: ImageStore, maker: ImageMaker) -> None:

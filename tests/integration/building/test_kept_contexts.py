@@ -8,24 +8,32 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+import msgspec
 import pytest
 
 from agent.building.cache_mounts import CacheMounts
 from agent.building.cache_pruning import LOCAL_SOURCE
 from agent.building.source_reader import Origin, SourceReader
-from agent.building.sources import find_sources
+from agent.building.sources import combined_digest, find_sources
 from agent.buildkit.file_sync import FileTransfer
 from agent.buildkit.kept_contexts import KeptContexts
 from proto.buildkit.filesync_pb2 import Packet, Stat
 from shoal.common.clock import SystemClock
+from shoal.model.build_protocol import CHANGE_ID
 from shoal.model.errors import ClusterError
 from shoal.model.go_file_mode import DEVICE, DIRECTORY, FIFO, SOCKET, SYMLINK
 
 pytestmark = pytest.mark.root
 
 
-def file(path: str, kind: int = 0, *, time: int = 1, size: int = 2, link: str = "") -> Stat:
-    return Stat(path=path, mode=kind | 0o750, size=size, modTime=time, linkname=link)
+def file(
+    path: str, kind: int = 0, *, time: int = 1, size: int = 2, link: str = "", change: str = "1"
+) -> Stat:
+    """Return an entry of a list. With an empty `change`, it is one of buildx."""
+    attributes = {CHANGE_ID: change.encode()} if change else {}
+    return Stat(
+        path=path, mode=kind | 0o750, size=size, modTime=time, linkname=link, xattrs=attributes
+    )
 
 
 class Client:
@@ -74,11 +82,12 @@ async def test_each_kind_of_file_can_become_each_other(caches: CacheMounts) -> N
     others = (file("a"), file("d", DIRECTORY))
     for now in forms:
         fresh = await receive(caches, Client(*others, *now), use_cache=False)
-        wanted = find_sources(fresh.root, ".")
+        wanted = combined_digest(find_sources(fresh.root, "."))
         for before in forms:
             await receive(caches, Client(*others, *before))
             client = Client(*others, *now)
-            assert find_sources((await receive(caches, client)).root, ".") == wanted
+            copy = await receive(caches, client)
+            assert combined_digest(find_sources(copy.root, ".")) == wanted
             assert "a" not in client.requested
 
 
@@ -99,15 +108,53 @@ async def test_unchanged_files_are_not_read_again(caches: CacheMounts) -> None:
 
 
 @pytest.mark.parametrize(
-    ("time", "name", "use_cache"), [(10**9, "app", True), (1, "other", True), (1, "app", False)]
+    ("before", "after", "name", "use_cache"),
+    [
+        ("1", "2", "app", True),
+        ("", "", "app", True),
+        ("1", "1", "other", True),
+        ("1", "1", "app", False),
+    ],
 )
-async def test_when_size_and_time_are_not_believed(
-    caches: CacheMounts, time: int, name: str, use_cache: bool
+async def test_new_content_with_the_same_size_and_time_arrives(
+    caches: CacheMounts, before: str, after: str, name: str, use_cache: bool
 ) -> None:
-    await receive(caches, Client(file("a", time=time)), "app")
-    changed = Client(file("a", time=time), content=b"ho")
+    first = await receive(caches, Client(file("a", change=before)), "app")
+    changed = Client(file("a", change=after), content=b"ho")
     copy = await receive(caches, changed, name, use_cache=use_cache)
     assert (copy.root / "a").read_bytes() == b"ho"
+    assert copy.version != first.version
+
+
+async def test_large_context_resends_only_files_with_whole_second_times(
+    caches: CacheMounts,
+) -> None:
+    files = (file("large", size=1 << 30, change=""), file("npm", time=10**9, change=""))
+    first, again = await receive(caches, Client(*files)), Client(*files)
+    assert (await receive(caches, again)).version == first.version
+    assert again.requested == ["npm"]
+
+
+async def test_copy_of_an_earlier_version_is_not_used(caches: CacheMounts) -> None:
+    listing = (await receive(caches, Client(file("a")))).root.with_name("listing")
+    fields = msgspec.msgpack.decode(listing.read_bytes())
+    del fields["unverified"]
+    listing.write_bytes(msgspec.msgpack.encode(fields))
+    copy = await receive(caches, Client(file("a"), content=b"ho"))
+    assert (copy.root / "a").read_bytes() == b"ho"
+
+
+@pytest.mark.parametrize("listed_size", [1, 3])
+async def test_file_may_grow_or_shrink_while_it_is_sent(
+    caches: CacheMounts, listed_size: int
+) -> None:
+    copy = await receive(caches, Client(file("log", size=listed_size)))
+    assert (copy.root / "log").read_bytes() == b"hi"
+
+
+async def test_unreadable_file_is_not_copied_as_empty(caches: CacheMounts) -> None:
+    with pytest.raises(ClusterError, match="the client cannot read a"):
+        await receive(caches, Client(file("a"), content=b""))
 
 
 async def test_old_copies_go_and_cache_mounts_stay(caches: CacheMounts) -> None:
@@ -129,8 +176,6 @@ async def test_old_copies_go_and_cache_mounts_stay(caches: CacheMounts) -> None:
         ([file("a", SYMLINK, link=".."), file("a/b")], "not its directory"),
         ([file("a", link="../listing")], "no listed file"),
         ([file("a", DEVICE)], "is a device"),
-        ([file("a", size=1)], "has changed while"),
-        ([file("a", size=3)], "has changed while"),
         ([file("a", size=1 << 40)], "larger than 64 GiB"),
         ([file("a" * 300)], "name too long"),
     ],

@@ -13,7 +13,6 @@ from agent.building.step_keys import OwnSteps
 from agent.images.image import Image
 from agent.images.new_image import ImageMaker
 from agent.images.other_hosts import OtherHosts
-from agent.images.platforms import Platform
 from agent.images.registry.endpoints import Endpoint
 from agent.images.store import ImageStore
 from shoal.common.certificates import Role
@@ -56,7 +55,9 @@ class Managers(OtherHosts):
     ) -> BuildCache:
         maker = ImageMaker(self.mine, SystemClock())
         others = ManagerCaches(self.mine, maker)
-        return BuildCache(self.mine, maker, sources, None, others, disabled=disabled)
+        return BuildCache(
+            self.mine, maker, sources, None, others, fresh={} if disabled else None
+        )
 
 
 @pytest.fixture
@@ -108,7 +109,6 @@ async def test_what_does_not_count(managers: Managers) -> None:
     assert await found(managers.cache(disabled=True)) is None
     assert await found(managers.cache(sources=[])) is None
     assert managers.calls == []
-    foreign = replace(step(None, "run"), platform=Platform(os="linux", architecture="arm64"))
-    for draft in (foreign, step(None, "run", user="other"), step(None, "walk")):
+    for draft in (step(None, "run", user="other"), step(None, "walk")):
         assert await managers.cache().find(None, draft) is None
     assert "up" not in managers.calls

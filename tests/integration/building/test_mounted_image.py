@@ -10,7 +10,6 @@ import pytest
 from agent.building import mounted_image, sources
 from agent.building.mounted_image import CopyItem, MountedImage
 from agent.building.sources import Source
-from agent.engine.files.copy import NewFileTimes
 from agent.images.new_image import Draft, ImageMaker
 from shoal.common.clock import SystemClock
 from shoal.model.container import ContainerConfig
@@ -152,11 +151,10 @@ async def test_moved_files_equal_those_that_another_host_unpacks(
     (context / "b.txt").chmod(0o4751)
     os.utime(context / "b.txt", (500.5, 500.5))
     await image.copy(copy_items(context, ".", "/there/"), (7, 8))
-    times = NewFileTimes(since=10**12, at=600)
-    async with image.layer(times) as layer:
+    async with image.layer(latest=600) as layer:
         assert layer is not None
         archive = b"".join([chunk async for chunk in layer])
-    results, files = [], image.written_files(times)
+    results, files = [], image.written_files(latest=600)
     for host, written in (("here", files), ("elsewhere", None)):
         store = await opened(tmp_path / host)
         maker = ImageMaker(store, SystemClock())

@@ -1,0 +1,89 @@
+"""After a change of any one input, a cached build equals an uncached one.
+
+Each change runs with one of the two protocols. `--full` runs both, on three random projects
+each; `--seed` chooses other projects.
+"""
+
+import io
+import json
+import random
+import subprocess
+import tarfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.e2e.build_changes import BUILDKIT_CHANGES, CHANGES, Project
+from tests.e2e.buildkit_client import BuildKitClient
+from tests.e2e.cluster import Cluster
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    first, is_full = metafunc.config.getoption("seed") or 0, metafunc.config.getoption("full")
+    cases = []
+    for seed in range(first, first + (3 if is_full else 1)):
+        for number, change in enumerate(CHANGES):
+            for turn, protocol in enumerate(("buildkit", "classic")):
+                if is_full or (number + seed) % 2 == turn:
+                    cases.append((change, protocol, seed))
+        cases += [(change, "buildkit", seed) for change in BUILDKIT_CHANGES]
+    metafunc.parametrize(("change", "protocol", "seed"), cases)
+
+
+def build(client: BuildKitClient, project: Project, *flags: str) -> str:
+    """Build the project and return the image's id."""
+    flags = ("-q", *project.flags, *flags)
+    if project.is_buildkit:
+        done = client.build(project.root, "", *flags)
+    else:
+        done = client.run("env", "DOCKER_BUILDKIT=0", "docker", "build", *flags, project.root)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.strip()
+
+
+def describe(host: Cluster, image: str) -> tuple[Any, list[Any]]:
+    """Return an image's configuration and the files of each layer, without times."""
+    command = ("docker", "-H", host.hosts["m1"]["docker_host"], "save", image)
+    saved = subprocess.run(command, capture_output=True, check=True, timeout=60).stdout
+    with tarfile.open(fileobj=io.BytesIO(saved)) as archive:
+        [manifest] = json.loads(read(archive, "manifest.json"))
+        config = json.loads(read(archive, manifest["Config"]))["config"]
+        return config, [list_layer(read(archive, name)) for name in manifest["Layers"]]
+
+
+def read(archive: tarfile.TarFile, member: str | tarfile.TarInfo) -> bytes:
+    content = archive.extractfile(member)
+    assert content is not None
+    return content.read()
+
+
+def list_layer(layer: bytes) -> list[Any]:
+    with tarfile.open(fileobj=io.BytesIO(layer)) as archive:
+        return [
+            (
+                *(member.name, member.type, member.mode, member.uid, member.gid),
+                member.linkname,
+                {key: value for key, value in member.pax_headers.items() if "xattr" in key},
+                read(archive, member) if member.isreg() else b"",
+            )
+            for member in archive
+        ]
+
+
+def test_cached_build_equals_uncached_build(
+    host: Cluster, client: BuildKitClient, tmp_path: Path, change: str, protocol: str, seed: int
+) -> None:
+    dice = random.Random(f"{change} {protocol} {seed}")
+    project = Project(tmp_path / "context", dice, is_buildkit=protocol == "buildkit")
+    edit = (CHANGES | BUILDKIT_CHANGES)[change](project)
+    project.write()
+    before = describe(host, build(client, project))
+    edit()
+    dockerfile = project.write()
+    cached = describe(host, build(client, project))
+    uncached = describe(host, build(client, project, "--no-cache"))
+    assert uncached != before, f"the change has no effect on:\n{dockerfile}"
+    assert cached == uncached, dockerfile
