@@ -53,6 +53,7 @@ from agent.metrics.recent_activity import RecentActivity
 from agent.network import default_bridge
 from agent.network.dns.container_dns import ContainerDns
 from agent.network.dns.service_discovery import DnsServiceDiscovery, OptionalDescriptorKeeper
+from agent.network.forwarding_filter import forwarding_filter_of
 from agent.network.host_network import HostNetwork
 from agent.old_deploy_images import OldDeployImages
 from agent.plugins.settings import PluginSettings
@@ -70,8 +71,9 @@ from shoal.common.config import HostConfig, load_config
 from shoal.common.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.log_limit import log_limit, record_new_host
+from shoal.common.log_limit import log_limit
 from shoal.common.mountinfo import filesystem_at, mounts
+from shoal.common.new_host import record_new_host
 from shoal.common.process_memory import STARTUP_SECONDS, StartupMemory
 from shoal.common.random_values import new_hex_id
 from shoal.common.supervisor_client import SupervisorClient
@@ -161,6 +163,8 @@ async def _serve(
         prefix=config.link_prefix,
         local_subnet=config.subnet,
         service_discovery=discovery,
+        mtu=config.host.mtu,
+        forwarding_filter=forwarding_filter_of(config.host),
         clock=clock,
     )
     await network.start()

@@ -39,15 +39,22 @@ def hosts(
     return lines + "".join(f"{address}\t{full}\n" for address in addresses)
 
 
-def resolv_conf(inherited: str, host: HostConfig, *, own_network: bool) -> str:
+def resolv_conf(
+    inherited: str, host: HostConfig, *, own_network: bool, ipv6: bool = False
+) -> str:
     """Return /etc/resolv.conf: the host's, with the user's settings in place of the host's.
 
     From its own network namespace a container cannot reach name servers on the host's loopback
-    address. If the host has no others, the container gets the same public ones as under Docker.
+    address or its link, nor IPv6 ones without an IPv6 default route (`ipv6`). If the host has
+    no others, the container gets the same public ones as under Docker.
     """
     servers, search, options = _parse(inherited)
     if own_network:
-        servers = _reachable(servers) or list(_PUBLIC_SERVERS)
+        servers = [
+            server
+            for server in _reachable(servers)
+            if ":" not in server or (ipv6 and not server.lower().startswith("fe80:"))
+        ] or list(_PUBLIC_SERVERS)
     return _resolv_conf(
         list(host.dns) or servers,
         list(host.dns_search) or search,
@@ -83,9 +90,9 @@ def _parse(text: str) -> tuple[list[str], list[str], list[str]]:
     """Return name servers, search domains and options."""
     servers, search, options = [], [], []
     for line in text.splitlines():
-        key, _, rest = line.strip().partition(" ")
+        key, _, rest = " ".join(line.split()).partition(" ")
         if key == "nameserver":
-            servers.append(rest.strip())
+            servers += rest.split()[:1]
         elif key in ("search", "domain"):
             search = rest.split()
         elif key == "options":

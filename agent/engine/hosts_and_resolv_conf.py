@@ -111,4 +111,7 @@ def _resolv_conf(host: HostConfig, endpoint: Endpoint | None) -> str:
         inherited = _read(_SYSTEMD_RESOLVED) or inherited
     if endpoint is not None and endpoint.dns_networks:
         return etc_files.resolv_conf_with_names(inherited, host)
-    return etc_files.resolv_conf(inherited, host, own_network=host.network_mode != "host")
+    ipv6 = endpoint is not None and any(":" in g for g in endpoint.default_interface.gateways)
+    return etc_files.resolv_conf(
+        inherited, host, own_network=host.network_mode != "host", ipv6=ipv6
+    )

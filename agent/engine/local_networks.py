@@ -311,9 +311,16 @@ class HostNetworks:
 
     async def _apply(self, without: str = "") -> None:
         remaining = (each for each in self._user_networks.values() if each.id != without)
-        created = (each.network for each in remaining if not each.spec.config_only)
+        created = (_with_automatic_mtu(each) for each in remaining if not each.spec.config_only)
         networks = sorted(created, key=lambda each: each.number)
         await self._networking.set_local_networks(tuple(networks))
+
+
+def _with_automatic_mtu(user_network: UserNetwork) -> LocalNetwork:
+    """Let a bridge without the option follow the host; its file keeps 1500 for old versions."""
+    network = user_network.network
+    is_automatic = network.has_bridge and not mtu_of(user_network.spec)
+    return msgspec.structs.replace(network, mtu=0) if is_automatic else network
 
 
 def _network(

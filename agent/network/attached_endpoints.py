@@ -20,6 +20,7 @@ from agent.network.desired_state import (
     PortBinding,
 )
 from agent.network.link_plan import KernelNames
+from agent.network.local_networks import LocalNetwork
 from shoal.model.errors import AlreadyExists, NotFound
 from shoal.model.ids import NetworkID
 
@@ -53,6 +54,15 @@ class AttachedEndpoints:
     def networks(self) -> set[str]:
         """Return the networks that have containers."""
         return {each.network for e in self._endpoints.values() for each in e.interfaces}
+
+    def local_networks(self) -> tuple[LocalNetwork, ...]:
+        """Return the host's own networks, and those of the cluster on one of its links."""
+        return (*self._pools.local, *self._cluster_networks.macvlan_ipvlan())
+
+    def has_unknown_networks(self) -> bool:
+        """Whether containers are on networks that no manager has assigned since our start."""
+        local = (network.id for network in self.local_networks())
+        return not self.networks() <= {BRIDGE, GWBRIDGE, *local, *self._cluster_networks.vnis()}
 
     def adopt(self, endpoint: Endpoint) -> bool:
         """Take over an endpoint from the records; return False if it is known already."""

@@ -217,7 +217,8 @@ class ActiveClusterNetworks:
         self, active: _ActiveNetwork, endpoints: Collection[NetworkEndpoint]
     ) -> VxlanEntries:
         """Return entries for endpoints; if encrypted, only for hosts with a tunnel address."""
-        forwarding = {each.mac: each.underlay for each in endpoints}
+        # versions before 0.3 let hosts join with an IPv6 data path, which VXLAN cannot reach
+        forwarding = {each.mac: each.underlay for each in endpoints if ":" not in each.underlay}
         if active.network.encrypted:
             inner = self._tunnel_addresses
             forwarding = {e.mac: inner[e.node_id] for e in endpoints if e.node_id in inner}

@@ -30,6 +30,7 @@ from agent.network.desired_state import (
     PortBinding,
 )
 from agent.network.dns.service_discovery import ServiceDiscovery
+from agent.network.forwarding_filter import ForwardingFilter
 from agent.network.host_routes import HostRoutes
 from agent.network.link_plan import kernel_names
 from agent.network.local_networks import LocalNetwork
@@ -57,6 +58,8 @@ class HostNetwork:
         namespace: the host's network namespace, if it is not that of this process.
         service_discovery: DNS names and virtual IPs inside containers; None without them.
         clock: for the age of WireGuard keys.
+        mtu: of bridge networks that set none; 0 follows the default route, up to 1500.
+        forwarding_filter: None lets the host route between its physical links.
 
     Attributes:
         report_changed: called when `tunnel_keys`, `taken_ports` or `routes` have changed.
@@ -70,7 +73,11 @@ class HostNetwork:
         namespace: Path | None = None,
         service_discovery: ServiceDiscovery | None = None,
         clock: Clock | None = None,
+        mtu: int = 0,
+        forwarding_filter: ForwardingFilter | None = None,
     ) -> None:
+        self._mtu = mtu
+        self._forwarding_filter = forwarding_filter
         self._clock = clock or SystemClock()
         self._changed = asyncio.Event()
         self._keys: tuple[TunnelKey, ...] = ()
@@ -341,6 +348,8 @@ class HostNetwork:
                 self._names,
                 self._local_subnet,
                 lambda: self._clock.now().timestamp(),
+                self._mtu,
+                self._forwarding_filter,
             )
         except BaseException:
             self._executor.shutdown()

@@ -74,7 +74,9 @@ class KernelEvents:
             if self._names.owns(name, link.alias) and not self._names.is_veth(name)
         }
         ours = {None, *devices}
-        self._routes_changed |= any(routed_link(each) not in ours for each in messages)
+        self._routes_changed |= any(
+            routed_link(each) not in ours or self._may_change_mtu(each) for each in messages
+        )
         # A link goes down before it is deleted, as each container's does at its end.
         deleted = {rt.link_index(each) for each in messages if _deletes_link(each)}
         return any(
@@ -84,9 +86,18 @@ class KernelEvents:
         )
 
     def routes_changed(self) -> bool:
-        """Whether others changed routes or addresses, as far as `links_changed` has read."""
+        """Whether `links_changed` has read a change of foreign routes, addresses or links."""
         changed, self._routes_changed = self._routes_changed, False
         return changed
+
+    def _may_change_mtu(self, message: Message) -> bool:
+        """Whether an event is about a default route, or about a link that is not ours."""
+        if message.kind in (fmt.NEWROUTE, fmt.DELROUTE):
+            return fmt.ROUTE.unpack_from(message.body)[1] == 0
+        if message.kind in (fmt.NEWLINK, fmt.DELLINK):
+            link = rt.parse_link(message)
+            return not self._names.owns(link.name, link.alias)
+        return False
 
     def _is_relevant(
         self, message: Message, known: Mapping[str, rt.Link], devices: Mapping[int, rt.Link]

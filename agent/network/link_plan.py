@@ -11,7 +11,6 @@ requests for all remote endpoints out of its entries. `link_reconciler` compares
 the kernel; `nftables` makes the rules for these links.
 """
 
-import itertools
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
@@ -34,6 +33,9 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NetworkID
 
 VXLAN_OVERHEAD = 50
+ETHERNET_MTU = 1500
+MIN_IPV6_MTU = 1280
+"""The kernel removes IPv6 from a link with a smaller MTU."""
 LINK_LOCAL = "fe80::1/64"
 """Without a link-local address, a router never asks for the MAC address of a next hop."""
 _PREFIX = re.compile(r"[a-z][a-z0-9]{0,5}")
@@ -225,11 +227,26 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
         underlay_mtu: how large packets to peers may be.
         filtered: whether frames between the ports of a bridge pass the host's rules.
         ipv6: whether the kernel has IPv6.
+        bridge_mtu: of local bridge networks that set none.
+        physical: indexes of the links that connect this host to other machines.
     """
 
-    underlay_mtu: int = 1500
+    underlay_mtu: int = ETHERNET_MTU
     filtered: bool = False
     ipv6: bool = True
+    bridge_mtu: int = ETHERNET_MTU
+    physical: tuple[int, ...] = ()
+
+    @property
+    def gateway_mtu(self) -> int:
+        """The gateway network carries traffic both to other hosts and to the outside."""
+        mtu = self.underlay_mtu - VXLAN_OVERHEAD
+        return min(mtu, self.bridge_mtu) if self.bridge_mtu < ETHERNET_MTU else mtu
+
+    @property
+    def gateway_ipv6(self) -> bool:
+        """Whether the gateway network can have IPv6."""
+        return self.ipv6 and self.gateway_mtu >= MIN_IPV6_MTU
 
 
 class LinkPlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -284,7 +301,7 @@ def make_link_plan(
 ) -> LinkPlan:
     """Return the plan; the same input gives the same plan, in the same order."""
     facts, overlays = facts or HostFacts(), overlays or {}
-    bridges, vxlans = [_local_bridge(names, local_subnet)], []
+    bridges, vxlans = [_local_bridge(names, local_subnet, facts)], []
     bridges += [_user_bridge(names, each, facts) for each in local if each.has_bridge]
     routes: tuple[Route, ...] = ()
     entries: dict[str, VxlanEntries] = {}
@@ -363,11 +380,11 @@ def bridge_port(
     return BridgePort(name=interface.link, bridge=bridge, flags=flags)
 
 
-def _local_bridge(names: KernelNames, subnet: IPv4Network) -> Bridge:
+def _local_bridge(names: KernelNames, subnet: IPv4Network, facts: HostFacts) -> Bridge:
     address = gateway_of(subnet)
     return Bridge(
         name=names.local_bridge,
-        mtu=1500,
+        mtu=facts.bridge_mtu,
         mac=mac_of(address),
         addresses=(f"{address}/{subnet.prefixlen}",),
     )
@@ -376,12 +393,14 @@ def _local_bridge(names: KernelNames, subnet: IPv4Network) -> Bridge:
 def _user_bridge(names: KernelNames, network: LocalNetwork, facts: HostFacts) -> Bridge:
     """Its addresses are the gateways; internal networks have them too, to reach the host."""
     addresses = [f"{p.gateway}/{p.network.prefixlen}" for p in network.pools if p.gateway]
+    default_mtu = facts.bridge_mtu
     if len(network.pools) > 1:
         addresses.append(LINK_LOCAL)
+        default_mtu = max(default_mtu, MIN_IPV6_MTU)
     return Bridge(
         name=names.user_bridge(network),
         alias=names.table if network.bridge else "",
-        mtu=network.mtu,
+        mtu=network.mtu or default_mtu,
         mac=mac_of(network.pools[0].gateway),
         addresses=tuple(addresses),
         filtered=network.isolated and facts.filtered,
@@ -391,16 +410,15 @@ def _user_bridge(names: KernelNames, network: LocalNetwork, facts: HostFacts) ->
 def _gateway_devices(
     names: KernelNames, gateway_network: GatewayNetwork, facts: HostFacts
 ) -> tuple[Bridge, Vxlan]:
-    mtu = facts.underlay_mtu - VXLAN_OVERHEAD
     own = IPv4Network(gateway_network.subnet)
     gateway = gateway_of(own)
     addresses = [f"{gateway}/{own.prefixlen}"]
-    if gateway_network.prefix6 and facts.ipv6:
+    if gateway_network.prefix6 and facts.gateway_ipv6:
         addresses.append(f"{ipv6_of(gateway_network.prefix6, gateway)}/{96 + own.prefixlen}")
         addresses.append(LINK_LOCAL)
     bridge = Bridge(
         name=names.gateway_bridge,
-        mtu=mtu,
+        mtu=facts.gateway_mtu,
         mac=mac_of(gateway),
         addresses=tuple(addresses),
         filtered=facts.filtered,
@@ -411,7 +429,7 @@ def _gateway_devices(
         port=gateway_network.udp_port,
         local=gateway_network.underlay,
         mac=vxlan_mac(gateway_network.subnet),
-        mtu=mtu,
+        mtu=facts.underlay_mtu - VXLAN_OVERHEAD,
     )
     return bridge, vxlan
 
@@ -427,7 +445,7 @@ def _gateway_routes(gateway_network: GatewayNetwork, facts: HostFacts) -> tuple[
         Route(subnet=peer.subnet, via=gateway_of(peer.subnet), source=own)
         for peer in _other_peers(gateway_network)
     ]
-    if gateway_network.prefix6 and facts.ipv6:
+    if gateway_network.prefix6 and facts.gateway_ipv6:
         routes += [
             Route(
                 subnet=ipv6_subnet_of(gateway_network.prefix6, each.subnet),
@@ -444,7 +462,7 @@ def _gateway_entries(gateway_network: GatewayNetwork, facts: HostFacts) -> Vxlan
     for peer in _other_peers(gateway_network):
         gateway, mac = gateway_of(peer.subnet), vxlan_mac(peer.subnet)
         neighbours[gateway] = mac
-        if gateway_network.prefix6 and facts.ipv6:
+        if gateway_network.prefix6 and facts.gateway_ipv6:
             neighbours[ipv6_of(gateway_network.prefix6, gateway)] = mac
         forwarding[mac] = peer.underlay
     return VxlanEntries(neighbours=neighbours, forwarding=forwarding)
@@ -469,32 +487,3 @@ def _overlay_devices(
         proxy=True,
     )
     return bridge, vxlan
-
-
-def check_gateway_network(network: GatewayNetwork, local_subnet: IPv4Network) -> None:
-    """Refuse settings of the gateway network that cannot work.
-
-    Raises:
-        InvalidArgument: a malformed address, or subnets that overlap.
-    """
-    try:
-        IPv4Address(network.underlay)
-        subnets = [IPv4Network(network.subnet)]
-        for peer in network.peers:
-            IPv4Address(peer.underlay)
-            if peer.subnet != network.subnet:
-                subnets.append(IPv4Network(peer.subnet))
-        if network.prefix6 and IPv6Network(network.prefix6).prefixlen != 96:
-            raise InvalidArgument(f"mesh: {network.prefix6} must be a /96", field="mesh")
-    except ValueError as error:
-        raise InvalidArgument(f"mesh: {error}", field="mesh") from error
-    subnets.sort()
-    for lower, upper in itertools.pairwise(subnets):
-        if lower.overlaps(upper):
-            raise InvalidArgument(f"mesh: subnets {lower} and {upper} overlap", field="mesh")
-    for subnet in subnets:
-        if subnet.overlaps(local_subnet):
-            raise InvalidArgument(
-                f"mesh: subnet {subnet} overlaps the local network {local_subnet}",
-                field="mesh",
-            )

@@ -5,14 +5,13 @@ The comparisons are plain functions from a plan and the kernel's state to reques
 and may run at any time and again.
 """
 
-import errno
-from collections.abc import Iterable, Mapping
+import contextlib
+from collections.abc import Iterable, Iterator, Mapping
 
 import structlog
 
 from agent.network.link_plan import (
     Bridge,
-    HostFacts,
     KernelNames,
     LinkPlan,
     Vxlan,
@@ -20,9 +19,8 @@ from agent.network.link_plan import (
 )
 from agent.network.netlink import link_requests, route_requests
 from agent.network.netlink import rtnetlink as rt
-from agent.network.netlink.channel import Channel, Request
-from agent.network.sysctls import has_bridge_netfilter, has_ipv6, set_sysctls
-from shoal.model.errors import FailedPrecondition
+from agent.network.netlink.channel import BATCH_SIZE, Channel, Request
+from agent.network.sysctls import enable_forwarding, set_up_gateway
 
 _log = structlog.get_logger(__name__)
 _MAX_LOGGED = 20
@@ -119,6 +117,10 @@ def _same_device(link: rt.Link, desired: Bridge | Vxlan) -> bool:
     return found == ("vxlan", desired.vni, desired.port, desired.local, desired.proxy)
 
 
+def _has_ipv6(bridge: Bridge) -> bool:
+    return any(":" in address for address in bridge.addresses)
+
+
 def address_changes(
     plan: LinkPlan, links: dict[str, rt.Link], addresses: Iterable[rt.Address]
 ) -> list[Request]:
@@ -199,47 +201,39 @@ def entry_changes(
 class LinkReconciler:
     """Brings the links of one instance into the planned state.
 
-    `changes_sent` counts the changes so far.
+    Attributes:
+        changes_sent: counts the changes so far.
+        failures: why the kernel refused something in the last `apply`, by device; "" is the key
+            for other links.
     """
 
     def __init__(self, names: KernelNames, channel: Channel) -> None:
         self._names = names
         self._channel = channel
         self.changes_sent = 0
+        self.failures: dict[str, str] = {}
 
     def links(self) -> dict[str, rt.Link]:
         """Return all links of this namespace by name."""
         found = map(rt.parse_link, self._channel.dump(*rt.LINKS))
         return {link.name: link for link in found}
 
-    def host_facts(self, underlay: str) -> HostFacts:
-        """Read the host's properties; `underlay` is the address that peers send to.
-
-        The MTU is 1500 while no link has that address.
-        """
-        indexes = {
-            a.index for a in self._addresses() if a.address.partition("/")[0] == underlay
-        }
-        mtus = (link.mtu for link in self.links().values() if link.index in indexes)
-        return HostFacts(
-            underlay_mtu=min(mtus, default=1500),
-            filtered=has_bridge_netfilter(),
-            ipv6=has_ipv6(),
-        )
+    def addresses(self) -> list[rt.Address]:
+        """Return the addresses of all links."""
+        return [rt.parse_address(each) for each in self._channel.dump(*rt.ADDRESSES)]
 
     def apply(
         self, plan: LinkPlan, *, keep_gateway_network: bool, keep_overlays: bool = False
     ) -> dict[str, rt.Link]:
         """Bring the kernel to the planned state; return the links as they are then.
 
+        A device that the kernel refuses is recorded in `failures`, and does not keep the others
+        from being set up.
+
         Args:
             plan: the planned state.
             keep_gateway_network: keep its links even if the plan has none.
             keep_overlays: keep devices of overlay networks that are not in the plan.
-
-        Raises:
-            FailedPrecondition: another program's device has the VNI of one of ours. All other
-                devices are created.
         """
         links = self.links()
         changes = [
@@ -252,24 +246,69 @@ class LinkReconciler:
                 keep_overlays=keep_overlays,
             ),
         ]
-        try:
-            changed = self._send(changes)
-        except OSError as error:
-            conflict = vni_conflict(self._names, plan, links)
-            if error.errno != errno.EEXIST or not conflict:
-                raise
-            raise FailedPrecondition(conflict) from error
-        if changed:
+        logged, self.failures = self.failures, {}
+        for start in range(0, len(changes), BATCH_SIZE):
+            with self._recording_failure(""):
+                self._send(changes[start : start + BATCH_SIZE])
+        if changes:
             links = self.links()
-        set_sysctls(plan, links)
+        if "" in self.failures:
+            self._name_missing_devices(plan, links)
         # addresses first: they are the source of the routes
-        self._send(address_changes(plan, links, self._addresses()))
-        self._send(port_changes(plan, links))
+        self._set_up_bridges(plan, links)
+        with self._recording_failure(""):
+            self._send(port_changes(plan, links))
         for name, entries in plan.entries.items():
-            self._send(self._entry_changes(links[name].index, entries))
-        if self._names.vxlan in plan.entries:
-            self._send(self._route_changes(links[self._names.vxlan].index, plan))
+            if name in links:
+                with self._recording_failure(name):
+                    self._set_up_vxlan(links[name], entries, plan)
+        for device, reason in self.failures.items() - logged.items():
+            _log.error("network device not set up", device=device, reason=reason)
         return links
+
+    def _name_missing_devices(self, plan: LinkPlan, links: dict[str, rt.Link]) -> None:
+        """Create each missing device alone, because a batch reports only its first refusal."""
+        for device in (*plan.bridges, *plan.vxlans):
+            if device.name in links:
+                continue
+            with self._recording_failure(device.name):
+                self._send(_create_device(device))
+            if isinstance(device, Vxlan):
+                alone = LinkPlan(bridges=(), vxlans=(device,))
+                if conflict := vni_conflict(self._names, alone, links):
+                    self.failures[device.name] = conflict
+        links |= self.links()
+
+    def _set_up_bridges(self, plan: LinkPlan, links: dict[str, rt.Link]) -> None:
+        addresses: dict[int, list[rt.Address]] = {}
+        for address in self.addresses():
+            addresses.setdefault(address.index, []).append(address)
+        for bridge in (bridge for bridge in plan.bridges if bridge.name in links):
+            with self._recording_failure(bridge.name):
+                if bridge.addresses:
+                    set_up_gateway(bridge.name, ipv6=_has_ipv6(bridge))
+                present = addresses.get(links[bridge.name].index, ())
+                self._send(address_changes(LinkPlan(bridges=(bridge,)), links, present))
+        with self._recording_failure(""):
+            uplinks = [name for name in links if not self._names.owns(name)]
+            enable_forwarding(uplinks, ipv6=any(map(_has_ipv6, plan.bridges)))
+
+    def _set_up_vxlan(self, link: rt.Link, entries: VxlanEntries, plan: LinkPlan) -> None:
+        is_routed = link.name == self._names.vxlan
+        if is_routed:
+            gateway = (b for b in plan.bridges if b.name == self._names.gateway_bridge)
+            set_up_gateway(link.name, ipv6=any(map(_has_ipv6, gateway)))
+        self._send(self._entry_changes(link.index, entries))
+        if is_routed:
+            self._send(self._route_changes(link.index, plan))
+
+    @contextlib.contextmanager
+    def _recording_failure(self, device: str) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            reason = f"device {device} cannot be set up: {error}" if device else str(error)
+            self.failures.setdefault(device, reason)
 
     def change_entries(self, index: int, old: VxlanEntries, new: VxlanEntries) -> None:
         """Replace entries that are known to be in the kernel, without reading them first."""
@@ -314,13 +353,9 @@ class LinkReconciler:
             *(route_requests.new_route(index, *r) for r in sorted(wanted - routes)),
         ]
 
-    def _addresses(self) -> list[rt.Address]:
-        return [rt.parse_address(each) for each in self._channel.dump(*rt.ADDRESSES)]
-
-    def _send(self, requests: list[Request]) -> bool:
+    def _send(self, requests: list[Request]) -> None:
         if requests:
             shown = [each.what for each in requests[:_MAX_LOGGED]]
             _log.debug("network changed", count=len(requests), changes=shown)
             self.changes_sent += len(requests)
             self._channel.apply(requests)
-        return bool(requests)

@@ -45,6 +45,7 @@ class LocalNetwork(msgspec.Struct, frozen=True, kw_only=True):
         internal: no traffic leaves or enters the network.
         masquerade: traffic that leaves gets the host's address, or those of `sources`.
         isolated: containers reach each other by published ports only.
+        mtu: 0 for a bridge that follows the host's default route.
         parent: the host's link for macvlan and ipvlan; without one, the network is a bridge
             that leads nowhere.
         mode, flag: of macvlan and ipvlan, by the kernel's names.

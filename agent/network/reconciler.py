@@ -16,14 +16,13 @@ from msgspec.structs import replace
 from agent.network.address_pools import AddressPools
 from agent.network.attached_endpoints import AttachedEndpoints
 from agent.network.cluster_networks import ActiveClusterNetworks, EntryChange
+from agent.network.container_links import ContainerLinks
 from agent.network.container_namespace import (
     ContainerNamespaces,
-    add_interfaces,
     open_namespace,
     set_default_routes,
 )
 from agent.network.desired_state import (
-    BRIDGE,
     GWBRIDGE,
     Attachment,
     ClusterNetworks,
@@ -34,26 +33,22 @@ from agent.network.desired_state import (
     PortBinding,
 )
 from agent.network.encryption.readiness import NetworkEncryption, vnis_in_use
+from agent.network.forwarding_filter import ForwardingFilter
+from agent.network.gateway_check import check_gateway_network
+from agent.network.host_facts import read_host_facts
 from agent.network.host_routes import HostRoutes, read_host_routes
 from agent.network.kernel_events import KernelEvents
-from agent.network.link_plan import (
-    HostFacts,
-    KernelNames,
-    bridge_port,
-    bridges_by_network,
-    check_gateway_network,
-    make_link_plan,
-)
+from agent.network.link_plan import HostFacts, KernelNames, LinkPlan, make_link_plan
 from agent.network.link_reconciler import LinkReconciler
 from agent.network.local_networks import LocalNetwork
-from agent.network.macvlan_ipvlan import child_device, probe
+from agent.network.macvlan_ipvlan import probe
 from agent.network.netlink import link_requests
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel
 from agent.network.nftables.other_firewalls import OtherFirewalls
 from agent.network.proxy_access import Backends
 from agent.network.published_ports.port_publisher import PortPublisher
-from agent.network.sysctls import has_ipv6
+from agent.network.sysctls import has_ipv6, keep_half_closed_connections
 from shoal.model.errors import AlreadyExists, Conflict, FailedPrecondition, NotFound
 from shoal.model.ids import NetworkID
 
@@ -64,8 +59,15 @@ class NetworkReconciler:
     """The network of one agent instance; `clock` returns Unix seconds."""
 
     def __init__(
-        self, names: KernelNames, local_subnet: IPv4Network, clock: Callable[[], float]
+        self,
+        names: KernelNames,
+        local_subnet: IPv4Network,
+        clock: Callable[[], float],
+        mtu: int,
+        forwarding_filter: ForwardingFilter | None,
     ) -> None:
+        self._mtu = mtu
+        self._forwarding_filter = forwarding_filter
         self._names = names
         self._local_subnet = local_subnet
         self._channel = Channel()
@@ -78,6 +80,9 @@ class NetworkReconciler:
         self._cluster_networks = ActiveClusterNetworks()
         self.encryption = NetworkEncryption(names, self._channel, clock)
         self._attached = AttachedEndpoints(names, self._pools, self._cluster_networks)
+        self._container_links = ContainerLinks(
+            names, self._channel, self._link_reconciler, self._cluster_networks
+        )
         self._gateway_network: GatewayNetwork | None = None
         self._host_facts = HostFacts()
         self._links: dict[str, rt.Link] = {}
@@ -291,8 +296,7 @@ class NetworkReconciler:
                 self._apply()
         elif self._adopted and self._events.firewalls_changed():
             self._update_other_firewalls(changed=True)
-        if self._events.routes_changed():
-            self.refresh_routes()
+        self._follow_host()
 
     def repair(self) -> None:
         """Compare the whole network with the kernel and correct what differs."""
@@ -329,8 +333,8 @@ class NetworkReconciler:
 
     def _apply(self) -> None:
         self._update_pending = True  # until every change has succeeded
-        if self._gateway_network is not None:
-            self._host_facts = self._link_reconciler.host_facts(self._gateway_network.underlay)
+        self._host_facts = self._read_host_facts()
+        self._pools.set_gateway_network(self._usable_gateway_network(), self._attached.all())
         self._apply_encryption()
         if self._cluster_networks.encrypted():
             self._apply_rules()  # before any link could send such traffic unencrypted
@@ -341,8 +345,21 @@ class NetworkReconciler:
             self._attached.all(),
             self._cluster_networks.overlay_plans(),
             self._host_facts,
-            (*self._pools.local, *self._cluster_networks.macvlan_ipvlan()),
+            self._attached.local_networks(),
         )
+        if self._forwarding_filter is None:
+            self._apply_links(plan)
+        else:
+            with self._forwarding_filter.recording():
+                self._apply_links(plan)
+            rules = self._forwarding_filter.rules(self._host_facts.physical)
+            self.port_publisher.forwarding_rules = rules
+        self._update_pending = bool(self._link_reconciler.failures)
+        self._apply_rules()
+        keep_half_closed_connections()
+        self._follow_host()
+
+    def _apply_links(self, plan: LinkPlan) -> None:
         keep_gateway_network = GWBRIDGE in self._attached.networks()
         for _ in range(_MAX_PASSES):
             self._events.links_changed({})  # discard events: the comparison sees everything
@@ -350,45 +367,47 @@ class NetworkReconciler:
             self._links = self._link_reconciler.apply(
                 plan,
                 keep_gateway_network=keep_gateway_network,
-                keep_overlays=self._has_unknown_networks(),
+                keep_overlays=self._attached.has_unknown_networks(),
             )
             if self._link_reconciler.changes_sent == before:
                 break  # later events are changes by others: `handle_events` sees them
-        self._update_pending = False
-        self._apply_rules()
+
+    def _follow_host(self) -> None:
+        """Follow changes of the host's own links, addresses and routes."""
         if self._events.routes_changed():
             self.refresh_routes()
+            if self._adopted and self._read_host_facts() != self._host_facts:
+                self._apply()
+
+    def _usable_gateway_network(self) -> GatewayNetwork | None:
+        assigned = self._gateway_network
+        if assigned is None or self._host_facts.gateway_ipv6:
+            return assigned
+        return replace(assigned, prefix6="")
+
+    def _read_host_facts(self) -> HostFacts:
+        underlay = self._gateway_network.underlay if self._gateway_network else ""
+        links, addresses = self._link_reconciler.links(), self._link_reconciler.addresses()
+        return read_host_facts(self._names, links, addresses, underlay, self._mtu)
 
     def _apply_encryption(self) -> bool:
         """Set up or remove the tunnel; return whether peers have new addresses inside it."""
-        if not self._cluster_networks.encrypted() and self._has_unknown_networks():
+        if not self._cluster_networks.encrypted() and self._attached.has_unknown_networks():
             return False  # networks that are not assigned again yet may need the tunnel
         needed, mtu = bool(self._cluster_networks.encrypted()), self._host_facts.underlay_mtu
         self.encryption.apply(self._gateway_network, mtu, needed=needed)
         return self._cluster_networks.set_tunnel_addresses(self.encryption.destinations)
 
     def _apply_rules(self) -> None:
-        kernel_links = self._links if self._has_unknown_networks() else {}
+        kernel_links = self._links if self._attached.has_unknown_networks() else {}
         vnis, encrypted = vnis_in_use(self._names, self._cluster_networks, kernel_links)
         self.port_publisher.apply(
-            self._gateway_network,
+            self._usable_gateway_network(),
             sorted(vnis),
             encrypted,
             self._attached.all(),
             self._pools.local,
         )
-
-    def _has_unknown_networks(self) -> bool:
-        """Whether containers are on networks that no manager has assigned since our start."""
-        local = (
-            each.id for each in (*self._pools.local, *self._cluster_networks.macvlan_ipvlan())
-        )
-        return not self._attached.networks() <= {
-            BRIDGE,
-            GWBRIDGE,
-            *local,
-            *self._cluster_networks.vnis(),
-        }
 
     @contextlib.contextmanager
     def _own_link_changes(self) -> Iterator[None]:
@@ -450,36 +469,16 @@ class NetworkReconciler:
         self, container_channel: Channel, descriptor: int, interfaces: Sequence[Interface]
     ) -> None:
         def add() -> None:
-            add_interfaces(
-                self._channel,
-                container_channel,
-                descriptor,
-                interfaces,
-                ports,
-                self._links,
-                children,
+            namespace, local = (container_channel, descriptor), self._attached.local_networks()
+            self._container_links.add(
+                namespace, interfaces, local, self._host_facts, self._links
             )
 
-        bridge_of = bridges_by_network(
-            self._names, self._cluster_networks.vnis(), self._pools.local, self._host_facts
-        )
-        ports = {
-            each.link: bridge_port(self._names, each, bridge_of, self._host_facts)
-            for each in interfaces
-            if each.link
-        }
-        on_parent = {each.network for each in interfaces if not each.link}
-        links = self._link_reconciler.links() if on_parent else {}
-        children = {
-            each.id: child_device(each, links)
-            for each in (*self._pools.local, *self._cluster_networks.macvlan_ipvlan())
-            if each.id in on_parent
-        }
         with self._own_link_changes():
             try:
                 add()
-            except OSError:
-                self._apply()  # somebody may have deleted a bridge
+            except (OSError, FailedPrecondition):
+                self._apply()  # somebody may have deleted a bridge, or removed an obstacle
                 add()
 
     def _require_encryption(self, attachments: Sequence[Attachment]) -> None:

@@ -7,10 +7,11 @@ apply to the network namespace of the calling thread.
 from collections.abc import Collection
 from pathlib import Path
 
-from agent.network.link_plan import LinkPlan
+from agent.network.nftables.pick_chains import HALF_CLOSED_SECONDS
 
 _NET = Path("/proc/sys/net")
 _DEFAULT_TIMEOUTS = {"syn_sent": "120", "close": "10"}
+_FORWARDING = {"ipv4": _NET / "ipv4/ip_forward", "ipv6": _NET / "ipv6/conf/all/forwarding"}
 
 
 def has_bridge_netfilter() -> bool:
@@ -45,28 +46,43 @@ def shorten_conntrack_timeouts() -> None:
             seconds.write_text("1")
 
 
-def set_sysctls(plan: LinkPlan, links: Collection[str]) -> None:
-    """Turn on forwarding and let 127.0.0.1 reach published ports (`input` rules guard it)."""
-    gateways = [bridge.name for bridge in plan.bridges if bridge.addresses]
-    routed = {name for name, entries in plan.entries.items() if not entries.in_bridge_fdb}
-    _set(_NET / "ipv4/ip_forward", "1")
-    for device in (*gateways, *sorted(routed)):
-        _set(_NET / "ipv4/conf" / device / "route_localnet", "1")
-    with_ipv6 = [
-        bridge.name
-        for bridge in plan.bridges
-        if any(":" in address for address in bridge.addresses)
-    ]
-    if with_ipv6:
-        for device in (*with_ipv6, *sorted(routed)):
-            _set(_NET / "ipv6/conf" / device / "disable_ipv6", "0")
-            _set(_NET / "ipv6/conf" / device / "accept_ra", "0")
-        _forward_ipv6({*links} - {*with_ipv6, *routed})
+def keep_half_closed_connections() -> None:
+    """Track a connection whose client has closed its sending side for an hour, not a minute.
+
+    Otherwise a slow answer finds no NAT entry and is lost. A value that the user set is kept.
+    The setting exists once a rule tracks connections.
+    """
+    seconds = _NET / "netfilter/nf_conntrack_tcp_timeout_close_wait"
+    if seconds.exists() and seconds.read_text().strip() == "60":
+        seconds.write_text(str(HALF_CLOSED_SECONDS))
+
+
+def forwarded_families() -> set[str]:
+    """Return which of `ipv4` and `ipv6` the host forwards."""
+    switches = _FORWARDING.items()
+    return {
+        name for name, path in switches if path.exists() and path.read_text().strip() != "0"
+    }
+
+
+def set_up_gateway(device: str, *, ipv6: bool) -> None:
+    """Let 127.0.0.1 reach published ports by a device (`input` rules guard it); allow IPv6."""
+    _set(_NET / "ipv4/conf" / device / "route_localnet", "1")
+    if ipv6:
+        _set(_NET / "ipv6/conf" / device / "disable_ipv6", "0")
+        _set(_NET / "ipv6/conf" / device / "accept_ra", "0")
+
+
+def enable_forwarding(links: Collection[str], *, ipv6: bool) -> None:
+    """Turn on forwarding; `links` are all links of the host."""
+    _set(_FORWARDING["ipv4"], "1")
+    if ipv6:
+        _forward_ipv6(links)
 
 
 def _forward_ipv6(uplinks: Collection[str]) -> None:
     """Forward IPv6 but keep accepting router advertisements, which that would turn off."""
-    forwarding = _NET / "ipv6/conf/all/forwarding"
+    forwarding = _FORWARDING["ipv6"]
     if forwarding.read_text().strip() != "0":
         return
     for device in uplinks:

@@ -58,6 +58,9 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             machine.
         data_path_address: address for VXLAN traffic; empty: `address`.
         listen_address: address on which the manager listens; empty: all.
+        mtu: of bridge networks that set none; 0: that of the default route, up to 1500.
+        filter_forwarding: whether to drop packets that other machines route through this host.
+            None: on new hosts, if the agent has turned IP forwarding on.
         etcd: the etcd program: a name on PATH or a path.
         labels: `name=value` each; constraints see them as `engine.labels.NAME`.
         generic_resources: what tasks can reserve on this host: `KIND=NAME` each for named
@@ -100,6 +103,8 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     etcd_port: int = 2384
     agent_port: int = 7946
     vxlan_port: int = 4789
+    mtu: int = 0
+    filter_forwarding: bool | None = None
     etcd: str = "etcd"
     labels: tuple[str, ...] = ()
     generic_resources: tuple[str, ...] = ()
@@ -251,6 +256,10 @@ def _validate(config: HostConfig) -> HostConfig:
         raise InvalidArgument(
             f"instance {config.instance!r} must be 1 to 8 of a-z and 0-9, a letter first",
             field="instance",
+        )
+    if config.mtu and not 68 <= config.mtu <= 65535:
+        raise InvalidArgument(
+            f"mtu {config.mtu} must be from 68 to 65535, or 0 for automatic", field="mtu"
         )
     label_map(config.labels)
     if not 0 <= config.reclaim_images_at < 100:

@@ -57,6 +57,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--hostname", metavar="NAME", help="the node's name")
     parser.add_argument("--instance", metavar="PREFIX", help="prefix of kernel objects' names")
     parser.add_argument("--data-path-address", metavar="ADDR", help="address of VXLAN traffic")
+    parser.add_argument("--mtu", type=int, metavar="BYTES", help="MTU of bridge networks")
+    parser.add_argument("--filter-forwarding", action=argparse.BooleanOptionalAction,
+                        help="drop packets that other machines route through here")  # fmt: skip
     parser.add_argument("--etcd", metavar="FILE", help="an etcd program of your own")
     parser.add_argument("--labels", action="append", metavar="NAME=VALUE", help="engine label")
     parser.add_argument("--generic-resources", action="append", metavar="KIND=VALUE",

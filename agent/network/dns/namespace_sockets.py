@@ -14,7 +14,7 @@ from agent.network.dns.messages import RESOLVER
 from agent.network.dns.server import Sockets
 from agent.network.netlink.channel import NETLINK_NETFILTER, NFTABLES_GROUP, Channel, Events
 from agent.network.netns import in_namespace
-from agent.network.sysctls import shorten_conntrack_timeouts
+from agent.network.sysctls import keep_half_closed_connections, shorten_conntrack_timeouts
 
 _PORT = 53
 _BACKLOG = 64
@@ -30,6 +30,7 @@ def open_rules_channel(descriptor: int) -> Channel:
 
 def _prepare_rules() -> Channel:
     shorten_conntrack_timeouts()
+    keep_half_closed_connections()
     return Channel(NETLINK_NETFILTER)
 
 

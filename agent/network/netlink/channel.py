@@ -34,6 +34,7 @@ _LOAD_WORD, _JUMP_IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
 _OFFSET_OF_PORT = 12
 _HEADER = struct.Struct("=IHHII")
 _ATTRIBUTE = struct.Struct("=HH")
+BATCH_SIZE = 100
 _BUFFER = 1 << 18
 
 
@@ -104,8 +105,8 @@ class Channel:
         Raises:
             OSError: the first request that was refused; those after it have been tried too.
         """
-        for start in range(0, len(requests), 100):
-            self._apply_some(requests[start : start + 100])
+        for start in range(0, len(requests), BATCH_SIZE):
+            self._apply_some(requests[start : start + BATCH_SIZE])
 
     def _apply_some(self, requests: Sequence[Request]) -> None:
         first = self._sequence + 1

@@ -1,7 +1,7 @@
 """Chains that pick a published port's backend, one for each number of backends. Pure.
 
     chain pick4_3 {
-        meta l4proto tcp ct timeout set "half_open4"
+        meta l4proto tcp ct timeout set "tcp_timeouts4"
         dnat ip to numgen random mod 3 . meta l4proto . th dport map @targets4
     }
 
@@ -21,6 +21,7 @@ from collections.abc import Iterable, Iterator
 from agent.network.netlink.channel import Request
 from agent.network.nftables import messages as nft
 
+HALF_CLOSED_SECONDS = 3600
 _FAMILIES = {4: (socket.AF_INET, 4), 6: (socket.AF_INET6, 16)}
 
 
@@ -30,16 +31,20 @@ def chain_name(family: int, size: int) -> str:
 
 
 def timeout_name(family: int) -> str:
-    """Return the name of the timeout object for backends of an address family."""
-    return f"half_open{family}"
+    """Return the name of the timeout object for backends of an address family.
+
+    The kernel cannot change such an object, so other timeouts need another name.
+    """
+    return f"tcp_timeouts{family}"
 
 
 def declare_timeouts(table: str) -> str:
     """Return text that creates the timeouts: a second for unanswered and reset connections."""
     words = ((4, "ip"), (6, "ip6"))
+    policy = f"syn_sent : 1, close : 1, close_wait : {HALF_CLOSED_SECONDS}"
     declared = (
         f"ct timeout {timeout_name(family)}"
-        f" {{ protocol tcp; l3proto {word}; policy = {{ syn_sent : 1, close : 1 }}; }}"
+        f" {{ protocol tcp; l3proto {word}; policy = {{ {policy} }}; }}"
         for family, word in words
     )
     return "\n".join((f"table inet {table} {{", *declared, "}")) + "\n"

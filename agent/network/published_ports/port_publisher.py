@@ -72,6 +72,8 @@ class PortPublisher:
         self.listeners = Listeners()
         self.proxy_access: dict[str, Backends] = {}
         """What each container of the ingress proxy may connect to."""
+        self.forwarding_rules: tuple[str, ...] = ()
+        """The last rules of the chain `forward`."""
         self._reserved = ReservedPorts(self.listeners)
         self._ingress: dict[_IngressKey, IngressPort] = {}
         self._unreserved: dict[PortBinding, str] = {}
@@ -177,7 +179,8 @@ class PortPublisher:
             encrypted,
         )
         routed = routed_elements(self.proxy_access, endpoints)
-        new = replace(new, elements={**new.elements, "routed": routed})
+        base = {**new.base, "forward": (*new.base["forward"], *self.forwarding_rules)}
+        new = replace(new, base=base, elements={**new.elements, "routed": routed})
         old = self._ruleset
         before = self._events.generation()
         if self._events.rules_changed():
@@ -204,9 +207,8 @@ class PortPublisher:
         if not text or self._events.generation() == before + transactions:
             self._ruleset = new
         # else: somebody changed rules meanwhile, maybe ours: the next `apply` replaces all
-        if not text:
-            return
-        self._delete_stale_flows(old, new)
+        if text:
+            self._delete_stale_flows(old, new)
 
     def _create_timeouts(self) -> int:
         """Create the pick chains' timeouts if the kernel can; return the transactions used."""

@@ -42,6 +42,7 @@ CHECKS = (
     Check("ports", dashboard.dashboard),
     Check("firewalls", network.firewalls),
     Check("network", network.forwarding),
+    Check("network", network.forwarding_filter),
     Check("network", addresses.addresses),
     Check("network", underlay.underlay),
     Check("network", underlay.tunnels),

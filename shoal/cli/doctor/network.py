@@ -9,6 +9,8 @@ from typing import Any
 import msgspec
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
+from shoal.common.config import HostConfig
+from shoal.common.new_host import is_new_host
 
 _DROPPING = ("drop", "reject")
 
@@ -27,22 +29,40 @@ class BaseChain(msgspec.Struct, frozen=True):
         return f"{self.family} {self.table} {self.name}"
 
 
-def firewalls(host: CheckedHost) -> Iterable[Finding]:
+def firewalls(host: CheckedHost, *, opened_by_agent: bool = False) -> Iterable[Finding]:
     """Find tables that drop forwarded packets.
 
-    Accepting them in our own table does not help.
+    Accepting them in our own table does not help. `opened_by_agent` skips the tables that the
+    agent opens when it starts.
     """
     answer = host.run(("nft", "-j", "list", "ruleset"))
     if answer.status != 0:
         yield warning(f"nftables cannot be listed: {answer.output}", "install nftables")
         return
     objects = json.loads(answer.output).get("nftables", []) if answer.output else []
+    if opened_by_agent:
+        objects = _without_opened_tables(objects)
     found = list(judge_rules(objects, host.config.link_prefix, host.config.vxlan_port))
     for program in ("iptables-legacy", "ip6tables-legacy"):
         listed = host.run((program, "-S"))
-        if listed.status == 0:
+        if listed.status == 0 and not (opened_by_agent and "DOCKER-USER" in listed.output):
             found += judge_legacy(program, listed.output, host.config.link_prefix)
     yield from found or [ok("no other firewall drops packets of containers")]
+
+
+def _without_opened_tables(objects: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    chains = [each["chain"] for each in objects if "chain" in each]
+    opened = {
+        (chain["family"], chain["table"])
+        for chain in chains
+        if chain["name"] == "DOCKER-USER" or chain["table"] == "firewalld"
+    }
+    return [
+        each
+        for each in objects
+        if "chain" not in each
+        or (each["chain"]["family"], each["chain"]["table"]) not in opened
+    ]
 
 
 def judge_rules(
@@ -194,6 +214,27 @@ def forwarding(host: CheckedHost) -> Iterable[Finding]:
         switch = Path("/proc/sys/net") / name
         value = switch.read_text().strip() if switch.exists() else ""
         yield judge_forwarding(family, value, needed=needed)
+
+
+def forwarding_filter(host: CheckedHost) -> Iterable[Finding]:
+    """Check whether the host routes packets of other machines on its link."""
+    chain = ("inet", f"shoal_{host.config.link_prefix}", "forward")
+    listed = host.run(("nft", "list", "chain", *chain))
+    if listed.status == 0:
+        yield judge_forwarding_filter(host.config, active="filter_forwarding" in listed.output)
+
+
+def judge_forwarding_filter(config: HostConfig, *, active: bool) -> Finding:
+    """Warn on an upgraded host whose operator has not decided yet."""
+    if active:
+        return ok("packets that other machines route through this host are dropped")
+    if config.filter_forwarding is not None or is_new_host(config):
+        return ok("Shoal does not filter packets that other machines route through this host")
+    return warning(
+        "other machines on this host's link can route through it, also into private networks",
+        "set `filter_forwarding = true` in host.toml and run `shoal restart`;"
+        " `false` if this host is meant to be a router",
+    )
 
 
 def routes_ipv6(addresses: str, instance: str) -> bool:

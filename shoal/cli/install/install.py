@@ -13,6 +13,8 @@ from functools import partial
 from pathlib import Path
 
 import shoal
+from shoal.cli.doctor.finding import CheckedHost, Level
+from shoal.cli.doctor.network import firewalls
 from shoal.cli.install import links, unit_files
 from shoal.cli.install.layout import is_packaged, own_program
 from shoal.cli.install.packages import package_steps
@@ -66,7 +68,19 @@ def run(arguments: argparse.Namespace) -> int:
         print(f"{UNIT} runs Shoal {shoal.__version__}.")
         if is_new:
             print(f"Next: docker -H unix://{config.run}/docker.sock swarm init")
+    if os.geteuid() == 0:
+        sys.stderr.writelines(firewall_warnings(config))
     return 0
+
+
+def firewall_warnings(config: HostConfig) -> Iterator[str]:
+    """Yield a warning for each firewall, such as ufw, that cuts containers off.
+
+    Docker's and firewalld's chains are left out: the agent opens those itself.
+    """
+    findings = firewalls(CheckedHost(config=config), opened_by_agent=True)
+    for helps, says in {f.helps: f.says for f in findings if f.level is Level.PROBLEM}.items():
+        yield f"Warning: {says}.\nTo fix it: {helps}\n"
 
 
 def _service_steps(config: HostConfig, arguments: argparse.Namespace) -> Iterator[Step]:

@@ -401,6 +401,6 @@ async def test_a_kernel_without_connection_timeouts_publishes_all_the_same(
         in_host("a", "nft", "delete", "table", "inet", "shoal_ta")
         await networks["a"].set_ingress([ingress(8080, one)])
     rules = in_host("a", "nft", "list", "table", "inet", "shoal_ta")
-    assert "half_open" not in rules
+    assert "tcp_timeouts" not in rules
     async with serving(one.netns_path, "one"):
         assert (await ask(namespace(OUTSIDE), ADDRESSES["a"], 8080))[0] == "one"

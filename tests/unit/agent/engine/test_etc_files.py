@@ -59,3 +59,16 @@ def test_hosts_has_all_own_addresses() -> None:
         "web.example", "", ["10.0.1.2"], "", []
     )
     assert etc_files.hosts("web", "", [], "", []).endswith("ip6-allrouters\n")
+
+
+def test_unreachable_ipv6_name_servers_are_left_out() -> None:
+    def servers(text: str, *, own_network: bool = True, ipv6: bool = False) -> list[str]:
+        conf = etc_files.resolv_conf(text, HostConfig(), own_network=own_network, ipv6=ipv6)
+        return conf.split()[1::2]
+
+    only_ipv6 = "nameserver 2001:db8::53\nnameserver fe80::1%eth0\n"
+    both = f"{only_ipv6}nameserver\t192.0.2.1 # provider\n"
+    assert servers(both) == ["192.0.2.1"]
+    assert servers(both, ipv6=True) == ["2001:db8::53", "192.0.2.1"]
+    assert servers(both, own_network=False) == ["2001:db8::53", "fe80::1%eth0", "192.0.2.1"]
+    assert servers(only_ipv6) == ["8.8.8.8", "8.8.4.4"]

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.network.desired_state import Endpoint, GatewayNetwork, Interface, Peer
+from agent.network.gateway_check import check_gateway_network
 from agent.network.link_plan import (
     BridgePort,
     HostFacts,
@@ -13,7 +14,6 @@ from agent.network.link_plan import (
     PortFlags,
     Route,
     VxlanEntries,
-    check_gateway_network,
     ipv6_of,
     ipv6_subnet_of,
     kernel_names,

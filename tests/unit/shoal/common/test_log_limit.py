@@ -7,7 +7,8 @@ import pytest
 from shoal.cli.doctor import storage
 from shoal.cli.doctor.finding import CheckedHost, Level
 from shoal.common.config import HostConfig, check_keys_known_to, load_config
-from shoal.common.log_limit import log_limit, record_new_host
+from shoal.common.log_limit import log_limit
+from shoal.common.new_host import record_new_host
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 

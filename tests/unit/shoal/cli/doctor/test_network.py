@@ -3,7 +3,9 @@
 import json
 import os
 import subprocess
+import sys
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -127,3 +129,47 @@ def test_ufw_is_advised_in_its_own_commands_and_their_rules_count() -> None:
     assert "`ufw allow proto udp" in port.helps
     allowed = UFW % ('iifname "shoal-*" accept;', "udp dport 4789 accept;")
     assert not list(network.judge_rules(listed(allowed), "shoal", 4789))
+
+
+def install_warnings(rules: str) -> str:
+    """Return what `shoal install` warns of on a host with these nftables rules."""
+    script = (
+        "from shoal.cli.install.install import HostConfig, firewall_warnings;"
+        " print(*firewall_warnings(HostConfig()))"
+    )
+    command = [
+        "unshare",
+        "--net",
+        "sh",
+        "-ec",
+        'nft -f -; "$0" -c "$1"',
+        sys.executable,
+        script,
+    ]
+    return subprocess.run(
+        command, input=rules, capture_output=True, text=True, check=True
+    ).stdout
+
+
+@pytest.mark.root
+def test_install_warns_once_of_ufw_and_not_of_dockers_chain() -> None:
+    ufw = UFW % ("", "")
+    both_families = f"{ufw}\n{ufw.replace('table ip ', 'table ip6 ')}\n"
+    assert install_warnings(both_families).count("`ufw route allow in on shoal-+`") == 1
+    docker = """table ip filter {
+        chain DOCKER-USER { }
+        chain FORWARD { type filter hook forward priority 0; policy drop; jump DOCKER-USER; }
+    }\n"""
+    assert install_warnings(docker).strip() == ""
+
+
+def test_upgraded_host_is_warned_of_forwarding_until_the_setting_is_made(
+    tmp_path: Path,
+) -> None:
+    def level(setting: bool | None) -> Level:
+        config = HostConfig(state=str(tmp_path), filter_forwarding=setting)
+        return network.judge_forwarding_filter(config, active=bool(setting)).level
+
+    assert level(None) is Level.OK
+    (tmp_path / "containers").mkdir()
+    assert [level(None), level(True), level(False)] == [Level.WARNING, Level.OK, Level.OK]

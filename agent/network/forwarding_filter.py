@@ -1,0 +1,73 @@
+"""Keeps the host from routing for other machines just because containers need IP forwarding.
+
+The kernel does not say who turned forwarding on. So a file in the run directory, which a reboot
+empties, lists the address families for which the agent did.
+"""
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import structlog
+
+from agent.network.sysctls import forwarded_families
+from shoal.common.config import HostConfig
+from shoal.common.new_host import is_new_host
+from shoal.common.synced_files import replace_synced
+
+_log = structlog.get_logger(__name__)
+
+
+class ForwardingFilter:
+    """Drops packets between physical links, for families whose forwarding the agent enabled.
+
+    Args:
+        record: the file that remembers these families across restarts of the agent.
+        always: drop them whoever enabled forwarding.
+    """
+
+    def __init__(self, record: Path, *, always: bool = False) -> None:
+        self._record = record
+        self._families = {"ipv4", "ipv6"} if always else set()
+        with contextlib.suppress(FileNotFoundError):
+            self._families.update(record.read_text().split())
+
+    @contextlib.contextmanager
+    def recording(self) -> Iterator[None]:
+        """Record the families whose forwarding the block turns on."""
+        before = forwarded_families()
+        try:
+            yield
+        finally:
+            if enabled := forwarded_families() - before - self._families:
+                self._families |= enabled
+                replace_synced(self._record, " ".join(sorted(self._families)).encode(), 0o644)
+
+    def rules(self, physical: Sequence[int]) -> tuple[str, ...]:
+        """Return the end of the chain `forward`, which has accepted published ports before.
+
+        IPsec gateways have no device of their own, so their packets are exempt.
+        """
+        if not physical:
+            return ()
+        links = f"{{ {', '.join(map(str, physical))} }}"
+        return tuple(
+            f"meta nfproto {family} iif {links} oif {links}"
+            ' meta ipsec missing rt ipsec missing counter drop comment "filter_forwarding"'
+            for family in sorted(self._families)
+        )
+
+
+def forwarding_filter_of(config: HostConfig) -> ForwardingFilter | None:
+    """Return the filter that the host's settings ask for; upgraded hosts must opt in."""
+    if config.filter_forwarding is None and not is_new_host(config):
+        _log.warning(
+            "this upgraded host may route packets of other machines on its link;"
+            " set filter_forwarding in host.toml to true to drop them, or to false"
+        )
+        return None
+    if config.filter_forwarding is False:
+        return None
+    return ForwardingFilter(
+        Path(config.run) / "forwarding", always=bool(config.filter_forwarding)
+    )
