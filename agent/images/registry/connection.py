@@ -36,7 +36,8 @@ from shoal.model.registry_auth import RegistryAuth
 _log = structlog.get_logger(__name__)
 
 MAX_WAIT = 60.0
-_WAITS_WITHOUT_HEADER = (1.0, 3.0)
+_READ_WAITS, _WRITE_WAITS = (1.0, 3.0), (1.0, 2.0, 4.0, 8.0, 16.0)
+"""After a 429 without `Retry-After`. A pull quota lasts hours, a throttled push seconds."""
 _TIMEOUT = aiohttp.ClientTimeout(total=None, connect=30, sock_connect=30, sock_read=600)
 _PEER_TIMEOUT = aiohttp.ClientTimeout(total=None, connect=3, sock_connect=3, sock_read=15)
 """`sock_read` is long because some registries copy a large layer before they answer. The kernel
@@ -262,7 +263,8 @@ class Connection:
         self, endpoint: Endpoint, method: str, url: URL, options: Mapping[str, Any]
     ) -> aiohttp.ClientResponse:
         """Send a request; after a rate limit, send it again when `Retry-After` allows it."""
-        total_wait, defaults = 0.0, iter(_WAITS_WITHOUT_HEADER)
+        is_read = method in ("GET", "HEAD")
+        total_wait, defaults = 0.0, iter(_READ_WAITS if is_read else _WRITE_WAITS)
         while True:
             response = await self._send(endpoint, method, url, options)
             if response.status not in _RATE_LIMITED:

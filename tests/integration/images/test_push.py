@@ -110,6 +110,16 @@ async def test_a_layer_is_sent_again(
         assert (await store.puller.describe(f"{host}/x:1", AUTH)).digest == pushed.digest
 
 
+async def test_throttled_upload_is_sent_again(store: ImageStore, registry: str) -> None:
+    gateway = Gateway(registry)
+    gateway.moods["PUT"] = [429] * 3
+    async with gateway.serving() as host:
+        name = f"{host}/throttled:1"
+        await store.load(pieces(docker_archive(tar(entry("throttled")), tags=(name,))))
+        pushed = await Pusher(store).push(parse_reference(name), AUTH, lambda _: None)
+        assert (await store.puller.describe(name, AUTH)).digest == pushed.digest
+
+
 @pytest.mark.parametrize("status", [403, 405, 500])
 async def test_a_registry_that_does_not_say_what_it_has(
     store: ImageStore, registry: str, status: int
