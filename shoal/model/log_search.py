@@ -26,6 +26,7 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         services: by name; none means all.
         task: an id; empty means all.
+        also_as_text: lines also match if they contain `pattern` itself.
         level: the least severity.
         after: the page has the first lines after this time; without it, the last ones.
         before: all lines are before this time.
@@ -36,6 +37,7 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     task: str = ""
     pattern: Annotated[str, msgspec.Meta(max_length=MAX_PATTERN_LENGTH)] = ""
     ignore_case: bool = False
+    also_as_text: bool = False
     level: Level = ""
     after: str = ""
     before: str = ""

@@ -4,6 +4,7 @@ The hosts do the searching. A manager never even compiles the pattern.
 """
 
 import asyncio
+import re
 from contextlib import aclosing
 
 import msgspec
@@ -68,6 +69,8 @@ def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
 
     pattern, limit = call.text("search"), call.number("limit", DEFAULT_LIMIT)
     level = call.text("level").lower().replace("warning", "warn")
+    if not call.flag("regex", default=True):
+        pattern = re.escape(pattern).replace("\\ ", " ")
     if len(pattern) > MAX_PATTERN_LENGTH:
         raise InvalidArgument(
             f"search: a pattern has at most {MAX_PATTERN_LENGTH} characters", field="search"
@@ -87,6 +90,7 @@ def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
         task=task,
         pattern=pattern,
         ignore_case=call.flag("ignorecase"),
+        also_as_text=not call.text("regex"),
         level=level,
         after=time("after"),
         before=time("before"),

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 from agent.logs.archive import Limits, LogArchive
 from agent.logs.lines import STDERR, STDOUT, LogLine
 from agent.logs.query import LogQuery
-from agent.logs.search.line_filter import MAX_TEXT_LENGTH, LineFilter, level_of
+from agent.logs.search.levels import level_of
+from agent.logs.search.line_filter import MAX_TEXT_LENGTH, LineFilter
 from agent.logs.search.messages import ContainerLog, SearchRequest
 from agent.logs.search.pages import HostLogs
 from agent.logs.search.task_log import MAX_LAG_BYTES
@@ -130,11 +131,49 @@ def test_a_follower_far_behind_skips_and_says_so(tmp_path: Path) -> None:
         ('{"level":["error"],"msg":" level=error"}', ""),
         ('{"level":"error"', ""),
         ("an error", ""),
+        ("ERROR: timeout", "error"),
+        ("error: timeout", "error"),
+        ("2026-01-02 10:00:00.123 UTC [7] FATAL:  role does not exist", "fatal"),
+        ("2026/01/02 10:00:00 [warn] 7#7: slow upstream", "warn"),
+        ("[Fri Jan 02 10:00:00 2026] [core:error] [pid 7] denied", "error"),
+        ("[2026-01-02 10:00:00] production.ERROR: no table", "error"),
+        ("[2026-01-02 10:00:00,123: ERROR/MainProcess] Task raised", "error"),
+        ("2026-01-02T10:00:00Z Warning: slow", "warn"),
+        ("E0102 10:00:00.123456 1 main.go:7] lost", "error"),
+        ("fail: Microsoft.AspNetCore.Server[13]", "error"),
+        ("npm ERR! code ENOENT", "error"),
+        ("Traceback (most recent call last):", "error"),
+        ("java.io.IOException: closed", "error"),
+        ("panic: nil map", "fatal"),
+        ("10:00:00 INF drained, failed=0, ERROR count 0", "info"),
+        ("INFO set level=debug", "info"),
+        ('msg="ERROR in the input" level=info', "info"),
+        ('10.0.0.1 "GET /ERROR?x=FATAL HTTP/1.1" 200', ""),
+        ("finished, error: none", ""),
+        ("ERROR_PAGE=/500.html", ""),
         pytest.param('{"a":' * 5000, "", id="deep"),
     ],
 )
 def test_levels(text: str, level: str) -> None:
     assert level_of(text) == level
+
+
+@pytest.mark.parametrize(
+    ("pattern", "found"),
+    [
+        ("declined (card_expired)", [0]),
+        ("[order 7] paid", [1]),
+        (r"order \d", [1]),
+    ],
+)
+def test_search_without_a_stated_syntax_also_matches_as_text(
+    pattern: str, found: list[int]
+) -> None:
+    texts = ["payment declined (card_expired)", "[order 7] paid"]
+    lines = [LogLine(out(1, "").data[:35], STDOUT, text.encode()) for text in texts]
+    search = LogSearch(pattern=pattern, ignore_case=True, also_as_text=True)
+    selected = LineFilter(search, "h").select("t", lines)
+    assert [texts.index(entry.text) for entry in selected] == found
 
 
 def test_lines_are_matched_as_people_see_them() -> None:

@@ -23,12 +23,13 @@ export default function Logs(page: Scope) {
   const [search, setSearch] = useQuery("q");
   const [level, setLevel] = useQuery("level");
   const [matchCase, setMatchCase] = useQuery("case");
+  const [regex, setRegex] = useQuery("regex");
   const [time, setAt] = useQuery("at");
   const at = Number.isNaN(Date.parse(time)) ? "" : lineTime(time);
   const [clicked, setClicked] = useState("");
   const [asking, setAsking] = useState(false);
   const log = useLog(
-    queryOf({ ...useScope(page), search, level, ignorecase: !matchCase }),
+    queryOf({ ...useScope(page), search, level, ignorecase: !matchCase, regex: regex ? "1" : "0" }),
     at,
     search ? TYPING_MS : 0,
   );
@@ -50,7 +51,7 @@ export default function Logs(page: Scope) {
   return (
     <div class="column logs">
       <div class="row">
-        <Search label="Regular expression" />
+        <Search label="Search logs" />
         <button
           aria-label="Match case"
           title="Match case"
@@ -58,6 +59,14 @@ export default function Logs(page: Scope) {
           onClick={() => setMatchCase(matchCase ? "" : "1")}
         >
           Aa
+        </button>
+        <button
+          aria-label="Regular expression"
+          title="Regular expression"
+          aria-pressed={!!regex}
+          onClick={() => setRegex(regex ? "" : "1")}
+        >
+          .*
         </button>
         <Choice name="level" label="Level" options={LEVELS} />
         <ScopeChoice page={page} />
