@@ -22,6 +22,8 @@ from shoal.model.ids import TaskID
 from shoal.model.spec.task import ReferenceFile
 
 SECRETS = "/run/secrets"
+CONFIG_FILE = "config"
+"""The `name` of a config's mount in a container's record; a secret's has none."""
 _SAFE = 2 | 4  # nosuid, nodev
 _NOEXEC = 8
 _NO_SWAP = "mode=0700,noswap"
@@ -34,6 +36,7 @@ class ProvidedFile(msgspec.Struct, frozen=True):
 
     source: str
     target: str
+    is_config: bool = False
 
 
 class _FileReference(msgspec.Struct, frozen=True):
@@ -49,6 +52,7 @@ class _FileReference(msgspec.Struct, frozen=True):
     payload: Callable[[], Payload | None]
     file: ReferenceFile
     target: str
+    is_config: bool = False
 
 
 class SecretsAndConfigs:
@@ -113,6 +117,7 @@ class SecretsAndConfigs:
                     lambda key=config.config_id: self._configs.get(key),  # type: ignore[misc]
                     config.file,
                     posixpath.normpath(posixpath.join("/", config.file.name)),
+                    is_config=True,
                 )
 
     def _provide(
@@ -130,7 +135,7 @@ class SecretsAndConfigs:
             if payload is not None:
                 write_file(file, payload.data, each.file)
         return tuple(
-            ProvidedFile(str(file), each.target)
+            ProvidedFile(str(file), each.target, each.is_config)
             for file, each in zip(files, references, strict=True)
         )
 

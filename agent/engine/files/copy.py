@@ -23,8 +23,9 @@ from agent.engine.files import chroot, diff
 from agent.engine.interfaces import Images
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
 from agent.runtime.oci import rootfs
+from agent.secrets_and_configs import CONFIG_FILE
 from shoal.common.uninterrupted import uninterrupted
-from shoal.model.errors import Internal, NotFound, Unavailable
+from shoal.model.errors import Internal, NotFound, PermissionDenied, Unavailable
 
 _PROGRAM = Path(__file__).with_name("copy_program.py")
 _CHUNK = 1 << 18
@@ -80,6 +81,7 @@ class ContainerFiles:
         `shown_name` is the name or id by which the user asked for the container, for error
         messages.
         """
+        _refuse_hidden_file(container, path)
         request = {"do": "look", **_path_and_name(path)}
         async with self._run_copy_program(container, request, shown_name=shown_name) as child:
             outcome = await _outcome(child, container.record.remote_mounts)
@@ -102,6 +104,7 @@ class ContainerFiles:
         Its first entry is named like the last part of the path. The iterator raises if a file
         cannot be read to its end.
         """
+        _refuse_hidden_file(container, path)
         request = {"do": "pack", **_path_and_name(path)}
         async with self._run_copy_program(container, request, shown_name=shown_name) as child:
             yield _output(child, remote=container.record.remote_mounts)
@@ -306,7 +309,27 @@ def _mounts(container: Container, prepared_mounts: PreparedMounts) -> list[dict[
         }
         for mount in sorted(container.record.mounts, key=lambda each: each.destination)
     ]
+    found += [
+        {"source": file.source, "destination": file.destination, "rw": False}
+        for file in container.record.files
+        if file.name == CONFIG_FILE
+    ]
     return found
+
+
+def _refuse_hidden_file(container: Container, path: str) -> None:
+    """Without its mount, a secret or a config would be copied as an empty file."""
+    for file in container.record.files:
+        if file.destination != _absolute(path):
+            continue
+        if not container.state.running:
+            raise NotFound(
+                f"{path} is a secret or config, which is gone when its task has ended"
+            )
+        if file.name != CONFIG_FILE:
+            raise PermissionDenied(
+                f"{path} is a mounted secret, which is not copied: read it with `docker exec`"
+            )
 
 
 async def _output(

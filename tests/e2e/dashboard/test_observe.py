@@ -18,6 +18,7 @@ SCRIPT = r"""
 mkdir /data; echo "$0" > '/data/<b>ä #?.txt'; touch "$(printf '/data/bad\377')"
 ln -s /data /link
 echo "$0"; echo '{"level":"ERROR","msg":"no database"}'
+echo 'ERROR: payment declined (card_expired)'
 for n in $(seq 300); do printf 'line %-150s\n' $n; done
 exec sleep 9999
 """
@@ -26,8 +27,21 @@ exec sleep 9999
 @pytest.fixture(scope="module")
 def task(cluster: Cluster) -> Iterator[str]:
     """The id of a service's only task, on w1."""
+    for kind in ("config", "secret"):
+        cluster.docker("m1", kind, "create", NAME, "-", stdin=f"text of the {kind}")
     cluster.docker(
-        *("m1", "service", "create", "-d", "--no-resolve-image", "--name", NAME, "--init"),
+        *(
+            "m1",
+            "service",
+            "create",
+            f"--config={NAME}",
+            f"--secret={NAME}",
+            "-d",
+            "--no-resolve-image",
+            "--name",
+            NAME,
+            "--init",
+        ),
         *("--constraint=node.hostname==w1", "busybox", "sh", "-c", SCRIPT, HOSTILE),
     )
     try:
@@ -38,6 +52,8 @@ def task(cluster: Cluster) -> Iterator[str]:
     finally:
         cluster.docker("m1", "service", "rm", NAME)
         eventually(partial(cluster.containers_on, "w1", NAME), lambda left: not left)
+        for kind in ("config", "secret"):
+            cluster.docker("m1", kind, "rm", NAME)
 
 
 def test_logs_are_followed_searched_and_read_at_a_time(
@@ -52,8 +68,12 @@ def test_logs_are_followed_searched_and_read_at_a_time(
     expect(lines.last).to_have_text("new")
     expect(lines.last).to_be_in_viewport()
     dashboard.press("Earlier lines")
-    expect(lines).to_have_count(303)
+    expect(lines).to_have_count(304)
     expect(lines.first).to_have_text(HOSTILE)
+    page.get_by_role("searchbox").fill("declined (card_expired)")
+    expect(lines).to_have_text(["ERROR: payment declined (card_expired)"])
+    page.get_by_role("searchbox").fill("")
+    dashboard.press("Regular expression")
     page.keyboard.press("/")
     page.keyboard.type("LINE (7|250")
     expect(dashboard.main).to_contain_text("this is no regular expression")
@@ -68,9 +88,9 @@ def test_logs_are_followed_searched_and_read_at_a_time(
     dashboard.submit()
     expect(page.locator("[aria-current] > .log-text")).to_have_text(HOSTILE)
     dashboard.press("Later lines")
-    expect(lines).to_have_count(303)
+    expect(lines).to_have_count(304)
     page.get_by_label("Level").select_option("error")
-    expect(lines).to_have_text([re.compile("no database")])
+    expect(lines).to_have_text([re.compile("no database"), re.compile("^ERROR: payment")])
     page.set_viewport_size(PHONE)
     assert not dashboard.overflows()
 
@@ -106,6 +126,11 @@ def test_charts_stats_shell_and_files(
     with page.expect_download() as saved:
         dashboard.press("Download")
     assert saved.value.path().read_text() == HOSTILE + "\n"
+    dashboard.go(f"/tasks/{task}/files?path=/{NAME}")
+    expect(dashboard.main.locator("pre")).to_have_text("text of the config")
+    dashboard.expect_errors("status of 403.*/archive")
+    dashboard.go(f"/tasks/{task}/files?path=/run/secrets/{NAME}")
+    expect(dashboard.main).to_contain_text("is a mounted secret")
 
 
 @ONLY_FULL
