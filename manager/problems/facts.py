@@ -6,7 +6,7 @@ from datetime import datetime
 from msgspec import Struct, field
 
 from shoal.model.host_usage import HostUsage
-from shoal.model.ids import NodeID, TaskID
+from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.certificates import CertificateStatus
 from shoal.model.store_usage import StoreUsage
@@ -41,5 +41,6 @@ class Facts(Struct, frozen=True, kw_only=True):
     usages: Mapping[NodeID, HostUsage] = field(default_factory=dict)
     stores: Mapping[NodeID, StoreUsage] = field(default_factory=dict)
     outputs: Mapping[TaskID, TaskOutput] = field(default_factory=dict)
+    loop_starts: Mapping[ServiceID, datetime] = field(default_factory=dict)
     certificates: Sequence[CertificateStatus] = ()
     routes: Sequence[RouteProblem] = ()

@@ -104,7 +104,8 @@ def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
     output = facts.outputs.get(task.id, _NO_OUTPUT) if task else _NO_OUTPUT
     cause = cause_of(task, output, failure.count if failure else 0) if task else None
     if task and cause and task is not standing.undone:
-        return Trouble(standing, cause, task, failure.since if failure else task.created_at)
+        since = facts.loop_starts.get(service.id, failure.since) if failure else task.created_at
+        return Trouble(standing, cause, task, since)
     if standing.tasks.lacks_nodes:
         cause = Cause(
             ProblemKind.NO_HOST, "no host is suitable", sentences(NO_NODE.capitalize())

@@ -43,6 +43,7 @@ class NodeRow(FullJSON, frozen=True, kw_only=True):
     tasks: int
     nano_cpus: int
     reserved_nano_cpus: int
+    used_cpu_percent: int | None = None
     memory_bytes: int
     reserved_memory_bytes: int
     used_memory_bytes: int

@@ -22,7 +22,7 @@ from shoal.model.live_state import (
     StateChange,
     TaskRow,
 )
-from shoal.model.problems import Problem
+from shoal.model.problems import Problem, Severity
 
 Row = TypeVar("Row")
 _TASKS_IN_A_LINE = 500
@@ -30,6 +30,7 @@ _TASKS_IN_A_LINE = 500
 
 class _ServiceRows(Struct, frozen=True):
     standing: Standing
+    fault: str
     service: ServiceRow
     tasks: Mapping[str, TaskRow]
 
@@ -48,13 +49,16 @@ async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> 
     """Return the cluster as it is now."""
     view, me = backend.operations.memory, backend.operations.me
     problems, services = await watch.look(), {}
+    faults = _faults(problems)
     for identity, standing in watch.standings.items():
-        rows = last.services.get(identity)
-        if rows is None or rows.standing is not standing:
+        rows, fault = last.services.get(identity), faults.get(standing.service.spec.name, "")
+        if rows is None or rows.standing is not standing or rows.fault != fault:
             outdated = OutdatedTasks(view, standing.service)
             tasks = (task_row(task, outdated) for task in view.tasks_of_service(identity))
             row = service_row(view, standing, me)
-            rows = _ServiceRows(standing, row, {task.id: task for task in tasks})
+            if fault and row.state == "running":
+                row = replace(row, state="failing", message=fault)
+            rows = _ServiceRows(standing, fault, row, {task.id: task for task in tasks})
             await asyncio.sleep(0)  # a large cluster takes longer than others may wait
         services[identity] = rows
     cluster, has_quorum = view.cluster(), watch.lost_quorum_at is None
@@ -71,6 +75,16 @@ async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> 
         nodes={n.id: node_row(view, n, watch.hosts.usages.get(n.id)) for n in view.nodes()},
         services=services,
     )
+
+
+def _faults(problems: Sequence[Problem]) -> dict[str, str]:
+    """Return the title of each service's worst error: running tasks do not make it healthy."""
+    return {
+        name: problem.title
+        for problem in reversed(problems)
+        if problem.severity is not Severity.WARNING
+        for name in problem.services
+    }
 
 
 def difference(old: Picture, new: Picture) -> StateChange:

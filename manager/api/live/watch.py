@@ -8,6 +8,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.api.backend import AgentConnector
+from manager.api.live.crash_loops import CrashLoops
 from manager.api.live.host_usages import HostUsages
 from manager.api.live.task_outputs import TaskOutputs
 from manager.control.operations import Operations
@@ -48,6 +49,7 @@ class ProblemWatch:
         self._view = operations.memory
         self._clock = clock
         self._outputs = TaskOutputs(agents, clock, eager=eager)
+        self._loops = CrashLoops(operations.audit)
         # Held during a look, so that a second caller finds the work done.
         self._looking = asyncio.Lock()
         self._sources: dict[ServiceID, object] = {}
@@ -111,6 +113,7 @@ class ProblemWatch:
             await self._outputs.fetch(
                 [task for task in witnesses if task and task.node_id in answering]
             )
+            await self._loops.update(suspects, now)
             facts = Facts(
                 now=now,
                 eager=self._is_eager,
@@ -119,6 +122,7 @@ class ProblemWatch:
                 usages=dict(self.hosts.usages),
                 stores=dict(self._view.store_usages),
                 outputs=self._outputs.known,
+                loop_starts=self._loops.starts,
                 certificates=self._certificates,
                 routes=self._routes,
             )

@@ -20,6 +20,7 @@ from shoal.model.alert_api import (
 )
 from shoal.model.alerts import ALERTS_PATH, CHANNELS_PATH, SETTINGS_PATH, SILENCES_PATH
 from shoal.model.errors import FailedPrecondition, Unavailable
+from shoal.model.problems import PROBLEMS_PATH, Problem
 
 _NO_CHANNEL = "no alerts are sent: add a channel with `shoal alerts add KIND URL`"
 _SETTINGS = {
@@ -111,14 +112,29 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
     ]
     if rows:
         print_table(("ALERT", "STATE", "SEVERITY", "SINCE", "SENT TO", "TITLE"), rows)
-    elif status.current:
-        print("No alert fires.")
+    if status.current:
+        await _print_unreported(client, status, has_table=bool(rows))
     if status.silences:
         print()
         _print_silences(status)
     print()
     _print_channels(status)
     return 0
+
+
+async def _print_unreported(client: Client, status: AlertsStatus, *, has_table: bool) -> None:
+    """A problem becomes an alert only after the delay, and only if there is a channel."""
+    active = {alert.cause for alert in status.alerts if alert.resolved_at is None}
+    problems = await client.get(PROBLEMS_PATH, list[Problem])
+    rows = [
+        (problem.severity, problem.title) for problem in problems if problem.id not in active
+    ]
+    if rows:
+        why = "yet" if status.channels else "because there is no channel"
+        print("\n" * has_table + f"No alert was sent for these problems {why}:")
+        print_table(("SEVERITY", "PROBLEM"), rows)
+    elif not has_table:
+        print("No active alerts.")
 
 
 async def _add(client: Client, arguments: argparse.Namespace) -> int:

@@ -3,22 +3,29 @@
 import asyncio
 import json
 from collections.abc import Callable
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 
 from aiohttp import ClientResponse
+from msgspec.structs import replace
 
 from manager.api.live.host_forecast import drain_forecast, loss_forecast
+from manager.store import keys, timeline
+from manager.store.codec import encode
+from manager.store.kv import Put
 from manager.store.tables import Tables
-from shoal.model.objects import ManagerInfo, Node
+from shoal.model.objects import ManagerInfo, Node, TaskStatus
 from shoal.model.spec.service import Global, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement
+from shoal.model.states import TaskState
 from tests.builders import Ids, at, make_node, make_service, make_spec, make_task, tables
 from tests.unit.manager.api.control_loop import control_loop
-from tests.unit.manager.api.manager_api import manager_api
+from tests.unit.manager.api.manager_api import WORKER, manager_api
 from tests.unit.manager.editing.test_edits import WEB, create
 
 STATE = "http://docker/shoal/v1/state"
+EXIT = "task: non-zero exit (1)"
 
 
 class Page:
@@ -104,6 +111,40 @@ async def test_without_a_quorum_a_page_gets_the_last_known_state(tmp_path: Path)
     assert page.last["Cluster"]["KnownAt"]
     assert page.last["Problems"][0]["Kind"] == "quorum-lost"
     assert page.rows["s1"]["Name"] == "web"
+
+
+async def test_a_crash_loop_has_its_first_crash_and_is_failing_between_crashes(
+    tmp_path: Path,
+) -> None:
+    async with manager_api(tmp_path) as (manager, client):
+        now, web = manager.clock.now(), make_service(created_at=at(-(10**8)))
+        crashes = [now - timedelta(seconds=ago) for ago in (7200, *range(720, 0, -6))]
+        tasks = [make_task(f"t{n}", web, node=WORKER, created=n) for n in range(len(crashes))]
+        failed = [TaskStatus(state=TaskState.FAILED, timestamp=t, err=EXIT) for t in crashes]
+        puts = [
+            put
+            for task, status in zip(tasks, failed, strict=True)
+            for put in timeline.of_status(task, status, make_node())
+        ]
+        await manager.etcd.client().txn((), puts)
+        await manager.create(web)
+        for task, status in zip(tasks[-3:], failed[-3:], strict=True):  # the others were reaped
+            await manager.create(replace(task, desired_state=TaskState.SHUTDOWN))
+            await manager.etcd.client().txn(
+                (), (Put(keys.status_key(task.id).encode(), encode(status)),)
+            )
+        running = make_task("running", web, node=WORKER, created=1000)
+        await manager.create(running)
+        await manager.etcd.client().txn(
+            (), (Put(keys.status_key(running.id).encode(), encode(running.status)),)
+        )
+        await client.get("/services/web")
+        async with client.session.get(STATE) as response:
+            page = Page(response)
+            await page.until(lambda page: page.last)
+    (problem,) = (found for found in page.last["Problems"] if found["Kind"] == "crash-loop")
+    assert datetime.fromisoformat(problem["Since"]) == crashes[1]
+    assert (page.rows[web.id]["State"], page.rows[web.id]["Running"]) == ("failing", 1)
 
 
 def cluster(node: Node, other: Node) -> Tables:

@@ -80,6 +80,7 @@ export interface NodeRow {
   Tasks: number;
   NanoCPUs: number;
   ReservedNanoCPUs: number;
+  UsedCpuPercent: number | null;
   MemoryBytes: number;
   ReservedMemoryBytes: number;
   UsedMemoryBytes: number;

@@ -3,6 +3,7 @@ import { path, post, remove } from "@/api/client";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
 import type { AlertStatus, AlertsStatus, SilenceStatus } from "@/api/wire/alert_api";
+import { plural } from "@/format";
 import { link, useQuery } from "@/router";
 import { ActionButton, Ago, Badge, Card, Facts, Field, Loaded, Notice, Page, Table } from "@/ui";
 import { Channels } from "./Channels";
@@ -13,7 +14,7 @@ const WORST_FIRST = ["critical", "error", "warning"];
 const DURATIONS = { "1h": "1 hour", "8h": "8 hours", "1d": "1 day", "7d": "1 week" };
 
 export default function Alerts() {
-  const { cluster, revisions } = useLive();
+  const { cluster, revisions, problems } = useLive();
   const status = useGet<AlertsStatus>("/shoal/v1/alerts", revisions?.Alerts);
   const [linked] = useQuery("id");
   const { reload } = status;
@@ -33,6 +34,9 @@ export default function Alerts() {
       .sort((a, b) => WORST_FIRST.indexOf(a.Severity) - WORST_FIRST.indexOf(b.Severity)),
   ];
   const resolved = alerts.filter(({ ResolvedAt }) => ResolvedAt);
+  const unreported = problems.filter(
+    ({ ID }) => !alerts.some(({ Cause, ResolvedAt }) => Cause === ID && !ResolvedAt),
+  );
   return (
     <Page title="Alerts" actions={<SilenceButton label="New silence" reload={reload} />}>
       <Loaded from={status}>
@@ -44,7 +48,14 @@ export default function Alerts() {
               </Notice>
             ) : (
               cluster?.Quorum &&
-              resolved.length === alerts.length && <Notice tone="good">No alert fires.</Notice>
+              resolved.length === alerts.length &&
+              !unreported.length && <Notice tone="good">No active alerts.</Notice>
+            )}
+            {unreported.length > 0 && (
+              <Notice tone="warn">
+                No alert was sent for <a href="#/">{plural(unreported.length, "problem")}</a>:{" "}
+                {unreported[0]?.Title}
+              </Notice>
             )}
             {shown.map((alert) => (
               <AlertCard key={alert.ID} alert={alert} reload={reload} />

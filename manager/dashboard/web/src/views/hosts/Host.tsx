@@ -7,6 +7,7 @@ import { link } from "@/router";
 import { Card, Facts, lazy, Meter, Page, Tabs } from "@/ui";
 import { ProblemList } from "@/views/overview/ProblemList";
 import { TaskTable } from "@/views/services/TaskTable";
+import { CpuUsed } from "./CpuUsed";
 import { Forecast } from "./Forecast";
 import { HostActions, HostSettings, labelLines } from "./HostActions";
 import { HostState } from "./HostState";
@@ -59,6 +60,7 @@ function Summary({ node }: { node: NodeRow }) {
     <>
       <div class="grid">
         <Card title="Resources">
+          <CpuUsed node={node} />
           <Meter
             label="CPU reserved"
             value={node.ReservedNanoCPUs}

@@ -71,7 +71,11 @@ function HostList() {
     { title: "Role", cell: role, sort: role },
     { title: "Address", cell: (node) => <span class="mono">{node.Address}</span>, minor: true },
     { title: "Tasks", cell: (node) => node.Tasks, sort: (node) => node.Tasks, right: true },
-    fullness("CPU reserved", (node) => [node.ReservedNanoCPUs, node.NanoCPUs], cpus),
+    fullness(
+      "CPU",
+      ({ UsedCpuPercent: used, NanoCPUs }) => (used === null ? [0, 0] : [(used * NanoCPUs) / 100, NanoCPUs]),
+      cpus,
+    ),
     fullness("Memory", (node) => [node.UsedMemoryBytes, node.DiskBytes && node.MemoryBytes]),
     fullness("Disk", (node) => [node.UsedDiskBytes, node.DiskBytes]),
   ];

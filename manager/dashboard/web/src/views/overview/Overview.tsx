@@ -6,6 +6,7 @@ import type { NodeRow, ServiceRow } from "@/api/wire/live_state";
 import { bytes, plural, sum } from "@/format";
 import { link } from "@/router";
 import { Card, Copy, Icon, Meter } from "@/ui";
+import { CpuUsed } from "@/views/hosts/CpuUsed";
 import { HostState } from "@/views/hosts/HostState";
 import { ServiceTable } from "@/views/services/ServiceTable";
 import { serviceTone, worstFirst } from "@/views/services/states";
@@ -82,7 +83,8 @@ function Verdict(live: Live) {
 }
 
 function Totals({ nodes, services }: Live) {
-  const isWhole = (each: ServiceRow) => each.Running >= each.Desired || serviceTone(each) === "plain";
+  const isWhole = (each: ServiceRow) =>
+    serviceTone(each) === "plain" || (each.Running >= each.Desired && serviceTone(each) !== "bad");
   const ready = nodes.filter(isReady);
   const lasting = services.filter(({ Mode }) => !Mode.includes("job"));
   const total = (label: string, view: string, part: ComponentChildren, whole: ComponentChildren) => (
@@ -126,8 +128,7 @@ function HostTile({ node, leads }: { node: NodeRow; leads: boolean }) {
           {leads ? "leader" : node.Role} · {plural(node.Tasks, "task")}
         </small>
       </div>
-      <Meter label="CPU reserved" value={node.ReservedNanoCPUs} max={node.NanoCPUs} />
-      <Meter label="RAM reserved" value={node.ReservedMemoryBytes} max={node.MemoryBytes} />
+      <CpuUsed node={node} />
       <Meter
         label="RAM used"
         value={node.UsedMemoryBytes}
@@ -140,6 +141,8 @@ function HostTile({ node, leads }: { node: NodeRow; leads: boolean }) {
         max={node.DiskBytes}
         text={unknown(node.UsedDiskBytes)}
       />
+      <Meter label="CPU reserved" value={node.ReservedNanoCPUs} max={node.NanoCPUs} />
+      <Meter label="RAM reserved" value={node.ReservedMemoryBytes} max={node.MemoryBytes} />
     </div>
   );
 }
