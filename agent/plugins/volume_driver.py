@@ -12,6 +12,21 @@ from agent.plugins.client import LONG_SECONDS, Answer, InvalidAnswer, Plugin, Re
 _MAX_PATH_LENGTH = 4096
 _MAX_VOLUMES = 20_000
 _TURN_SECONDS, _SETTLE_SECONDS = 5.0, 0.1
+_RCLONE = ("rclone", "docker-volume-rclone")
+_WRITE_BACK = "vfs-write-back"
+
+
+def with_defaults(plugin: str, options: Mapping[str, str]) -> Mapping[str, str]:
+    """Make rclone upload a cached file when it is closed, not five seconds later.
+
+    Its Unmount drops the uploads that have not begun, and no call flushes or reports them.
+    """
+    is_rclone = plugin.rpartition("/")[2].partition(":")[0] in _RCLONE
+    if not is_rclone or any(
+        key.lstrip("-").replace("_", "-") == _WRITE_BACK for key in options
+    ):
+        return options
+    return {**options, _WRITE_BACK: "0s"}
 
 
 class RemoteVolume(msgspec.Struct, frozen=True, rename="pascal"):
@@ -42,7 +57,7 @@ class VolumeDriver:
         self.plugin = plugin
 
     async def create(self, name: str, options: Mapping[str, str]) -> None:
-        request = {"Name": name, "Opts": options}
+        request = {"Name": name, "Opts": with_defaults(self.plugin.name, options)}
         await self.plugin.call("VolumeDriver.Create", request, Answer, LONG_SECONDS)
 
     async def remove(self, name: str) -> None:

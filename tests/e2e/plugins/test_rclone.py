@@ -120,6 +120,18 @@ def test_a_service_finds_its_files_on_each_host(cluster: Cluster, rclone: Rclone
     eventually(visits.read_text, lambda text: text == "w1 w2 m1\n")
 
 
+def test_last_write_to_a_cached_volume_reaches_the_remote(
+    cluster: Cluster, rclone: Rclone
+) -> None:
+    rclone.start("w1")
+    options = ("-o", f"remote={rclone.remote}", "-o", "vfs-cache-mode=writes")
+    cluster.docker("w1", "volume", "create", "-d", "rclone", *options, "remote")
+    cluster.docker(
+        "w1", "run", "--rm", "-v", "remote:/v", "busybox", "sh", "-c", "echo 7 >/v/n"
+    )
+    eventually(lambda: [file.read_text() for file in rclone.remote.glob("n")], ["7\n"].__eq__)
+
+
 def test_a_container_outlives_a_mount_that_hangs_and_dies(
     cluster: Cluster, rclone: Rclone
 ) -> None:
