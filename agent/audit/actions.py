@@ -25,6 +25,9 @@ _NAMED = {
     "POST /build": ("image", "build"),
     "POST /grpc": ("build", "connect"),
     "POST /shoal/v1/restore": ("backup", "restore"),
+    "GET /shoal/v1/volume/archive": ("volume", "backup"),
+    "POST /shoal/v1/volume/archive": ("volume", "restore"),
+    "GET /containers/{id}/files": ("container", "list-files"),
     "POST /auth": ("registry", "login"),
 }
 _PARTS_OF_OTHER_ACTIONS = frozenset(

@@ -69,6 +69,7 @@ class BackupHandlers:
         return stream.response
 
     async def verify(self, call: Call) -> web.StreamResponse:
+        await self._backend.operations.writer.record("backup", "verify", "")
         return call.json(await self._backups.verify(call.chunks(1 << 16), self._memory))
 
     async def set_schedule(self, call: Call) -> web.StreamResponse:

@@ -70,7 +70,9 @@ class SwarmHandlers:
 
     async def unlock_key(self, call: Call) -> web.StreamResponse:
         settings = (await self._backend.read(call)).settings
-        return call.json(UnlockRequest(unlock_key=settings.unlock_key()))
+        if key := settings.unlock_key():
+            await self._backend.operations.writer.record("swarm", "unlock-key", "")
+        return call.json(UnlockRequest(unlock_key=key))
 
     async def unlock(self, call: Call) -> web.StreamResponse:
         await call.body(UnlockRequest)

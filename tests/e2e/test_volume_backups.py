@@ -46,6 +46,7 @@ def test_a_volume_is_backed_up_moved_and_restored(
         cluster.await_running("m1", "shelf", 1)
         hooks = ("--before", "cp /v/n /v/dump", "--after", "rm /v/dump")
         shoal(cluster, "m2", "volume", "backup", "shelf", file, *hooks)
+        assert "volume backup" in shoal(cluster, "m1", "audit", "shelf")
         assert "Backup of a volume" in shoal(cluster, "m1", "backup", "verify", file)
 
         move = ("volume", "move", "shelf", "--node", "w1", "--to", "w2")
