@@ -5,6 +5,8 @@ with an address that belongs to another task by now. All else is allowed as for 
 signals, pause, new limits, another name, removal, more networks.
 """
 
+import shlex
+
 from agent.engine.container import Container
 from shoal.model.assignment import Assignments
 from shoal.model.container import RestartPolicy
@@ -76,7 +78,8 @@ def check_disconnect(container: Container, assignments: Assignments, network: st
         owner, service = _owner(container)
         raise PermissionDenied(
             f"{owner}, whose names and ports would still lead to it on network {network}: take"
-            f" the service off it by `docker service update --network-rm {network} {service}`"
+            f" the service off it by"
+            f" `docker service update --network-rm {shlex.quote(network)} {service}`"
         )
 
 

@@ -4,6 +4,7 @@ They are dockerd's settings `tlscacert`, `tlscert` and `tlskey`. The agent serve
 (`agent.tcp_access`), `shoal doctor` checks them.
 """
 
+import shlex
 import ssl
 from datetime import datetime
 from pathlib import Path
@@ -128,7 +129,8 @@ def _read_key(name: str, path: str) -> _Key:
         key = serialization.load_pem_private_key(text, password=None)
     except TypeError as error:
         raise InvalidArgument(
-            f"{name} has a passphrase, which nobody is there to type: `openssl pkey -in {path}`"
+            f"{name} has a passphrase, which nobody is there to type:"
+            f" `openssl pkey -in {shlex.quote(str(path))}`"
             " writes the key without it"
         ) from error
     except ValueError as error:

@@ -7,6 +7,7 @@ data. Used by `shoal.supervisor.run`.
 
 import fcntl
 import os
+import shlex
 import time
 from pathlib import Path
 
@@ -38,7 +39,7 @@ def lock_directory(directory: Path) -> int:
             os.close(descriptor)
             raise FailedPrecondition(
                 f"{directory} is still held by children of a host process that is gone: "
-                f"end them (`fuser {path}` names them) and start again"
+                f"end them (`fuser {shlex.quote(str(path))}` names them) and start again"
             )
         time.sleep(_POLL_SECONDS)
     os.ftruncate(descriptor, 0)

@@ -5,6 +5,7 @@ import asyncio
 import contextlib
 import os
 import select
+import shlex
 import signal
 import sys
 import termios
@@ -126,7 +127,9 @@ async def _find_container(client: Client, name: str) -> str:
         raise InvalidArgument(f"say which service: {choices}")
     live = [replica for replica in await list_replicas(client, target) if replica.is_live]
     if not live:
-        raise FailedPrecondition(f"no task of {name} runs: see shoal ps --all {name}")
+        raise FailedPrecondition(
+            f"no task of {name} runs: see shoal ps --all {shlex.quote(name)}"
+        )
     return max(live, key=lambda each: (each.is_wanted, each.state == "running")).container_id
 
 

@@ -1,6 +1,7 @@
 """The ingress as a deploy needs it: on for an app's first host name, and with certificates."""
 
 import asyncio
+import shlex
 from collections.abc import Collection
 
 from msgspec.structs import replace
@@ -41,7 +42,8 @@ async def ensure_ingress(
             return await switch_on(client, replace(status.spec, email=email))
         if email not in ("", status.spec.email):
             display.note(
-                f"The ingress keeps its email. Change it: shoal ingress on --email {email}"
+                "The ingress keeps its email. Change it:"
+                f" shoal ingress on --email {shlex.quote(email)}"
             )
         return status
     if not email and not any(HOST_LABEL in spec.labels for spec in specs):

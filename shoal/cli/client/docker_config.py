@@ -2,6 +2,7 @@
 
 import base64
 import hashlib
+import shlex
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Self, TypeVar
@@ -108,7 +109,7 @@ class DockerConfig:
             except ValueError:  # the error may quote the password
                 raise InvalidArgument(
                     f"{self._path}: auth of {registry} is not USER:PASSWORD in base64:"
-                    f" run docker login {registry}"
+                    f" run docker login {shlex.quote(registry)}"
                 ) from None
         return RegistryAuth(
             username=username,

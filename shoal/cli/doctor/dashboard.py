@@ -1,5 +1,6 @@
 """Check the port of the dashboard and of `shoal access`, on a manager where it is in use."""
 
+import shlex
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 
@@ -33,5 +34,5 @@ def judge_access(status: AccessStatus, now: datetime) -> Iterator[Finding]:
         if (ends := user.certificate_expires) is not None and ends - now < SOON:
             yield warning(
                 f"the last day of the certificate of user {user.name} is {ends:%Y-%m-%d}",
-                f"`shoal access update {user.name} --certificate` makes a new one",
+                f"`shoal access update {shlex.quote(user.name)} --certificate` makes a new one",
             )

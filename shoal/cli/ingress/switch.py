@@ -1,6 +1,7 @@
 """Turns the ingress on, and waits until its hosts serve."""
 
 import asyncio
+import shlex
 
 from shoal.cli.client.api import Client
 from shoal.model.errors import FailedPrecondition
@@ -29,7 +30,9 @@ async def switch_on(client: Client, spec: IngressSpec) -> IngressStatus:
     advice = f"See `docker service logs {PROXY_SERVICE}`, and --traefik for another source"
     if not failed:
         change = (
-            f"--label-add {spec.node_label}" if spec.node_label else "--availability active"
+            f"--label-add {shlex.quote(spec.node_label)}"
+            if spec.node_label
+            else "--availability active"
         )
         advice = f"Run `docker node update {change} NODE`"
     raise FailedPrecondition(

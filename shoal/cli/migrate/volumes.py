@@ -6,6 +6,7 @@ it never starts: nothing is pulled, and nothing runs on the Swarm's hosts.
 
 import asyncio
 import io
+import shlex
 import tarfile
 import zlib
 from collections.abc import AsyncIterator
@@ -56,7 +57,8 @@ async def target_obstacles(
             if (volume.name, place.node_id) not in targets:
                 yield (
                     f"Shoal would use its volume {volume.name} on {place.hostname}: remove it,"
-                    f" or run `shoal volume move {volume.name} --to {volume.hostname}`"
+                    f" or run `shoal volume move {shlex.quote(volume.name)}"
+                    f" --to {shlex.quote(volume.hostname)}`"
                 )
 
 
