@@ -1,8 +1,9 @@
 """Named volumes of this host: directories that outlive containers (Docker's `local` driver).
 
 A volume is the directory `<directory>/<name>/_data`, with its record beside it. Which
-containers use it is not stored here: the engine's container records tell. Called by the engine
-and the API, from several threads at once; blocking.
+containers use it is not stored here: the engine's container records tell. Which services
+claim it is in the assignments. Called by the engine and the API, from several threads at once;
+blocking.
 """
 
 import contextlib
@@ -11,8 +12,10 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
+from shlex import quote
 
 import msgspec
+import structlog
 
 from agent import volume_sources
 from agent.tree_removal import remove_tree_if_possible
@@ -21,12 +24,17 @@ from shoal.common.mountinfo import is_mounted
 from shoal.common.programs import run_program
 from shoal.common.random_values import new_hex_id
 from shoal.common.synced_files import replace_synced, sync_directory
+from shoal.model.access.privileges import is_host_volume
+from shoal.model.assignment import AssignedVolumes, OutdatedVolume
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unimplemented
 from shoal.model.local_volumes import is_on_local_disk
 from shoal.model.volume_locations import MAX_REPORTED, VolumeReport
 
+_log = structlog.get_logger(__name__)
+
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _RECORD = "volume.json"
+_OUTDATED = "outdated.json"
 _OPTIONS = ("type", "o", "device")
 _REMOVED = ".removed-"
 _STAGING = ".staging"
@@ -49,6 +57,11 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
         """Whether it was created for one container, without a name from the user."""
         return ANONYMOUS in self.labels
 
+    @property
+    def is_host_mount(self) -> bool:
+        """Whether it is a directory or a device of the host under another name."""
+        return is_host_volume("local", self.options)
+
     def to_wire(self) -> dict[str, object]:
         """Return the volume as Docker's JSON."""
         return {
@@ -63,7 +76,12 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Volumes:
-    """All volumes of this host."""
+    """All volumes of this host.
+
+    Attributes:
+        assigned: what the managers last said about them.
+        outdated: the marks of the copies that a service has moved away from, by volume.
+    """
 
     def __init__(self, directory: Path, clock: Clock) -> None:
         self._directory = directory
@@ -74,16 +92,80 @@ class Volumes:
         self._volumes = {volume.name: volume for volume in _load(directory)}
         self._others: Sequence[tuple[Volume, bool]] = ()
         self._changes = 0
-        self._reported = (-1, VolumeReport())
+        self._reported = (-1, VolumeReport(), tuple[str, ...]())
+        self.assigned = AssignedVolumes()
+        self.outdated = {mark.name: mark for mark in _load_marks(directory, self._volumes)}
         self._half_removed = list(directory.glob(f"{_REMOVED}*"))  # by a crash
 
     @property
     def report(self) -> VolumeReport:
         """What managers are told. Made on request, since that takes a look at every volume."""
+        return self._current_report()[1]
+
+    @property
+    def host_mounts(self) -> tuple[str, ...]:
+        """The named volumes of any driver that are a directory or a device of the host."""
+        return self._current_report()[2]
+
+    def _current_report(self) -> tuple[int, VolumeReport, tuple[str, ...]]:
         changes = self._changes  # read first: a thread may change the volumes meanwhile
         if self._reported[0] != changes:
-            self._reported = changes, _report(list(self._volumes.values()), self._others)
-        return self._reported[1]
+            local = ((v, is_on_local_disk("local", v.options)) for v in self)
+            tracked = {*self.outdated, *(claim.name for claim in self.assigned.claimed)}
+            volumes = [
+                (volume, is_here)
+                for volume, is_here in (*local, *self._others)
+                if not volume.anonymous or volume.name in tracked
+            ]
+            mounts = sorted(volume.name for volume, _ in volumes if volume.is_host_mount)
+            self._reported = changes, _report(volumes), tuple(mounts[:MAX_REPORTED])
+        return self._reported
+
+    def assign(self, assigned: AssignedVolumes) -> None:
+        """Mark the copies that have become outdated, and replace the services' claims."""
+        with self._lock:
+            for mark in set(assigned.outdated).difference(self.assigned.outdated):
+                self._mark(mark)
+            self.assigned = assigned
+            self._changes += 1
+
+    def _mark(self, mark: OutdatedVolume) -> None:
+        if (volume := self._volumes.get(mark.name)) is None or volume.options:
+            return
+        try:
+            if volume.anonymous and not any(Path(volume.mountpoint).iterdir()):
+                return  # there is no data to keep
+            self.outdated[mark.name] = mark
+            replace_synced(self._directory / mark.name / _OUTDATED, msgspec.json.encode(mark))
+        except OSError as error:  # the managers' record still keeps tasks away
+            _log.warning("outdated volume not marked", volume=mark.name, reason=str(error))
+
+    def unmark(self, name: str) -> None:
+        """Let tasks use an outdated copy again. Idempotent."""
+        with self._lock:
+            if name in self.outdated:
+                (self._directory / name / _OUTDATED).unlink(missing_ok=True)
+                sync_directory(self._directory / name)
+                del self.outdated[name]
+                self._changes += 1
+
+    def services_of(self, name: str) -> list[str]:
+        """Return the services that claim a volume of any driver."""
+        return sorted({claim.service for claim in self.assigned.claimed if claim.name == name})
+
+    def is_adoptable(self, name: str) -> bool:
+        """Whether a volume is anonymous, and has its data on this host's disk."""
+        volume = self._volumes.get(name)
+        return volume is not None and volume.anonymous and not volume.options
+
+    def adopted_by(self, service: str) -> dict[str, str]:
+        """Return the anonymous volumes that a new task of a service adopts, by path."""
+        return {
+            claim.adopted_at: claim.name
+            for claim in self.assigned.claimed
+            if claim.service == service and claim.adopted_at
+            if self.is_adoptable(claim.name) and claim.name not in self.outdated
+        }
 
     def __iter__(self) -> Iterator[Volume]:
         return iter(sorted(self._volumes.values(), key=lambda volume: volume.name))
@@ -182,41 +264,47 @@ class Volumes:
         if answer.status != 0:
             raise Conflict(f"volume {volume.name} could not be unmounted: {answer.output}")
 
-    def remove(self, name: str, users_of: UsersOf = lambda _: ()) -> None:
+    def remove(
+        self, name: str, users_of: UsersOf = lambda _: (), *, if_claimed: bool = False
+    ) -> None:
         """Delete a volume, but never the files of a remote share or device that it mounts.
 
         Raises:
-            Conflict: a container uses it.
+            Conflict: a container uses it; or a service claims it, unless `if_claimed` is set.
         """
         volume = self.get(name)
-        self.check_unused(name, users_of)
+        self.check_unused(name, users_of, if_claimed=if_claimed)
         self.unmount(volume)
         directory = self._directory / name
         with self._lock:
-            self.check_unused(name, users_of)
+            self.check_unused(name, users_of, if_claimed=if_claimed)
             if self._volumes.pop(name, None) is None:
                 raise NotFound(f"get {name}: no such volume")
             self._changes += 1
+            self.outdated.pop(name, None)
             (directory / _RECORD).unlink(missing_ok=True)
+            (directory / _OUTDATED).unlink(missing_ok=True)
             with contextlib.suppress(OSError):  # it is gone, or something is mounted there
                 directory = directory.rename(self._directory / f"{_REMOVED}{new_hex_id()}")
             earlier, self._half_removed = self._half_removed, []
         for removed in (directory, *earlier):
             remove_tree_if_possible(removed)
 
-    def check_unused(self, name: str, users_of: UsersOf) -> None:
-        """Refuse to remove a volume of any driver that a container uses or claims."""
+    def check_unused(self, name: str, users_of: UsersOf, *, if_claimed: bool = False) -> None:
+        """Refuse to remove a volume of any driver that a container or a service needs."""
         claims = list(self._claims.items())
         users = [*users_of(name), *(container for container, names in claims if name in names)]
         if users:
             raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]")
+        if not if_claimed and (services := self.services_of(name)):
+            raise Conflict(
+                f"remove {name}: volume is in use by service {', '.join(services)}. Remove the"
+                " service first; or, to delete the volume and its data anyway, run on this"
+                f" node: shoal volume rm {quote(name)}"
+            )
 
 
-def _report(local: Iterable[Volume], others: Iterable[tuple[Volume, bool]]) -> VolumeReport:
-    own = (
-        (each, is_on_local_disk("local", each.options)) for each in local if not each.anonymous
-    )
-    named = [pair for pair in (*own, *others) if not pair[0].anonymous]
+def _report(named: Iterable[tuple[Volume, bool]]) -> VolumeReport:
     newest = sorted(named, key=lambda pair: (pair[0].created_at, pair[0].name))[-MAX_REPORTED:]
     is_local = {volume.name: is_here for volume, is_here in newest}
     return VolumeReport(
@@ -262,3 +350,9 @@ def _load(directory: Path) -> Iterator[Volume]:
         # A power cut could leave an earlier version's record empty; a use writes it anew.
         if record.is_file() and (content := record.read_bytes()):
             yield msgspec.json.decode(content, type=Volume)
+
+
+def _load_marks(directory: Path, names: Iterable[str]) -> Iterator[OutdatedVolume]:
+    for name in names:
+        if (file := directory / name / _OUTDATED).is_file():
+            yield msgspec.json.decode(file.read_bytes(), type=OutdatedVolume)

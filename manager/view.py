@@ -12,6 +12,7 @@ from typing import Protocol, TypeVar
 import msgspec
 from msgspec import field
 
+from shoal.model.defaults import has_one_pinned_replica
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.objects import (
     Cluster,
@@ -25,6 +26,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.states import NodeRole, NodeState
+from shoal.model.volume_locations import AnonymousVolumes
 
 K = TypeVar("K", bound=KeyedObject)
 
@@ -179,3 +181,10 @@ def managers_in(view: View) -> dict[NodeID, str]:
 def is_returning(node: Node) -> bool:
     """Whether it is a manager that has outlived a restore, and has yet to give up its store."""
     return node.role is NodeRole.MANAGER and node.assigned_role is NodeRole.WORKER
+
+
+def adopted_volumes(view: View, service: Service | None) -> AnonymousVolumes | None:
+    """Return the volumes that the service's next task adopts, if it runs on their node."""
+    if service is None or (record := view.keyed(AnonymousVolumes, service.id)) is None:
+        return None
+    return record if has_one_pinned_replica(service.spec) else None

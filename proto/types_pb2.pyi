@@ -1678,6 +1678,7 @@ class Difference(_message.Message):
     REMOVED_ENDPOINTS_FIELD_NUMBER: _builtins.int
     SERVICES_FIELD_NUMBER: _builtins.int
     REMOVED_SERVICES_FIELD_NUMBER: _builtins.int
+    VOLUMES_FIELD_NUMBER: _builtins.int
     role: _builtins.str
     trust: _builtins.str
     @_builtins.property
@@ -1710,6 +1711,8 @@ class Difference(_message.Message):
     def services(self) -> _containers.RepeatedCompositeFieldContainer[Global___NetworkService]: ...
     @_builtins.property
     def removed_services(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def volumes(self) -> Global___AssignedVolumes: ...
     def __init__(
         self,
         *,
@@ -1730,10 +1733,11 @@ class Difference(_message.Message):
         removed_endpoints: _abc.Iterable[_builtins.str] | None = ...,
         services: _abc.Iterable[Global___NetworkService] | None = ...,
         removed_services: _abc.Iterable[_builtins.str] | None = ...,
+        volumes: Global___AssignedVolumes | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_role", b"_role", "_trust", b"_trust", "ingress", b"ingress", "managers", b"managers", "mesh", b"mesh", "role", b"role", "trust", b"trust"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_role", b"_role", "_trust", b"_trust", "ingress", b"ingress", "managers", b"managers", "mesh", b"mesh", "role", b"role", "trust", b"trust", "volumes", b"volumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_role", b"_role", "_trust", b"_trust", "configs", b"configs", "endpoints", b"endpoints", "ingress", b"ingress", "managers", b"managers", "mesh", b"mesh", "networks", b"networks", "removed_configs", b"removed_configs", "removed_endpoints", b"removed_endpoints", "removed_networks", b"removed_networks", "removed_secrets", b"removed_secrets", "removed_services", b"removed_services", "removed_tasks", b"removed_tasks", "role", b"role", "secrets", b"secrets", "services", b"services", "tasks", b"tasks", "trust", b"trust"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_role", b"_role", "_trust", b"_trust", "configs", b"configs", "endpoints", b"endpoints", "ingress", b"ingress", "managers", b"managers", "mesh", b"mesh", "networks", b"networks", "removed_configs", b"removed_configs", "removed_endpoints", b"removed_endpoints", "removed_networks", b"removed_networks", "removed_secrets", b"removed_secrets", "removed_services", b"removed_services", "removed_tasks", b"removed_tasks", "role", b"role", "secrets", b"secrets", "services", b"services", "tasks", b"tasks", "trust", b"trust", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__role: _TypeAlias = _typing.Literal["role"]  # noqa: Y015
     _WhichOneofArgType__role: _TypeAlias = _typing.Literal["_role", b"_role"]  # noqa: Y015
@@ -1745,6 +1749,89 @@ class Difference(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__trust) -> _WhichOneofReturnType__trust | None: ...
 
 Global___Difference: _TypeAlias = Difference  # noqa: Y015
+
+@_typing.final
+class ClaimedVolume(_message.Message):
+    """A volume of this node that a service needs, also while it has no task."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    SERVICE_FIELD_NUMBER: _builtins.int
+    SLOT_FIELD_NUMBER: _builtins.int
+    ADOPTED_AT_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    service: _builtins.str
+    slot: _builtins.int
+    adopted_at: _builtins.str
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        service: _builtins.str = ...,
+        slot: _builtins.int = ...,
+        adopted_at: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adopted_at", b"adopted_at", "name", b"name", "service", b"service", "slot", b"slot"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClaimedVolume: _TypeAlias = ClaimedVolume  # noqa: Y015
+
+@_typing.final
+class OutdatedVolume(_message.Message):
+    """A volume of this node that a service has moved away from."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    SERVICE_FIELD_NUMBER: _builtins.int
+    MOVED_TO_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    service: _builtins.str
+    moved_to: _builtins.str
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        service: _builtins.str = ...,
+        moved_to: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["moved_to", b"moved_to", "name", b"name", "service", b"service"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OutdatedVolume: _TypeAlias = OutdatedVolume  # noqa: Y015
+
+@_typing.final
+class AssignedVolumes(_message.Message):
+    """What the cluster knows about this node's volumes."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLAIMED_FIELD_NUMBER: _builtins.int
+    OUTDATED_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def claimed(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClaimedVolume]: ...
+    @_builtins.property
+    def outdated(self) -> _containers.RepeatedCompositeFieldContainer[Global___OutdatedVolume]: ...
+    def __init__(
+        self,
+        *,
+        claimed: _abc.Iterable[Global___ClaimedVolume] | None = ...,
+        outdated: _abc.Iterable[Global___OutdatedVolume] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["claimed", b"claimed", "outdated", b"outdated"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AssignedVolumes: _TypeAlias = AssignedVolumes  # noqa: Y015
 
 @_typing.final
 class Stamp(_message.Message):

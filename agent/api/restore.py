@@ -67,7 +67,12 @@ class RestoreHandlers:
             )
         # The report has the volumes of plugins, but only so many.
         names = {*(volume.name for volume in self._volumes), *self._volumes.report.local}
-        return replace(state, volumes=tuple(sorted(names)))
+        outdated = dict(self._volumes.outdated)
+        return replace(
+            state,
+            volumes=tuple(sorted(names - outdated.keys())),
+            outdated_volumes=tuple(outdated.values()),
+        )
 
 
 async def _snapshot(call: Call) -> bytes:

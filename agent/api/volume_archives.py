@@ -20,7 +20,13 @@ from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
-from shoal.model.volume_transfer import ARCHIVE_PATH, VOLUME_PATH, VolumeUse, VolumeUser
+from shoal.model.volume_transfer import (
+    ARCHIVE_PATH,
+    USE_PATH,
+    VOLUME_PATH,
+    VolumeUse,
+    VolumeUser,
+)
 
 _SERVICE = "com.docker.swarm.service.name"
 
@@ -41,10 +47,10 @@ class VolumeArchiveHandlers:
             ("DELETE", VOLUME_PATH, self.remove),
             ("GET", ARCHIVE_PATH, self.read),
             ("POST", ARCHIVE_PATH, self.replace),
+            ("POST", USE_PATH, self.unmark),
         ):
-            router.add(
-                method, path, partial(self._on_its_node, handler), stream=method != "DELETE"
-            )
+            streams = method != "DELETE" and path != USE_PATH
+            router.add(method, path, partial(self._on_its_node, handler), stream=streams)
 
     async def _on_its_node(self, handler: Handler, call: Call) -> web.StreamResponse:
         check_volume(call.text("name"), "", {})
@@ -86,20 +92,42 @@ class VolumeArchiveHandlers:
             await self._check_replaceable(call)
             volume_archives.exchange(staged, Path(volume.mountpoint))
             await asyncio.to_thread(sync_file_system, staged)
+            await asyncio.to_thread(self._volumes.unmark, name)
         finally:
             await uninterrupted(asyncio.to_thread(remove_tree_if_possible, staged))
         self._engine.events.publish("volume", "create", name, {"driver": "local"})
         return call.empty()
 
+    async def unmark(self, call: Call) -> web.StreamResponse:
+        await asyncio.to_thread(self._volumes.unmark, self._plain(call.text("name")).name)
+        return call.empty()
+
     async def remove(self, call: Call) -> web.StreamResponse:
-        """Remove a volume that has moved, with the containers of ended tasks that name it."""
-        name = self._plain(call.text("name")).name
-        for container in [self._engine.find(one) for one in self._engine.users_of(name)]:
-            if _SERVICE in container.record.config.labels and not container.state.running:
-                with suppress(NotFound):  # its task was reaped meanwhile
-                    await self._engine.remove(container.id)
-        await asyncio.to_thread(self._volumes.remove, name, self._engine.users_of)
-        self._engine.events.publish("volume", "destroy", name, {"driver": "local"})
+        """Remove a volume even if a service claims it, with the containers of ended tasks."""
+        name, users_of = call.text("name"), self._engine.users_of
+        of_plugin = self._engine.plugins.records.get(name)
+        if of_plugin is None:
+            self._volumes.get(name)
+        containers = [self._engine.find(container) for container in users_of(name)]
+        for container in containers:
+            record = container.record
+            if not record.owner:
+                raise Conflict(f"container {record.name} uses volume {name}: remove it first")
+            if container.state.running:
+                raise Conflict(
+                    f"service {record.config.labels.get(_SERVICE)} runs with volume {name}:"
+                    " scale it to 0 or remove it, and wait until its task has stopped"
+                )
+        for container in containers:
+            with suppress(NotFound):  # its task was reaped meanwhile
+                await self._engine.remove(container.id)
+        if of_plugin is not None:
+            plugins = self._engine.plugins.volumes
+            await plugins.remove(of_plugin, users_of, force=False, if_claimed=True)
+        else:
+            await asyncio.to_thread(self._volumes.remove, name, users_of, if_claimed=True)
+        driver = of_plugin.driver if of_plugin is not None else "local"
+        self._engine.events.publish("volume", "destroy", name, {"driver": driver})
         return call.empty()
 
     async def _check_replaceable(self, call: Call) -> None:

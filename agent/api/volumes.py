@@ -9,6 +9,7 @@ import msgspec
 from aiohttp import web
 
 from agent.engine.engine import Engine
+from agent.volumes import Volume
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
@@ -17,6 +18,8 @@ from shoal.common.pacing import paced
 from shoal.model.container import EngineJSON
 from shoal.model.errors import Conflict, NotFound, Unimplemented
 from shoal.model.plugins import short_name
+
+_RELEASE_POLLS, _RELEASE_POLL_SECONDS = 20, 0.05
 
 
 class VolumeCreate(EngineJSON, frozen=True, kw_only=True):
@@ -57,7 +60,7 @@ class VolumeHandlers:
         matching = [
             shown
             async for volume, shown in paced(
-                [*((v, v.to_wire()) for v in self._volumes), *of_plugins]
+                [*((v, self._to_wire(v)) for v in self._volumes), *of_plugins]
             )
             if filters.pattern("name", volume.name)
             and is_wanted(str(shown["Driver"]))
@@ -87,10 +90,17 @@ class VolumeHandlers:
     async def inspect(self, call: Call) -> web.StreamResponse:
         if volume := await self._engine.plugins.volumes.find(call.parts["name"]):
             return call.json(await self._engine.plugins.volumes.inspect(volume))
-        return call.json(self._volumes.get(call.parts["name"]).to_wire())
+        return call.json(self._to_wire(self._volumes.get(call.parts["name"])))
+
+    def _to_wire(self, volume: Volume) -> dict[str, object]:
+        if (mark := self._volumes.outdated.get(volume.name)) is None:
+            return volume.to_wire()
+        status = {"Outdated": f"service {mark.service} moved to {mark.moved_to}"}
+        return volume.to_wire() | {"Status": status}
 
     async def remove(self, call: Call) -> web.StreamResponse:
         name, plugins = call.parts["name"], self._engine.plugins.volumes
+        await self._wait_for_release(name)
         if volume := await plugins.find(name):
             await plugins.remove(volume, self._engine.users_of, force=call.flag("force"))
             self._engine.events.publish("volume", "destroy", name, {"driver": volume.driver})
@@ -104,13 +114,21 @@ class VolumeHandlers:
         await self._delete(name)
         return call.empty()
 
+    async def _wait_for_release(self, name: str) -> None:
+        """`docker service rm` returns a moment before this host learns of it."""
+        for _ in range(_RELEASE_POLLS):
+            if not self._volumes.services_of(name) or self._engine.users_of(name):
+                return
+            await asyncio.sleep(_RELEASE_POLL_SECONDS)
+
     async def prune(self, call: Call) -> web.StreamResponse:
         filters = call.filters({"all", "label", "label!"})
         pruning = PruneFilters(filters, self._clock.now())
         include_named = filters.boolean("all") or call.version < (1, 42)
-        deleted, freed = [], 0
+        deleted, freed, users = [], 0, self._engine.volume_users()
         for volume in list(self._volumes):
-            if self._engine.users_of(volume.name) or not (include_named or volume.anonymous):
+            is_disposable = volume.anonymous and volume.name not in self._volumes.outdated
+            if users[volume.name] or not (include_named or is_disposable):
                 continue
             if volume.options:  # as under Docker: a mounted volume takes no space here
                 continue

@@ -39,6 +39,7 @@ def merge(before: Assignments, difference: Difference, *, complete: bool) -> Ass
         managers=difference.managers if difference.managers is not None else base.managers,
         role=difference.role if difference.role is not None else base.role,
         trust=difference.trust if difference.trust is not None else base.trust,
+        volumes=difference.volumes if difference.volumes is not None else base.volumes,
         networks=_merged(
             base.networks,
             {one.id: one for one in difference.networks},

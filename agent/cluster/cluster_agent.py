@@ -27,7 +27,7 @@ from shoal.model.backup import HostState
 from shoal.model.errors import ClusterError, Internal, PermissionDenied, Unavailable
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import NodeReport
-from shoal.model.volume_locations import VolumeReport
+from shoal.model.volume_locations import HostVolumes
 
 _log = structlog.get_logger(__name__)
 
@@ -106,7 +106,7 @@ class ClusterAgent:
         self._describe = describe
         self._rng = rng
         self._on_assignments_applied = on_assignments
-        self.volumes: Callable[[], VolumeReport | None] = lambda: None
+        self.volumes: Callable[[], HostVolumes | None] = lambda: None
         self.routes: Callable[[], Sequence[str]] = tuple
         """Returns the host's own routes; called as often as `describe`."""
         self.images: NodeImages | None = None

@@ -5,6 +5,7 @@ The agent's `__main__` passes `make` to `agent.cluster.join_and_leave`.
 
 import random
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.images import NodeImages
@@ -15,6 +16,7 @@ from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
 from agent.config import AgentConfig
+from agent.engine import task_volumes
 from agent.engine.controller import Credentials, EngineControllers
 from agent.engine.engine import Engine
 from agent.images.new_image import ImageMaker
@@ -96,6 +98,7 @@ class ClusterAgentFactory:
             self.rng,
         )
         worker.proxies = proxies
+        worker.assign_volumes = partial(task_volumes.assign, self._engine)
         agent = ClusterAgent(
             current,
             worker,
@@ -106,7 +109,7 @@ class ClusterAgentFactory:
             on_assignments,
         )
         agent.images = images
-        agent.volumes = lambda: self._engine.volumes.report
+        agent.volumes = partial(task_volumes.report, self._engine)
         agent.routes = lambda: self._network.routes
         self._network.report_changed = agent.description_changed
         self._engine.plugins.changed = agent.description_changed

@@ -20,7 +20,7 @@ from shoal.model.assignment import Assignments, Difference, Stamp
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.objects import NodeReport
 from shoal.model.releases import FIRST_VERSION
-from shoal.model.volume_locations import VolumeReport
+from shoal.model.volume_locations import HostVolumes
 
 _log = structlog.get_logger(__name__)
 
@@ -80,8 +80,8 @@ class Session:
         self._opened = opened
         self._time_limit = time_limit
         self._routes = routes
-        self.volumes: Callable[[], VolumeReport | None] = lambda: None
-        self._described: tuple[NodeReport, Sequence[str], VolumeReport | None] | None = None
+        self.volumes: Callable[[], HostVolumes | None] = lambda: None
+        self._described: tuple[NodeReport, Sequence[str], HostVolumes | None] | None = None
         self.manager_version = ""
         self._assignments = NOTHING
         self._sequence = 0
@@ -263,10 +263,10 @@ class Session:
         return messages
 
 
-def _volumes_message(report: VolumeReport | None) -> dispatcher_pb2.VolumeReport | None:
+def _volumes_message(report: HostVolumes | None) -> dispatcher_pb2.VolumeReport | None:
     if report is None:
         return None
-    return dispatcher_pb2.VolumeReport(local=report.local, other=report.other)
+    return to_message(report, dispatcher_pb2.VolumeReport())
 
 
 def _first_error(group: ExceptionGroup[Exception]) -> Exception:

@@ -7,7 +7,7 @@ without a manager. `run` works until cancelled. `agent.cluster.session` talks to
 
 import asyncio
 import random
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Protocol
 
 import structlog
@@ -24,6 +24,7 @@ from shoal.common.clock import Clock
 from shoal.model.assignment import (
     AssignedNetwork,
     AssignedTask,
+    AssignedVolumes,
     Assignments,
     IngressSet,
     ManagerSet,
@@ -141,6 +142,7 @@ class Worker:
         self._ended = asyncio.Event()
         self._strays_removed = False
         self.proxies: Ingress | None = None
+        self.assign_volumes: Callable[[AssignedVolumes], Awaitable[None]] | None = None
 
     @property
     def reports(self) -> Reports:
@@ -181,6 +183,7 @@ class Worker:
         self._journal_content = content
         self._statuses = dict(content.statuses)
         self._assignments = content.assignments
+        await self._assign_volumes()
         await self._set_up_network()
         if self.proxies is not None:
             await self.proxies.restore(content.assignments)
@@ -192,6 +195,7 @@ class Worker:
         self._payloads.update(assignments)
         self._journal_content = replace(self._journal_content, stamp=stamp)
         await self._save()
+        await self._assign_volumes()
         await self._set_up_network()  # networks first, since the tasks need them
         if self.proxies is not None:
             self.proxies.update(assignments)
@@ -214,6 +218,7 @@ class Worker:
         self._journal_content, self._assignments, self._statuses = Entry(), NOTHING, {}
         self._removed.clear()
         self._payloads.update(NOTHING)
+        await self._assign_volumes()
         await self._network.set_ingress(IngressSet())
         await self._network.set_networks(NOTHING)
         await self._network.set_mesh(MeshPart())
@@ -229,6 +234,10 @@ class Worker:
         while self._managers:
             self._ended.clear()
             await self._ended.wait()
+
+    async def _assign_volumes(self) -> None:
+        if self.assign_volumes is not None:
+            await self.assign_volumes(self._assignments.volumes)
 
     def _update_tasks(self, assignments: Assignments) -> None:
         self._has_failed_updates = False

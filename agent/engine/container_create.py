@@ -45,6 +45,7 @@ from shoal.model.container import (
     RestartPolicy,
 )
 from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.task_labels import SERVICE_NAME_LABEL
 
 _SHM_SIZE = 64 << 20
 
@@ -101,7 +102,9 @@ class ContainerCreator:
             for network, settings in requested.items():
                 joined.append(await self._resolve(network, settings, container_id, name))
             self._images.acquire(image.id, container_id)
-            mounts, populate = await self._create_mounts(container_id, config, host, tmpfs)
+            mounts, populate = await self._create_mounts(
+                container_id, config, host, tmpfs, owner
+            )
             container = self._create_on_disk(
                 Record(
                     id=container_id,
@@ -144,9 +147,13 @@ class ContainerCreator:
         config: ContainerConfig,
         host: HostConfig,
         tmpfs: Sequence[TmpfsMount],
+        owner: str,
     ) -> tuple[tuple[MountPoint, ...], tuple[str, ...]]:
         tmpfs_destinations = {mount.destination for mount in tmpfs}
-        return await self._mount_points.make(container_id, config, host, tmpfs_destinations)
+        service = config.labels.get(SERVICE_NAME_LABEL, "") if owner else ""
+        return await self._mount_points.make(
+            container_id, config, host, tmpfs_destinations, service
+        )
 
     async def _checked_host_config(
         self, config: ContainerConfig, requested: HostConfig

@@ -41,7 +41,7 @@ class ContainerRemover:
     async def erase(self, container: Container, *, volumes: bool) -> None:
         """Delete the container; a task's log goes into the archive.
 
-        With `volumes`, also anonymous volumes that no other container uses.
+        With `volumes`, also anonymous volumes that no container or service needs.
         """
         record, task = container.record, container.task_name
         if task and is_readable(record.host_config):
@@ -67,8 +67,9 @@ class ContainerRemover:
         ]
 
     def volume_users(self) -> Counter[str]:
-        """Return how many containers mount each volume."""
-        return Counter(
+        """Return how many containers mount each volume; at least 1 if a service claims it."""
+        claimed = Counter({claim.name for claim in self._volumes.assigned.claimed})
+        return claimed | Counter(
             name
             for other in self._registry
             for name in {m.name for m in other.record.mounts if m.type == "volume"}
@@ -77,6 +78,8 @@ class ContainerRemover:
     def _remove_volumes(self, container: Container) -> None:
         for mount in container.record.mounts:
             if mount.type != "volume" or self.users_of(mount.name):
+                continue
+            if mount.name in self._volumes.outdated:  # it has the only copy of that data
                 continue
             with contextlib.suppress(NotFound, Conflict):
                 if self._volumes.get(mount.name).anonymous:

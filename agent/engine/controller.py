@@ -10,7 +10,7 @@ from functools import partial
 from typing import Protocol
 
 from agent.delays import report_delay
-from agent.engine import connection_draining, lifecycle_hooks
+from agent.engine import connection_draining, lifecycle_hooks, task_volumes
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.from_task import attachments_of, container_of
@@ -121,6 +121,7 @@ class EngineController:
     async def prepare(self) -> None:
         if self.find_container() is not None:
             return
+        task_volumes.check_not_outdated(self._engine, self._task)
         files = await self._secrets_and_configs.provide(self._task)
         request = container_of(self._task)
         await self._ensure_image(request.image)
@@ -148,6 +149,7 @@ class EngineController:
             # only once.
             self._check_exit(container)
             return
+        await task_volumes.wait_for_adopted(self._engine, container)
         # Again, because a reboot removes them.
         await self._secrets_and_configs.provide(self._task)
         try:

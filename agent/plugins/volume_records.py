@@ -8,10 +8,12 @@ from weakref import WeakValueDictionary
 
 import msgspec
 import structlog
+from typing_extensions import override
 
 from agent import state_files
 from agent.state_files import StateFiles
 from agent.volumes import Volume, Volumes
+from shoal.model.access.privileges import is_host_volume
 from shoal.model.local_volumes import is_on_local_disk
 
 _log = structlog.get_logger(__name__)
@@ -42,6 +44,11 @@ class PluginVolume(Volume, frozen=True, kw_only=True):
     references: Mapping[str, Reference] = {}
     has_mount: bool | None = None
     refused_unmounts: int = 0
+
+    @property
+    @override
+    def is_host_mount(self) -> bool:
+        return is_host_volume(self.driver, self.options)
 
 
 class VolumeRecords:

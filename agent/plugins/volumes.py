@@ -211,7 +211,9 @@ class PluginVolumes:
                 self._local.check_unused(volume.name, users_of)
                 self._records.remove(volume.name)
 
-    async def remove(self, volume: PluginVolume, users_of: UsersOf, *, force: bool) -> None:
+    async def remove(
+        self, volume: PluginVolume, users_of: UsersOf, *, force: bool, if_claimed: bool = False
+    ) -> None:
         """Have the plugin remove a volume. With `force` this host forgets it in any case."""
 
         async def attempt() -> None:
@@ -226,9 +228,9 @@ class PluginVolumes:
                         raise
                     await driver.remove(volume.name)
 
-        self._local.check_unused(volume.name, users_of)
+        self._local.check_unused(volume.name, users_of, if_claimed=if_claimed)
         async with self._records.lock(volume.name):
-            self._local.check_unused(volume.name, users_of)
+            self._local.check_unused(volume.name, users_of, if_claimed=if_claimed)
             try:
                 await (attempt() if force else with_retries(attempt))
             except ClusterError:

@@ -11,6 +11,7 @@ from manager.api.agent_http import read_response_body, read_response_head, reque
 from manager.api.backend import AgentConnection, Backend
 from manager.api.containers import ContainerHandlers
 from manager.backup import volume_moves
+from manager.backup.restore_target import restore_target
 from manager.control.lookup import find_node
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.error_responses import error_from_status
@@ -24,6 +25,8 @@ from shoal.model.volume_transfer import (
     HOLD_TIME,
     HOLDS_PATH,
     PLACES_PATH,
+    RESTORE_TARGET_PATH,
+    USE_PATH,
     VOLUME_PATH,
     HoldRequest,
     HoldStatus,
@@ -44,7 +47,9 @@ class VolumeTransferHandlers:
         router.add("DELETE", VOLUME_PATH, self.forward, stream=True)
         router.add("GET", ARCHIVE_PATH, self.forward, stream=True)
         router.add("POST", ARCHIVE_PATH, self.forward, stream=True)
+        router.add("POST", USE_PATH, self.forward, stream=True)
         router.add("GET", PLACES_PATH, self.places)
+        router.add("GET", RESTORE_TARGET_PATH, self.restore_target)
         router.add("POST", HOLDS_PATH, self.hold)
         router.add("DELETE", HOLDS_PATH + "/{id}", self.release)
         router.add("POST", HOLDS_PATH + "/{id}/renew", self.renew)
@@ -58,6 +63,11 @@ class VolumeTransferHandlers:
     async def places(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
         return call.json(list(volume_moves.places_of(self._memory, call.text("name"))))
+
+    async def restore_target(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        me = self._backend.operations.me
+        return call.json(restore_target(self._memory, call.text("name"), me))
 
     async def hold(self, call: Call) -> web.StreamResponse:
         """Create a hold; with `check` only say whether it would be refused."""
@@ -92,7 +102,7 @@ class VolumeTransferHandlers:
     async def finish(self, call: Call) -> web.StreamResponse:
         def decide() -> tuple[Group, None]:
             hold = volume_moves.stopped_hold(self._memory, call.parts["id"])
-            return volume_moves.finish(self._memory, hold), None
+            return volume_moves.finish(self._memory, hold, self._backend.clock.now()), None
 
         await self._write(decide)
         return call.empty()

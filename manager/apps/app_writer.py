@@ -9,13 +9,13 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from manager.apps.planner import ServiceStep, service_change
-from manager.apps.versions import ENGINE_API, stored_versions
+from manager.apps.versions import stored_versions
 from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
 from shoal.common.clock import Clock
 from shoal.common.uninterrupted import uninterrupted
-from shoal.model.apps import AppVersion, VersionState
+from shoal.model.apps import ENGINE_API, AppVersion, VersionState
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict

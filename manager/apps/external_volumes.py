@@ -1,5 +1,7 @@
 """Finds external volumes that are missing: an agent would create them empty. Pure."""
 
+import shlex
+
 from manager.compose.app_spec import AppSpec
 from manager.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestrator.slots import name_of
@@ -7,7 +9,7 @@ from manager.scheduler.volume_claims import meets_constraints, report_of
 from manager.view import View
 from shoal.model.apps import short_name
 from shoal.model.defaults import Mode, mode_of
-from shoal.model.local_volumes import local_volumes
+from shoal.model.local_volumes import local_volumes, volume_mounts
 from shoal.model.objects import Node
 from shoal.model.plugins import VOLUME, reported
 from shoal.model.spec.service import ServiceSpec
@@ -27,8 +29,8 @@ def missing_volumes(view: View, app: AppSpec) -> tuple[list[str], list[str]]:
             if all(_surely_lacks(view, host, volume) for host in hosts):
                 refusals.append(
                     f"{what} is not on {', '.join(sorted(map(name_of, hosts)))}; run `docker"
-                    f" volume create {volume}` where the service is to run, or choose the hosts"
-                    " that have it with deploy.placement.constraints"
+                    f" volume create {shlex.quote(volume)}` where the service is to run, or"
+                    " choose the hosts that have it with deploy.placement.constraints"
                 )
             else:
                 notices.append(f"{what} is created empty if the task's host lacks it")
@@ -37,9 +39,7 @@ def missing_volumes(view: View, app: AppSpec) -> tuple[list[str], list[str]]:
 
 def named_volumes(spec: ServiceSpec) -> set[str]:
     """Return the names of the volumes that a service mounts."""
-    container = spec.task_template.container_spec
-    mounts = container.mounts if container is not None else ()
-    return {mount.source for mount in mounts if mount.type == "volume" and mount.source}
+    return {mount.source for mount in volume_mounts(spec)}
 
 
 def _hosts_without(view: View, spec: ServiceSpec, volume: str) -> list[Node]:

@@ -1,7 +1,7 @@
 """Finds an image's VOLUME that a service does not mount.
 
-Compose hands such a volume on to the next container; here each task gets a new one. Only the
-host of a task is sure to have the image, so it is asked once the task runs.
+Only a service with one replica hands such a volume on to its next task, and only on that node.
+Only the host of a task is sure to have the image, so it is asked once the task runs.
 """
 
 import asyncio
@@ -13,11 +13,12 @@ import structlog
 
 from manager.apps.images import AskAgent
 from manager.serving import is_wanted_and_running
-from manager.view import View
+from manager.view import View, adopted_volumes
 from shoal.model.apps import short_name
 from shoal.model.errors import ClusterError
 from shoal.model.json_names import SwarmJSON
-from shoal.model.objects import Task
+from shoal.model.objects import Service, Task
+from shoal.model.volume_locations import OutdatedCopy
 
 _log = structlog.get_logger(__name__)
 
@@ -48,12 +49,27 @@ async def image_volume_notices(view: View, names: Iterable[str], ask: AskAgent) 
         except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
             _log.info("image's volumes not known", task=task.id, reason=repr(error))
             continue
+        notices += [_notice(view, service, path) for path in paths]
         notices += [
-            f"service {short_name(service.spec)}: its image has VOLUME {path}, and each new"
-            f" task gets a new one: to keep its data, mount a named volume (NAME:{path})"
-            for path in paths
+            f"service {short_name(service.spec)} runs without its earlier data in {copy.path}:"
+            f" that stays in volume {copy.volume} on {copy.hostname}"
+            for copy in view.all_keyed(OutdatedCopy)
+            if copy.path and copy.service == service.spec.name
+            if copy.created_at >= task.created_at
         ]
     return notices
+
+
+def _notice(view: View, service: Service, path: str) -> str:
+    start = f"service {short_name(service.spec)}: its image has VOLUME {path}"
+    advice = f"to keep its data, mount a named volume (NAME:{path})"
+    adopted = adopted_volumes(view, service)
+    if adopted is None or path not in adopted.names:
+        return f"{start}, and each new task gets a new one: {advice}"
+    return (
+        f"{start}, which is kept across updates on {adopted.hostname} but starts empty on any"
+        f" other node: {advice}"
+    )
 
 
 async def _unlisted_volumes(task: Task, ask: AskAgent) -> list[str]:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from manager.store.codec import encode_object
 from manager.view import View
 from shoal.model.app_api import HistoryEntry
-from shoal.model.apps import AppVersion, VersionState, short_name
+from shoal.model.apps import ENGINE_API, AppVersion, VersionState, short_name
 from shoal.model.changes import Change, Create, Delete
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument, NotFound
@@ -22,8 +22,6 @@ from shoal.model.spec_differences import differing_fields, differing_services
 
 KEPT_VERSIONS = 10
 VERSION_BYTES = 1 << 20
-ENGINE_API = "docker"
-"""The source of the versions that clients of the Engine API make."""
 
 
 def current_specs(view: View, app: str) -> dict[str, ServiceSpec]:

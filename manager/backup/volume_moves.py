@@ -7,17 +7,19 @@ from msgspec.structs import replace
 
 from manager.control.lookup import find_node
 from manager.orchestrator.slots import name_of
+from manager.scheduler import anonymous_volumes, outdated_copies
+from manager.scheduler.volume_advice import is_lost
 from manager.scheduler.volume_claims import meets_constraints, report_of
 from manager.scheduler.volume_holds import mounted_volumes, users_of
 from manager.scheduler.volume_hosts import pinned_volumes
-from manager.view import View
-from shoal.model.changes import Delete, Group, Update
+from manager.view import View, adopted_volumes
+from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.defaults import longest_stop_time
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.ids import NodeID
-from shoal.model.objects import Node, Task
-from shoal.model.states import Availability, NodeState, TaskState
-from shoal.model.volume_locations import VolumeClaim
+from shoal.model.objects import Node, Service, Task
+from shoal.model.states import Availability, TaskState
+from shoal.model.volume_locations import AnonymousVolumes, VolumeClaim
 from shoal.model.volume_transfer import (
     HOLD_TIME,
     HoldRequest,
@@ -30,6 +32,10 @@ MAX_VOLUMES = 100
 
 
 def places_of(view: View, volume: str) -> Iterator[VolumePlace]:
+    outdated = outdated_copies.outdated_copies(view)
+    anonymous = {
+        r.node_id for r in view.all_keyed(AnonymousVolumes) if volume in r.names.values()
+    }
     for node in view.nodes():
         claims, report = _claims(view, (volume,), node.id), report_of(view, node.id)
         if claims or volume in (*report.local, *report.other):
@@ -37,12 +43,14 @@ def places_of(view: View, volume: str) -> Iterator[VolumePlace]:
             yield VolumePlace(
                 node_id=node.id,
                 hostname=name_of(node),
-                is_claimed=bool(claims),
+                is_claimed=bool(claims) or node.id in anonymous,
                 waiting=tuple(
                     f"{task.service_spec.name}: {task.status.err or task.status.message}"
                     for task in late
                 ),
                 is_starting=all(map(_is_starting, late)),
+                is_outdated=(node.id, volume) in outdated,
+                is_down=is_lost(node),
             )
 
 
@@ -53,13 +61,19 @@ def _is_starting(task: Task) -> bool:
 
 
 def _late(view: View, volume: str, node: NodeID, claims: list[VolumeClaim]) -> Iterator[Task]:
-    for task in (*view.tasks_of_node(node), *_pending(view, claims)):
+    for task in (*view.tasks_of_node(node), *_pending(view, claims), *_adopting(view)):
         is_late = task.wanted and task.status.state not in (
             TaskState.RUNNING,
             TaskState.COMPLETE,
         )
         if is_late and volume in mounted_volumes(view, task, node):
             yield task
+
+
+def _adopting(view: View) -> list[Task]:
+    return [
+        t for t in view.pending_tasks() if adopted_volumes(view, view.service(t.service_id))
+    ]
 
 
 def _pending(view: View, claims: list[VolumeClaim]) -> list[Task]:
@@ -94,25 +108,34 @@ def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> Volu
                 f" in {HOLD_TIME.seconds} s"
             )
     if source is not None and target is not None:
-        _check_source(view, volumes, source)
+        _check_source(view, volumes, source, target)
         _check_target(view, volumes, source, target)
     return hold
 
 
-def _check_source(view: View, volumes: tuple[str, ...], source: Node) -> None:
+def _check_source(view: View, volumes: tuple[str, ...], source: Node, target: Node) -> None:
     waiting = _pending(view, _claims(view, volumes, source.id))
     for task in (*users_of(view, volumes, source.id), *waiting):
         service, pinned = task.service_spec.name, set(pinned_volumes(view, task))
+        if (adopted := adopted_volumes(view, view.service(task.service_id))) is not None:
+            pinned.update(adopted.names.values())
         if not task.slot or mounted_volumes(view, task, source.id) & {*volumes} - pinned:
             raise FailedPrecondition(
                 f"service {service} cannot follow: it is global, has shoal.volumes.pin=false,"
                 " or names the volume after its node. Stop it first"
             )
-        if rest := pinned.difference(volumes):
+        left = [name for name in pinned if not _is_only_on(view, name, target.id, source.id)]
+        if rest := set(left).difference(volumes):
             raise FailedPrecondition(
                 f"service {service} needs all its volumes on one host:"
                 f" also move {' '.join(sorted(rest))}"
             )
+
+
+def _is_only_on(view: View, volume: str, target: NodeID, source: NodeID) -> bool:
+    """Whether a volume is on the target already, so that the others can join it."""
+    is_on_source = _claims(view, (volume,), source) or volume in report_of(view, source).local
+    return volume in report_of(view, target).local and not is_on_source
 
 
 def _check_target(view: View, volumes: tuple[str, ...], source: Node, target: Node) -> None:
@@ -162,7 +185,7 @@ def stopped_hold(view: View, name: str) -> VolumeHold:
     return hold
 
 
-def finish(view: View, hold: VolumeHold) -> Group:
+def finish(view: View, hold: VolumeHold, now: datetime) -> Group:
     """End a hold, and lead the slots that belong to the copied data to its target."""
     target = view.node(hold.target) if hold.target is not None else None
     if target is None:
@@ -171,7 +194,44 @@ def finish(view: View, hold: VolumeHold) -> Group:
     moved = (
         Update(replace(one, node_id=target.id, hostname=name_of(target))) for one in claims
     )
-    return Group((*moved, Delete(hold)), "volume moved" if hold.source else "volume restored")
+    left = (
+        c for claim in claims for c in outdated_copies.left_behind(claim, name_of(target), now)
+    )
+    changes = (
+        *moved,
+        *outdated_copies.recording(view, left),
+        *_anonymous_changes(view, hold, target, now),
+        *map(Delete, outdated_copies.records_of(view, target.id, hold.volumes)),
+        Delete(hold),
+    )
+    return Group(changes, "volume moved" if hold.source else "volume restored")
+
+
+def _anonymous_changes(
+    view: View, hold: VolumeHold, target: Node, now: datetime
+) -> Iterator[Change]:
+    """Let services adopt the anonymous volumes that have moved, or that they left earlier."""
+    copies = outdated_copies.records_of(view, target.id, hold.volumes)
+    for service in view.services():
+        names = {c.path: c.volume for c in copies if c.path and c.service == service.spec.name}
+        record = view.keyed(AnonymousVolumes, service.id)
+        if record is not None and record.node_id != target.id:
+            if record.node_id == hold.source or is_lost(view.node(record.node_id)):
+                names |= {at: name for at, name in record.names.items() if name in hold.volumes}
+        elif record is not None and names:
+            names = {**record.names, **names}
+        if names:
+            yield from anonymous_volumes.replacing(view, service, target, names, now)
+            yield from _restart(view, service, now)
+
+
+def _restart(view: View, service: Service, now: datetime) -> Iterator[Change]:
+    reason = "its service has got other volumes"
+    for task in view.tasks_of_service(service.id):
+        if task.wanted and task.node_id is not None:
+            yield Update(
+                replace(task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=reason)
+            )
 
 
 def _lost_host(view: View, hold: VolumeHold) -> NodeID | None:
@@ -180,8 +240,7 @@ def _lost_host(view: View, hold: VolumeHold) -> NodeID | None:
     if any(claim.node_id == hold.target for claim in claims):
         return None
     for claim in claims:
-        node = view.node(claim.node_id)
-        if node is None or node.state is NodeState.DOWN:
+        if is_lost(view.node(claim.node_id)):
             return claim.node_id
     return None
 

@@ -1,19 +1,24 @@
 """What belongs to the hosts though no spec shows it: certain volumes, networks and ports."""
 
 import asyncio
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
 from typing import TypeVar
 
 import msgspec
 
 from manager.api.agent_http import get
 from manager.api.backend import Backend
+from manager.scheduler.host_mounts import known_host_mounts
+from manager.scheduler.volume_claims import report_of
+from manager.scheduler.volume_nodes import details_of
 from shoal.common.config import HostConfig
 from shoal.common.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT
 from shoal.model.access.privileges import is_host_volume, of_joined_network
 from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.local_volumes import may_be_same
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
+from shoal.model.volume_locations import VolumeClaim
 
 _ASK_SECONDS = 15.0
 _MAX_BYTES = 16 << 20
@@ -53,17 +58,17 @@ class HostResources:
         return [f"Shoal's port {port}" for port in reserved if port in published]
 
     async def host_volumes(self, names: Iterable[str]) -> list[str]:
-        """Find the names that stand for a directory or a device on any host."""
+        """Find the names that stand for a directory or a device on any host, up or down."""
         if not (wanted := list(filter(None, names))):
             return []
-        lists = await self._ask_hosts("volumes", _VolumeList, "are host mounts")
-        volumes = (volume for answer in lists for volume in answer.volumes or ())
-        return [
-            f"the volume {one.name}, which is a host mount"
-            for one in (*self._declared(), *volumes)
-            if is_host_volume(one.driver, one.options or {})
-            and any(_may_be_same(name, one.name) for name in wanted)
-        ]
+        found = _matching(known_host_mounts(self._memory), wanted)
+        if not found:  # reports are up to a heartbeat old, and earlier versions send none
+            self._check_absent_nodes(wanted)
+            lists = await self._ask_hosts("volumes", _VolumeList, "are host mounts")
+            volumes = (volume for answer in lists for volume in answer.volumes or ())
+            mounts = (v.name for v in volumes if is_host_volume(v.driver, v.options or {}))
+            found = _matching(mounts, wanted)
+        return [f"the volume {name}, which is a host mount" for name in found]
 
     def cluster_host_networks(self, names: Container[str]) -> list[str]:
         """Find the cluster's networks, by id or name, that are on the hosts' own links."""
@@ -91,13 +96,18 @@ class HostResources:
             for privilege in of_joined_network(network.name, network.driver)
         ]
 
-    def _declared(self) -> Iterator[_Volume]:
-        """Yield the volumes that services will create wherever their tasks start."""
-        for service in self._memory.services():
-            container = service.spec.task_template.container_spec
-            for mount in container.mounts if container is not None else ():
-                if driver := mount.volume_options and mount.volume_options.driver_config:
-                    yield _Volume(mount.source, driver.name, driver.options)
+    def _check_absent_nodes(self, wanted: Collection[str]) -> None:
+        """A node before version 0.3 has not reported which of its volumes are host mounts."""
+        view = self._memory
+        for node in view.nodes():
+            if node.state is NodeState.READY or details_of(view, node.id) is not None:
+                continue
+            claimed = (c.volume for c in view.all_keyed(VolumeClaim) if c.node_id == node.id)
+            if unknown := _matching((*report_of(view, node.id).local, *claimed), wanted):
+                raise Unavailable(
+                    f"host {node.hostname} is not ready, so it is not known whether its volume"
+                    f" {unknown[0]} is a host mount, which deployers may not use: ask an admin"
+                )
 
     async def _ask_hosts(self, objects: str, kind: type[Answer], concern: str) -> list[Answer]:
         """Return each ready host's list of volumes or networks."""
@@ -125,10 +135,5 @@ class HostResources:
             ) from error
 
 
-def _may_be_same(one: str, other: str) -> bool:
-    """Whether two names can be equal, whatever their placeholders stand for."""
-    if not other or "{{" not in one + other:
-        return one == other
-    starts = zip(*(name.partition("{{")[0] for name in (one, other)), strict=False)
-    ends = zip(*(reversed(name.rpartition("}}")[2]) for name in (one, other)), strict=False)
-    return all(x == y for x, y in (*starts, *ends))
+def _matching(host_mounts: Iterable[str], wanted: Collection[str]) -> list[str]:
+    return sorted({name for name in host_mounts if any(may_be_same(name, w) for w in wanted)})

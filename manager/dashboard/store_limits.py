@@ -114,11 +114,11 @@ class StoreLimits:
             yield "its stored login at another registry (send yours with --with-registry-auth)"
 
     async def _check_config(self, config: Config) -> None:
-        """A config may be the script that a privileged service runs."""
-        for service in list(self._view.services()):
-            if config.id in secret_and_config_ids(service.spec.task_template):
-                subject = f"config {config.name} is for service {service.spec.name}, which has"
-                refuse(subject, await self._privileges(service.spec))
+        """A config may be the script that a privileged service runs, also after a rollback."""
+        async for spec in paced(list(self._kept_specs())):
+            if config.id in secret_and_config_ids(spec.task_template):
+                subject = f"config {config.name} is for service {spec.name}, which has"
+                refuse(subject, await self._privileges(spec))
 
     async def _privileges(self, spec: ServiceSpec) -> list[str]:
         container = spec.task_template.container_spec or ContainerSpec()

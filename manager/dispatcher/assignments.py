@@ -407,6 +407,7 @@ def difference(old: Assignments, new: Assignments) -> Difference | None:
         removed_endpoints=_removed_keys(old.endpoints, new.endpoints),
         services=_changed_values(old.services, new.services),
         removed_services=_removed_keys(old.services, new.services),
+        volumes=new.volumes if new.volumes != old.volumes else None,
     )
     return found if found != Difference() else None
 

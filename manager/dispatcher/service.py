@@ -29,14 +29,15 @@ from manager.dispatcher.assignments import (
 )
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.ingress_delivery import IngressDelivery
+from manager.dispatcher.messages import acknowledgement, volumes_in, welcome
 from manager.dispatcher.networks import NetworkAssignments
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.dispatcher.status import Report, StatusWriter
+from manager.dispatcher.volumes import VolumeAssignments
 from manager.store.memory import Memory
 from proto import dispatcher_pb2
 from proto.convert import from_message, to_message
 from proto.dispatcher_pb2_grpc import DispatcherServicer
-from shoal import __version__
 from shoal.common.certificates import Role
 from shoal.common.pacing import paced
 from shoal.common.rpc import EVERY_ROLE
@@ -57,7 +58,6 @@ from shoal.model.objects import (
     TaskStatus,
 )
 from shoal.model.states import NodeState
-from shoal.model.volume_locations import VolumeReport
 
 _log = structlog.get_logger(__name__)
 
@@ -100,6 +100,7 @@ class Dispatcher(DispatcherServicer):
         self._draining = draining
         self._networks = network_assignments
         self._attachments = attachments
+        self._volumes = VolumeAssignments()
         self.ingress: IngressDelivery | None = None
         self._turn = asyncio.Lock()
         memory.listen(self._on_events)
@@ -113,6 +114,7 @@ class Dispatcher(DispatcherServicer):
                 continue  # agents get specs with their tasks
             affected.update(self._networks.note(event, self._memory))
             self._draining.note(event)
+            self._volumes.note(event)
             if self.ingress is not None and self.ingress.note(event):
                 self._wake_all()
             match event.object:
@@ -127,8 +129,10 @@ class Dispatcher(DispatcherServicer):
         if self._shared is None:
             self._wake_all()
         for session in self._sessions.open():
-            if session.last_sent is not None and not affected.isdisjoint(
-                session.last_sent.networks
+            sent = session.last_sent
+            if sent is not None and (
+                not affected.isdisjoint(sent.networks)
+                or self._volumes.may_have_changed(session.node)
             ):
                 session.wake()
 
@@ -185,7 +189,7 @@ class Dispatcher(DispatcherServicer):
         session = await self._register(node, requests)
         try:
             session.set_heartbeat(self._heartbeat())
-            await write(_welcome(session))
+            await write(welcome(session))
             await self._serve(session, requests, write)
         except* ClusterError as group:
             raise group.exceptions[0] from group
@@ -261,7 +265,7 @@ class Dispatcher(DispatcherServicer):
                     from_message(first.register.applied, Stamp),
                     first.register.routes,
                     shares_images=first.register.shares_images,
-                    volumes=_volumes_in(first.register),
+                    volumes=volumes_in(first.register),
                 )
         except StopAsyncIteration as error:
             raise InvalidArgument(
@@ -296,7 +300,7 @@ class Dispatcher(DispatcherServicer):
                         case "described":
                             report = from_message(message.described.report, NodeReport)
                             routes = message.described.routes
-                            volumes = _volumes_in(message.described)
+                            volumes = volumes_in(message.described)
                             await self._sessions.describe(session, report, routes, volumes)
                         case "applied":
                             session.progress.applied(message.applied.sequence)
@@ -359,10 +363,10 @@ class Dispatcher(DispatcherServicer):
         self, session: AgentSession
     ) -> list[dispatcher_pb2.ManagerMessage]:
         """Return what to send now: acknowledgements and changed assignments."""
-        messages = [_acknowledgement(sequence) for sequence in session.acknowledged]
+        messages = [acknowledgement(sequence) for sequence in session.acknowledged]
         session.acknowledged.clear()
         if session.set_heartbeat(self._heartbeat()):
-            messages.append(_welcome(session))
+            messages.append(welcome(session))
         if not session.stale:
             return messages
         session.stale = False
@@ -378,6 +382,7 @@ class Dispatcher(DispatcherServicer):
             self._draining.drained,
             session.tasks,
         )
+        current = replace(current, volumes=self._volumes.of(self._memory, session.node))
         if self.ingress is not None:
             current = self.ingress.added_to(current, session.node)
         _log_failures((*session.tasks.failures, *self._networks.failures))
@@ -469,29 +474,3 @@ def is_sent_with_tasks(event: Event) -> bool:
     if any(ingress_ports(one.endpoint.ports) for one in forms):
         return False
     return len(forms) == 1 or forms[0].registry_auth == forms[1].registry_auth
-
-
-def _welcome(session: AgentSession) -> dispatcher_pb2.ManagerMessage:
-    """Return the first message of a session; it is sent again if the heartbeat changes."""
-    return dispatcher_pb2.ManagerMessage(
-        welcome=dispatcher_pb2.Welcome(
-            session_id=session.id,
-            heartbeat_ns=round(session.heartbeat * 1e9),
-            version=__version__,
-        )
-    )
-
-
-def _acknowledgement(sequence: int) -> dispatcher_pb2.ManagerMessage:
-    """Return the answer to a status update, or to a heartbeat (sequence 0)."""
-    if sequence:
-        return dispatcher_pb2.ManagerMessage(
-            status_ack=dispatcher_pb2.StatusAck(sequence=sequence)
-        )
-    return dispatcher_pb2.ManagerMessage(heartbeat_ack=dispatcher_pb2.HeartbeatAck())
-
-
-def _volumes_in(
-    message: dispatcher_pb2.Register | dispatcher_pb2.Described,
-) -> VolumeReport | None:
-    return from_message(message.volumes, VolumeReport) if message.HasField("volumes") else None

@@ -20,7 +20,14 @@ from manager.dispatcher.assignments import TaskAssignments
 from manager.dispatcher.connection_draining import AppliedProgress
 from manager.dispatcher.manager_lease import ManagerLease
 from manager.store.codec import RoutesRecord, encode
-from manager.store.keys import ROOT, describe_key, routes_key, session_key, volumes_key
+from manager.store.keys import (
+    ROOT,
+    describe_key,
+    routes_key,
+    session_key,
+    volume_details_key,
+    volumes_key,
+)
 from manager.store.kv import KV, DeleteRange, ModRevisionIs, Op, Put, ValueIs
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
@@ -30,7 +37,12 @@ from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import PermissionDenied, Unavailable
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import NodeReport, NodeSession
-from shoal.model.volume_locations import NodeVolumes, VolumeReport
+from shoal.model.volume_locations import (
+    HostVolumes,
+    NodeVolumeDetails,
+    NodeVolumes,
+    VolumeReport,
+)
 
 _log = structlog.get_logger(__name__)
 
@@ -167,7 +179,7 @@ class Sessions:
         routes: Sequence[str] = (),
         *,
         shares_images: bool = False,
-        volumes: VolumeReport | None = None,
+        volumes: HostVolumes | None = None,
     ) -> AgentSession:
         """Open a session for a node and end its older one. `routes` are its host's own routes.
 
@@ -252,7 +264,7 @@ class Sessions:
         session: AgentSession,
         report: NodeReport,
         routes: Sequence[str],
-        volumes: VolumeReport | None = None,
+        volumes: HostVolumes | None = None,
     ) -> None:
         """Store a changed node description, unless the node has a newer session."""
         writes = _report_writes(session.node, report, routes, session.shares_images, volumes)
@@ -347,7 +359,7 @@ def _report_writes(
     report: NodeReport,
     routes: Sequence[str],
     shares_images: bool,
-    volumes: VolumeReport | None,
+    volumes: HostVolumes | None,
 ) -> list[Put]:
     """Return the writes that store what a node reports about itself."""
     known = RoutesRecord(routes=tuple(filter(is_subnet, routes)), shares_images=shares_images)
@@ -356,6 +368,9 @@ def _report_writes(
         Put(routes_key(node).encode(), encode(known)),
     ]
     if volumes is not None:
-        record = NodeVolumes(id=NodeVolumes.id_for(node), report=volumes)
+        names = VolumeReport(local=volumes.local, other=volumes.other)
+        record = NodeVolumes(id=NodeVolumes.id_for(node), report=names)
+        details = NodeVolumeDetails(id=NodeVolumeDetails.id_for(node), details=volumes.details)
         writes.append(Put(volumes_key(node).encode(), encode(record)))
+        writes.append(Put(volume_details_key(node).encode(), encode(details)))
     return writes

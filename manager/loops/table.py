@@ -18,6 +18,7 @@ from manager.allocator import (
     task_addresses,
     virtual_ips,
 )
+from manager.loops import volume_rules
 from manager.loops.failing_keys import NEW_TASKS_ERROR, NODE_MESSAGE, TASK_ERROR, UPDATE_MESSAGE
 from manager.loops.loop import Row
 from manager.loops.wake_rules import on_change_of
@@ -33,7 +34,15 @@ from manager.orchestrator import (
     restart,
     update,
 )
-from manager.scheduler import rebalance, schedule, volume_claims, volume_holds
+from manager.scheduler import (
+    anonymous_volumes,
+    host_mounts,
+    outdated_copies,
+    rebalance,
+    schedule,
+    volume_claims,
+    volume_holds,
+)
 from manager.view import View
 from shoal.model.apps import AppVersion, app_of
 from shoal.model.changes import Event
@@ -52,7 +61,12 @@ from shoal.model.objects import (
 )
 from shoal.model.shoal_labels import ABANDON_VOLUMES
 from shoal.model.states import TaskState
-from shoal.model.volume_locations import NodeVolumes, VolumeClaim
+from shoal.model.volume_locations import (
+    AnonymousVolumes,
+    NodeVolumes,
+    OutdatedCopy,
+    VolumeClaim,
+)
 from shoal.model.volume_transfer import VolumeHold
 
 ALL = ""
@@ -288,7 +302,9 @@ def _subnets(event: Event, view: View) -> Iterable[str]:
             return ()
 
 
-@on_change_of(Node, Task, Service, NodeVolumes, VolumeClaim, VolumeHold)
+@on_change_of(
+    Node, Task, Service, NodeVolumes, VolumeClaim, VolumeHold, OutdatedCopy, AnonymousVolumes
+)
 def _scheduler(event: Event, view: View) -> Iterable[str]:
     """The one key, if tasks are pending and a change may let the scheduler place them."""
     if isinstance(event.object, Node):
@@ -403,6 +419,13 @@ def _file_owner(event: Event, view: View) -> Iterable[str]:
 TABLE: tuple[Row, ...] = (
     Row("node health", _node, _nodes, node_health.decide, NODE_MESSAGE),
     Row("enforcer", _changed_node, _nodes, enforcer.decide, NODE_MESSAGE),
+    Row(
+        "anonymous volumes",
+        volume_rules.anonymous_volumes,
+        volume_rules.anonymous_volume_owners,
+        anonymous_volumes.decide,
+        UPDATE_MESSAGE,
+    ),
     Row("volume holds", _holds, _hold_names, volume_holds.decide),
     Row("orphans", _node, _nodes_of_tasks, reaper.orphan_tasks, NODE_MESSAGE),
     Row("removal", _service, _services_of_tasks, removal.decide, UPDATE_MESSAGE),
@@ -422,6 +445,8 @@ TABLE: tuple[Row, ...] = (
     Row(
         "unused volume claims", _unused_claims, _names_with_claims, volume_claims.delete_unused
     ),
+    Row("outdated copies", volume_rules.outdated_copies, _single_key, outdated_copies.decide),
+    Row("host mounts", volume_rules.host_mounts, _single_key, host_mounts.decide),
     Row("schedule", _scheduler, _single_key, schedule.decide),
     Row("rebalance", _tasks_or_any_node, _services, rebalance.decide, UPDATE_MESSAGE),
     Row("reaper", _reaper, _services_with_remains, reaper.decide, UPDATE_MESSAGE),

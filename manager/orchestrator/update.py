@@ -30,7 +30,7 @@ from manager.orchestrator.slots import (
     slot_key_of,
     why_it_must_leave,
 )
-from manager.view import View
+from manager.view import View, adopted_volumes
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import (
@@ -87,12 +87,13 @@ def rule_of(service: Service) -> UpdateRule:
     return update_rule(service.spec, rollback=_rolls_back(service))
 
 
-def _starts_first(service: Service, slot_key: SlotKey) -> bool:
+def _starts_first(view: View, service: Service, slot_key: SlotKey) -> bool:
     """Whether the order is start-first and the new task can start while the old one runs.
 
-    On a global service both would need the same fixed host-mode port.
+    On a global service both would need the same fixed host-mode port. A task that adopts
+    anonymous volumes would use the same files.
     """
-    if rule_of(service).order is not UpdateOrder.START_FIRST:
+    if rule_of(service).order is not UpdateOrder.START_FIRST or adopted_volumes(view, service):
         return False
     return not (slot_key[1] and any(p.published_port for p in host_ports(service.spec)))
 
@@ -166,7 +167,7 @@ def _outdated_slots(view: View, service: Service, tasks_by_slot: TasksBySlot) ->
                 found[slot_key] = tasks
         elif (
             len(wanted) > 1
-            and not _starts_first(service, slot_key)
+            and not _starts_first(view, service, slot_key)
             and _must_stop_old_task_first(outdated_tasks, wanted)
         ):
             found[slot_key] = tasks
@@ -354,7 +355,7 @@ class _Step:
         """Create a slot's new task, and stop the old ones unless one runs on (start-first)."""
         wanted = [task for task in tasks if task.wanted]
         running = [task for task in wanted if task.status.state is TaskState.RUNNING]
-        start_first = _starts_first(self._service, slot_key)
+        start_first = _starts_first(self._make.view, self._service, slot_key)
         kept = running[-1] if running and start_first else None
         changes: list[Change] = [
             self._make.stop(task, "replaced by an update")

@@ -1,6 +1,5 @@
 """Chooses the one or two actions that help against the cause of a service's trouble."""
 
-import re
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from shlex import quote
@@ -11,6 +10,7 @@ from manager.orchestrator.slots import name_of
 from manager.problems.causes import Cause, memory_limit
 from manager.problems.service_actions import ServiceActions
 from manager.problems.standing import Standing
+from manager.problems.volumes import volume_actions
 from manager.view import View
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import Mode, endpoint_of, image_registry, mode_of
@@ -23,9 +23,6 @@ from shoal.model.states import NodeState, UpdateState
 
 ADD_HOST = Action(
     label="Add a host", command="docker swarm join-token worker", link="/hosts?add=1"
-)
-_VOLUME_WAIT = re.compile(
-    r"waits for volume ([\w.-]+)(.*): (docker service update [\w .,='!-]*)"
 )
 _RECENT_SECONDS = 3600
 _MIB, _CENTI_CPU = 1 << 20, 10**7
@@ -77,7 +74,7 @@ def _against(
             yield ADD_HOST
         case ProblemKind.NO_HOST:
             yield from _activations(view, service, task)
-            yield from _volume_ways(task.status.err if task else "")
+            yield from volume_actions(view, task)
             yield make.edit("Edit the placement", "--constraint-rm CONSTRAINT")
         case ProblemKind.ROLLOUT_STUCK | ProblemKind.BELOW_REPLICAS:
             yield from _against_delay(service, cause, make)
@@ -153,20 +150,6 @@ def _activations(view: View, service: Service, task: Task | None) -> Iterator[Ac
                 request=Request(path=path, body={"Availability": "active"}),
             )
             return
-
-
-def _volume_ways(error: str) -> Iterator[Action]:
-    """These are commands only: they decide what happens to data."""
-    if found := _VOLUME_WAIT.fullmatch(error):
-        volume, why, abandon = found.groups()
-        if "removed" in why or "node is down" in why:
-            restore = f"shoal volume restore {volume} FILE --node HOST"
-            yield Action(label="Restore the volume from a backup", command=restore)
-        else:
-            yield Action(
-                label="Move the volume", command=f"shoal volume move {volume} --to HOST"
-            )
-        yield Action(label="Run elsewhere, without its data", command=abandon)
 
 
 def _fewer_replicas(standing: Standing, make: ServiceActions) -> Iterator[Action]:

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence
 
-from manager.problems import cluster, hosts
+from manager.problems import cluster, hosts, volumes
 from manager.problems.advice import would_take
 from manager.problems.facts import Facts
 from manager.problems.quorum import is_lost, quorum_of
@@ -38,7 +38,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
     problems = [
         *cluster.quorum_problems(view, facts),
         *(
-            hosts.lost_host(quorum, node, by_host[node.id])
+            hosts.lost_host(view, quorum, node, by_host[node.id])
             for node in lost
             if facts.quorum or node.manager is None or by_host[node.id]
         ),
@@ -47,6 +47,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
             for node, usage in filling.values()
         ),
         *hosts.taken_ports(view),
+        *volumes.left_behind(view, facts),
         *(service_problem(view, group, facts) for group in by_id.values()),
         *cluster.store_problems(view, facts, full),
         *cluster.backup_problems(view, facts),

@@ -1,6 +1,7 @@
 """The problems of hosts: lost ones, full disks, and ports that other programs hold."""
 
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from shlex import quote
 
 from manager.ingress.proxy_service import proxy_service
@@ -8,6 +9,7 @@ from manager.orchestrator.slots import name_of
 from manager.problems.advice import other_port
 from manager.problems.quorum import Quorum, is_lost
 from manager.problems.services import Trouble, worst
+from manager.problems.volumes import volume_actions
 from manager.problems.wording import listed, sentences, size
 from manager.view import View
 from shoal.model.defaults import ingress_ports, protocol_of
@@ -30,7 +32,7 @@ def bring_back(node: Node) -> Action:
     return Action(label=f"Switch {name_of(node)} on, or restart Shoal there", command=command)
 
 
-def lost_host(quorum: Quorum, node: Node, troubles: Sequence[Trouble]) -> Problem:
+def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble]) -> Problem:
     """Return the problem of a lost host, which has caused these troubles."""
     name = name_of(node)
     risk = quorum.sentence if node.manager is not None else ""
@@ -52,6 +54,7 @@ def lost_host(quorum: Quorum, node: Node, troubles: Sequence[Trouble]) -> Proble
         request=Request(path=f"{NODES_PATH}/{node.id}/remove"),
         confirm=f"{name} can come back only by joining again. Its volumes stay on its disk.",
     )
+    restores = [first for t in troubles for first in islice(volume_actions(view, t.task), 1)]
     at_risk = ": the quorum is at risk" if risk and not quorum.spare else ""
     return Problem(
         id=f"host/{node.id}",
@@ -62,7 +65,7 @@ def lost_host(quorum: Quorum, node: Node, troubles: Sequence[Trouble]) -> Proble
         since=node.lost_since or node.down_since,
         services=tuple(one.name for one in troubles),
         hosts=(name,),
-        actions=(remove,) if node.left else (bring_back(node), remove),
+        actions=(*restores, remove) if node.left else (bring_back(node), *restores, remove),
     )
 
 

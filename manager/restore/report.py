@@ -3,7 +3,8 @@
 from collections.abc import Iterable, Iterator, Mapping
 
 from manager.orchestrator.slots import OutdatedTasks, name_of
-from manager.restore.takeover import States, lost_disk
+from manager.restore.takeover import States
+from manager.restore.volumes import lost_disk
 from manager.view import View, is_returning
 from shoal.model.backup import ConstraintWaivers
 from shoal.model.ids import NodeID

@@ -17,7 +17,7 @@ from manager.membership.ca_backends import Authorities
 from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.membership.secret_files import ManagerFiles
 from manager.orchestrator import waivers
-from manager.restore import adoption, conflicts, report, takeover
+from manager.restore import adoption, conflicts, report, takeover, volumes
 from manager.restore.node_choice import NodeChoice
 from manager.store.codec import encode
 from manager.store.commit import Commit
@@ -81,8 +81,10 @@ def steps(
         lambda view: adoption.adopt_tasks(view, states, now),
         lambda view: conflicts.free_slots_and_addresses(view, states, known),
         lambda view: conflicts.remove_surplus(view, states, known),
-        lambda view: takeover.correct_claims(view, me, states),
-        lambda view: takeover.correct_volume_reports(view, states),
+        lambda view: volumes.follow_moves(view, states, now),
+        lambda view: volumes.correct_claims(view, me, states),
+        lambda view: volumes.record_marks(view, states, now),
+        lambda view: volumes.correct_volume_reports(view, states),
         lambda view: takeover.end_past_drains(view, known),
         lambda view: map(Delete, view.all_keyed(VolumeHold)),
         waivers.grant,

@@ -1,4 +1,4 @@
-"""The cluster, its nodes and its volume claims after a restore. Pure."""
+"""The cluster and its nodes after a restore. Pure."""
 
 from collections.abc import Container, Iterator, Mapping
 from datetime import datetime
@@ -10,11 +10,9 @@ from manager.view import View, managers_in
 from shoal.model.backup import HostState
 from shoal.model.changes import Change, Create, Update
 from shoal.model.ids import NodeID, TaskID
-from shoal.model.local_volumes import is_named_by_node
 from shoal.model.objects import Cluster, ManagerInfo, Node
 from shoal.model.spec.node import NodeSpec
 from shoal.model.states import Availability, NodeRole, NodeState
-from shoal.model.volume_locations import NodeVolumes, VolumeClaim
 
 States = Mapping[NodeID, HostState]
 
@@ -102,39 +100,3 @@ def end_past_drains(view: View, known: Container[TaskID]) -> Iterator[Change]:
             for task in view.tasks_of_node(node.id)
         ):
             yield Update(replace(node, spec=replace(node.spec, availability="active")))
-
-
-def correct_claims(view: View, me: NodeID, states: States) -> Iterator[Change]:
-    """Lead claims to their data, which may have moved; a node's id comes without its disk."""
-    claims = view.all_keyed(VolumeClaim)
-    taken = {(claim.volume, claim.node_id) for claim in claims}
-    for claim in claims:
-        hosts = {
-            node: state.report.description.hostname
-            for node, state in states.items()
-            if claim.volume in state.volumes and (claim.volume, node) not in taken
-        }
-        claimed = states.get(claim.node_id)
-        is_bare = claim.node_id == me and not states[me].assignments.tasks
-        if claimed is not None and claim.volume in claimed.volumes:
-            continue
-        if claimed is None or is_bare:  # its disk is not seen: others may have a stale copy
-            hosts = {node: name for node, name in hosts.items() if name == claim.hostname}
-        if len(hosts) == 1:
-            node, hostname = hosts.popitem()
-            yield Update(replace(claim, node_id=node, hostname=hostname))
-        elif is_bare or (claimed is not None and not is_named_by_node(claim.volume)):
-            yield Update(replace(claim, node_id=lost_disk(claim.node_id)))
-
-
-def correct_volume_reports(view: View, states: States) -> Iterator[Change]:
-    """Forget volumes that are gone: the scheduler runs before the hosts report again."""
-    for node, state in states.items():
-        if (known := view.keyed(NodeVolumes, node)) is not None:
-            local = tuple(one for one in known.report.local if one in state.volumes)
-            yield Update(replace(known, report=replace(known.report, local=local)))
-
-
-def lost_disk(node: NodeID) -> NodeID:
-    """Return an id that no node has, which counts as a removed host."""
-    return NodeID(f"{node}-lost")

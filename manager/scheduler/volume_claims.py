@@ -11,6 +11,7 @@ from functools import cache
 
 from msgspec.structs import replace
 
+from manager.scheduler.outdated_copies import left_behind, recording
 from manager.view import View
 from shoal.model import shoal_labels
 from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
@@ -21,7 +22,13 @@ from shoal.model.objects import Node, Service, Task
 from shoal.model.plugins import SHARED, reported, short_name
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState
-from shoal.model.volume_locations import NodeVolumes, VolumeClaim, VolumeReport, claim_name
+from shoal.model.volume_locations import (
+    NodeVolumes,
+    OutdatedCopy,
+    VolumeClaim,
+    VolumeReport,
+    claim_name,
+)
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -36,15 +43,22 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         if claim.id not in newest or newest[claim.id].task_created_at < claim.task_created_at:
             newest[claim.id] = claim
     changes: list[Change] = []
+    copies: list[OutdatedCopy] = []
     for claim in newest.values():
         before = stored.get(claim.id)
         if is_abandoned(view, service.spec, claim.node_id, claim.hostname):
             changes += [Delete(before)] if before is not None else []
+            copies += left_behind(before, "", now) if before is not None else []
         elif before is None:
             changes.append(Create(claim))
         elif claim is not before:
             changes.append(Update(replace(claim, guard=before.guard)))
-    return Decision(groups=tuple(Group((each,), "record a volume's host") for each in changes))
+            if claim.node_id != before.node_id:
+                copies += left_behind(before, claim.hostname, now)
+    reason = "record a volume's host"
+    if copies:  # together, or a change of the leader could lose the copy's record
+        return Decision(groups=(Group((*changes, *recording(view, copies)), reason),))
+    return Decision(groups=tuple(Group((each,), reason) for each in changes))
 
 
 def delete_unused(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

@@ -4,7 +4,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.view import View
+from manager.view import View, adopted_volumes
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Task
@@ -20,7 +20,15 @@ def mounted_volumes(view: View, task: Task, node: NodeID) -> set[str]:
     if container is None or host is None:
         return set()
     sources = (mount.source for mount in container.mounts if mount.type == "volume")
-    return {expand(source, context_of(task, host)) for source in sources}
+    return {expand(source, context_of(task, host)) for source in sources} | anonymous_volumes(
+        view, task, node
+    )
+
+
+def anonymous_volumes(view: View, task: Task, node: NodeID) -> set[str]:
+    """Return the anonymous volumes that a task has, or would adopt, on a node."""
+    adopted = adopted_volumes(view, view.service(task.service_id))
+    return set(adopted.names.values()) if adopted and adopted.node_id == node else set()
 
 
 def users_of(view: View, volumes: tuple[str, ...], node: NodeID) -> list[Task]:

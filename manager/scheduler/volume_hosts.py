@@ -4,13 +4,18 @@ A slot that has used a volume returns to that host, or waits. One that is new to
 where the other slots of its service use it, else where other services do, else to a host that
 reports it. Only if its spec rules all of those out does it get a new volume elsewhere.
 
+No task goes to a node whose copy of its volume is outdated.
+
 A host with another replica attracts it only under the label `shoal.volumes.share`: stacks for
 Swarm count on replicas being spread, each with its host's volume.
 """
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from shlex import join
 
+from manager.scheduler.outdated_copies import outdated_copies
+from manager.scheduler.volume_advice import VolumeAdvice, volume_advice
 from manager.scheduler.volume_claims import (
     can_abandon,
     is_abandoned,
@@ -18,12 +23,12 @@ from manager.scheduler.volume_claims import (
     report_of,
     shared_plugins,
 )
-from manager.scheduler.volume_holds import why_held
-from manager.view import View
+from manager.scheduler.volume_holds import anonymous_volumes, why_held
+from manager.view import View, adopted_volumes
 from shoal.model.ids import NodeID
 from shoal.model.local_volumes import is_named_by_node, local_volumes, volumes_of_task
 from shoal.model.objects import Node, Task
-from shoal.model.shoal_labels import ABANDON_VOLUMES, SHARE_VOLUMES, abandoned_hosts, is_on
+from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.volume_locations import VolumeClaim, claim_name
@@ -38,6 +43,7 @@ class VolumeHosts:
     def __init__(self, view: View) -> None:
         self._view = view
         self._is_shared = shared_plugins(view)
+        self._outdated = outdated_copies(view)
         self._hostnames: dict[NodeID, str] = {}
         self._reported = defaultdict[str, set[NodeID]](set)
         self._used = defaultdict[str, defaultdict[str, set[NodeID]]](lambda: defaultdict(set))
@@ -46,10 +52,12 @@ class VolumeHosts:
         for node in view.nodes():
             self._hostnames[node.id] = node.hostname or node.id
             for volume in report_of(view, node.id).local:
-                self._reported[volume].add(node.id)
+                if (node.id, volume) not in self._outdated:
+                    self._reported[volume].add(node.id)
         for claim in view.all_keyed(VolumeClaim):
             self._hostnames.setdefault(claim.node_id, claim.hostname)
-            self._used[claim.volume][claim.service].add(self._host_of(claim))
+            if (self._host_of(claim), claim.volume) not in self._outdated:
+                self._used[claim.volume][claim.service].add(self._host_of(claim))
         for service in view.services():
             volumes = local_volumes(service.spec, self._is_shared)
             for volume in volumes:
@@ -74,7 +82,27 @@ class VolumeHosts:
         """
         volumes = pinned_volumes(self._view, task)
         found = {each: self._hosts_with(each, task, spreads=spreads) for each in volumes}
-        return {volume: hosts for volume, hosts in found.items() if hosts}
+        required = {volume: hosts for volume, hosts in found.items() if hosts}
+        # Anonymous volumes hold a task only while their node can run it.
+        adopted = adopted_volumes(self._view, self._view.service(task.service_id))
+        if adopted is not None and all(adopted.node_id in at for at in required.values()):
+            spec, node = _current_spec(self._view, task), self._view.node(adopted.node_id)
+            if not can_abandon(spec, node) and not self.why_outdated(task, adopted.node_id):
+                required |= dict.fromkeys(adopted.names.values(), frozenset({adopted.node_id}))
+        return required
+
+    def why_outdated(self, task: Task, node: NodeID) -> str:
+        """Say which of the task's volumes is an outdated copy on a node; "" if none is."""
+        for volume in pinned_volumes(self._view, task) if self._outdated else ():
+            if (copy := self._outdated.get((node, volume))) is not None:
+                where = join((volume, "--node", self._hostnames[node]))
+                return (
+                    f"waits for a node: volume {volume} on {self._hostnames[node]} is an"
+                    f" outdated copy, since service {copy.service} moved to {copy.moved_to};"
+                    f" to use its old data: shoal volume use {where}; to delete that data and"
+                    f" start with an empty volume: shoal volume rm {where}"
+                )
+        return ""
 
     def preferred(self, task: Task, nodes: Sequence[Node]) -> Sequence[Node]:
         """Return those nodes to which the other services with the task's volumes can follow."""
@@ -92,22 +120,20 @@ class VolumeHosts:
         self, task: Task, required: HostsByVolume, refusals: Mapping[NodeID, str]
     ) -> str:
         """Say why a task waits, and how to let it go. `refusals`: of hosts with all volumes."""
-        spec = _current_spec(self._view, task)
-        hosts = sorted(refusals or frozenset[NodeID]().union(*required.values()))
         if refusals:
-            places = [f"{self._hostnames[each]} ({refusals[each]})" for each in hosts]
+            places = [f"{self._hostnames[n]} ({refusals[n]})" for n in sorted(refusals)]
             why = f"waits for volume {', '.join(required)} on {_either(places)}"
         else:
             places = [f"{name} on {_either(self._names(at))}" for name, at in required.items()]
             why = f"no host has all its volumes ({', '.join(places)})"
-        lost = [each for each in hosts if can_abandon(spec, self._view.node(each))]
-        leaving = self._names(lost or hosts[-1:])
-        label = ",".join(sorted({*abandoned_hosts(spec.labels), *leaving}))
-        rule_out = "" if lost else f" --constraint-add 'node.id!={hosts[-1]}'"
-        return (
-            f"{why}; to run elsewhere without the data on {', '.join(leaving)}: docker service"
-            f" update{rule_out} --label-add {ABANDON_VOLUMES}={label} {spec.name}"
-        )
+        return f"{why}; {self.advice(task, required).sentence()}"
+
+    def advice(self, task: Task, required: HostsByVolume) -> VolumeAdvice:
+        """Return the commands that help a task that waits for these volumes."""
+        places = list(required.values())
+        hosts = frozenset.intersection(*places) or frozenset[NodeID]().union(*places)
+        names = {host: self._hostnames[host] for host in hosts}
+        return volume_advice(self._view, _current_spec(self._view, task), required, names)
 
     def _hosts_with(self, volume: str, task: Task, *, spreads: bool) -> frozenset[NodeID]:
         spec = _current_spec(self._view, task)
@@ -163,6 +189,13 @@ def pinned_volumes(view: View, task: Task) -> tuple[str, ...]:
     return volumes_of_task(task, _current_spec(view, task), shared_plugins(view))
 
 
+def has_local_data(view: View, task: Task) -> bool:
+    """Whether a task has named or anonymous volumes that it should find again."""
+    return bool(
+        pinned_volumes(view, task) or adopted_volumes(view, view.service(task.service_id))
+    )
+
+
 def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
     """Say which copy, or earlier task of the slot, may still use the task's volumes on a node.
 
@@ -171,9 +204,9 @@ def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
     """
     if held := why_held(view, task, node):
         return held
-    volumes = set(pinned_volumes(view, task))
-    for other in view.tasks_of_node(node) if volumes else ():
-        if other.slot != task.slot or other.service_spec.name != task.service_spec.name:
+    volumes, adopted = set(pinned_volumes(view, task)), anonymous_volumes(view, task, node)
+    for other in view.tasks_of_node(node) if volumes or adopted else ():
+        if other.service_spec.name != task.service_spec.name:
             continue
         is_held_for = task.desired_state is TaskState.READY and task.replaces == other.id
         if (
@@ -183,7 +216,10 @@ def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
             or is_held_for
         ):
             continue
-        if shared := volumes.intersection(pinned_volumes(view, other)):
+        named = volumes.intersection(
+            pinned_volumes(view, other) if other.slot == task.slot else ()
+        )
+        if shared := named or adopted:
             return f"waits for task {other.id} to stop using volume {min(shared)}"
     return None
 

@@ -21,7 +21,14 @@ from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.objects import KeyedObject
 from shoal.model.plugins import ClusterPlugin
 from shoal.model.releases import ClusterFormat
-from shoal.model.volume_locations import NodeVolumes, VolumeClaim
+from shoal.model.volume_locations import (
+    AnonymousVolumes,
+    HostMountVolume,
+    NodeVolumeDetails,
+    NodeVolumes,
+    OutdatedCopy,
+    VolumeClaim,
+)
 from shoal.model.volume_transfer import VolumeHold
 
 KEYED_KINDS: tuple[type[KeyedObject], ...] = (
@@ -42,6 +49,10 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     ConstraintWaivers,  # constraint-waivers/<node>
     VolumeHold,  # volume-hold/<id>
     NodeVolumes,  # node-volumes/<node>
+    NodeVolumeDetails,  # node-volume-details/<node>
+    AnonymousVolumes,  # anonymous-volumes/<service>
+    OutdatedCopy,  # outdated-volume/<node>/<volume>
+    HostMountVolume,  # host-mount-volume/<volume>
     VolumeClaim,  # volume-claim/<service name>/<slot>.<volume>
     ExposedPorts,  # exposed-ports/<service>
     IngressSettings,  # ingress/settings

@@ -45,7 +45,7 @@ from shoal.model.objects import (
 )
 from shoal.model.releases import ClusterFormat
 from shoal.model.spec.network import HOST_NETWORK
-from shoal.model.volume_locations import NodeVolumes
+from shoal.model.volume_locations import NodeVolumeDetails, NodeVolumes
 
 ROOT = "shoal/"
 LEADER_KEY = b"leader"
@@ -96,6 +96,10 @@ def routes_key(node: str) -> str:
 
 def volumes_key(node: str) -> str:
     return ROOT + NodeVolumes.id_for(node)
+
+
+def volume_details_key(node: str) -> str:
+    return ROOT + NodeVolumeDetails.id_for(node)
 
 
 SESSIONS = f"{ROOT}session/"

@@ -10,6 +10,9 @@ from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
 
+ENGINE_API = "docker"
+"""The source of the versions that clients of the Engine API make."""
+
 
 class VersionState(StrEnum):
     """How the deploy of a version ended. It stays unfinished if its client or manager died."""

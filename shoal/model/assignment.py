@@ -220,6 +220,35 @@ class ManagerSet(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     managers: tuple[ManagerAddress, ...] = ()
 
 
+class ClaimedVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """A volume of this node that a service needs, also while it has no task.
+
+    Attributes:
+        slot: that has used it here; 0 if the service only names it.
+        adopted_at: for an anonymous volume, the path at which the next task adopts it.
+    """
+
+    name: str
+    service: str
+    slot: int = 0
+    adopted_at: str = ""
+
+
+class OutdatedVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """A volume of this node that a service has moved away from."""
+
+    name: str
+    service: str
+    moved_to: str
+
+
+class AssignedVolumes(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """What the cluster knows about this node's volumes. Earlier managers send nothing."""
+
+    claimed: tuple[ClaimedVolume, ...] = ()
+    outdated: tuple[OutdatedVolume, ...] = ()
+
+
 class Assignments(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The complete set for one node. Endpoints and services are stored by their `key`.
 
@@ -238,12 +267,13 @@ class Assignments(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     networks: Mapping[NetworkID, AssignedNetwork] = field(default_factory=dict)
     endpoints: Mapping[str, NetworkEndpoint] = field(default_factory=dict)
     services: Mapping[str, NetworkService] = field(default_factory=dict)
+    volumes: AssignedVolumes = AssignedVolumes()
 
 
 class Difference(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The changes from one set to the next. A complete set is the difference from an empty one.
 
-    None in `mesh`, `ingress`, `managers`, `role` and `trust` means unchanged.
+    None in `mesh`, `ingress`, `managers`, `role`, `trust` and `volumes` means unchanged.
     """
 
     tasks: tuple[AssignedTask, ...] = ()
@@ -263,6 +293,7 @@ class Difference(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     removed_endpoints: tuple[str, ...] = ()
     services: tuple[NetworkService, ...] = ()
     removed_services: tuple[str, ...] = ()
+    volumes: AssignedVolumes | None = None
 
 
 class Stamp(msgspec.Struct, frozen=True, kw_only=True, order=True):

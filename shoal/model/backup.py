@@ -6,7 +6,7 @@ from datetime import datetime
 import msgspec
 
 from shoal.model.app_api import API_VERSION
-from shoal.model.assignment import Assignments, Stamp
+from shoal.model.assignment import Assignments, OutdatedVolume, Stamp
 from shoal.model.ids import TaskID
 from shoal.model.json_names import FullJSON, SwarmJSON
 from shoal.model.objects import KeyedObject, NodeReport, TaskStatus
@@ -126,6 +126,7 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
     statuses: Mapping[TaskID, TaskStatus]
     report: NodeReport = NodeReport()
     volumes: tuple[str, ...] = ()
+    outdated_volumes: tuple[OutdatedVolume, ...] = ()
     manager: str = ""
 
 

@@ -181,6 +181,12 @@ def update_rule(spec: ServiceSpec, *, rollback: bool = False) -> UpdateRule:
     )
 
 
+def has_one_pinned_replica(spec: ServiceSpec) -> bool:
+    """Whether a service has at most one task, and has not opted out of keeping its volumes."""
+    is_single = mode_of(spec) is Mode.REPLICATED and replicas_of(spec) <= 1
+    return is_single and shoal_labels.is_on(spec.labels, shoal_labels.PIN_VOLUMES, default=True)
+
+
 def stop_grace_period(spec: TaskSpec) -> timedelta:
     """Return the time between the stop signal and the kill."""
     container = spec.container_spec

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 
 from shoal.model import shoal_labels
 from shoal.model.container import Mount
-from shoal.model.objects import Task
+from shoal.model.objects import Service, Task
 from shoal.model.plugins import is_volume_plugin
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import TaskSpec
@@ -45,16 +45,42 @@ def volumes_of_task(
     names = _names(task.spec, current.labels, is_shared)
     if not names:
         return ()
-    context = Context(
-        service_id=task.service_id,
-        service_name=task.service_spec.name,
-        service_labels=task.service_spec.labels,
+    context = _context(task.service_id, task.service_spec, str(task.slot or task.node_id))
+    return tuple(filter(None, (expand(each, context) for each in names)))
+
+
+def volumes_of_slot(service: Service, slot: int, is_shared: IsShared) -> dict[str, str]:
+    """Return the sources of a service's local volumes, by the names of `volumes_of_task`."""
+    context = _context(service.id, service.spec, str(slot))
+    return {expand(each, context): each for each in local_volumes(service.spec, is_shared)}
+
+
+def _context(service_id: str, spec: ServiceSpec, slot: str) -> Context:
+    return Context(
+        service_id=service_id,
+        service_name=spec.name,
+        service_labels=spec.labels,
         node_id="{{.Node.ID}}",
         node_hostname="{{.Node.Hostname}}",
         node_architecture="{{.Node.Platform.Architecture}}",
-        task_slot=str(task.slot or task.node_id),
+        task_slot=slot,
     )
-    return tuple(filter(None, (expand(each, context) for each in names)))
+
+
+def volume_mounts(spec: ServiceSpec) -> list[Mount]:
+    """Return a service's mounts of named volumes, whether they are local or not."""
+    container = spec.task_template.container_spec
+    mounts = container.mounts if container is not None else ()
+    return [mount for mount in mounts if mount.type == "volume" and mount.source]
+
+
+def may_be_same(one: str, other: str) -> bool:
+    """Whether two names of volumes can be equal, whatever their placeholders stand for."""
+    if not other or "{{" not in one + other:
+        return one == other
+    starts = zip(*(name.partition("{{")[0] for name in (one, other)), strict=False)
+    ends = zip(*(reversed(name.rpartition("}}")[2]) for name in (one, other)), strict=False)
+    return all(x == y for x, y in (*starts, *ends))
 
 
 def is_named_by_node(volume: str) -> bool:

@@ -41,6 +41,7 @@ class ProblemKind(StrEnum):
     ROLLOUT_STUCK = "rollout-stuck"
     BELOW_REPLICAS = "below-replicas"
     ROLLED_BACK = "rolled-back"
+    VOLUME_LEFT = "volume-left"
     ROUTE = "route"
     CERTIFICATE = "certificate"
     QUORUM_AT_RISK = "quorum-at-risk"

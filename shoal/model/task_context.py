@@ -1,6 +1,6 @@
 """A task's template values (`{{.Node.Hostname}}` etc.). Pure."""
 
-from shoal.model.objects import Node, NodeDescription, Task
+from shoal.model.objects import Node, NodeDescription, Service, Task
 from shoal.model.template import Context
 
 _UNKNOWN = NodeDescription()
@@ -20,4 +20,19 @@ def context_of(task: Task, node: Node) -> Context:
         task_id=task.id,
         task_name=task.name,
         task_slot=str(task.slot) if task.slot else node.id,
+    )
+
+
+def context_of_slot(service: Service, slot: int, node: Node) -> Context:
+    """Return the values that all tasks of a slot have in common; slot 0 is a global one's."""
+    described = node.description or _UNKNOWN
+    return Context(
+        service_id=service.id,
+        service_name=service.spec.name,
+        service_labels=service.spec.labels,
+        node_id=node.id,
+        node_hostname=described.hostname,
+        node_architecture=described.platform.architecture,
+        node_os=described.platform.os,
+        task_slot=str(slot) if slot else node.id,
     )

@@ -1,11 +1,12 @@
 """What managers store about the hosts that have local volumes."""
 
+from collections.abc import Mapping
 from datetime import datetime
 from urllib.parse import quote
 
 import msgspec
 
-from shoal.model.ids import NodeID
+from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import KeyedObject
 
 MAX_REPORTED = 1000
@@ -21,6 +22,38 @@ class VolumeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     def lacks(self, volume: str) -> bool:
         """Whether the host is known not to have a volume on its disk."""
         return volume not in self.local and len(self.local) + len(self.other) < MAX_REPORTED
+
+
+class TaskVolumes(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """The names of a task's anonymous volumes, by their paths in the container."""
+
+    task_id: TaskID
+    names: Mapping[str, str] = msgspec.field(default_factory=dict)
+
+
+class VolumeDetails(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """What agents report since version 0.3.
+
+    Attributes:
+        host_mounts: the volumes that are a directory or a device of the host.
+        tasks: the tasks of apps that have not ended, if they have or had anonymous volumes.
+    """
+
+    host_mounts: tuple[str, ...] = ()
+    tasks: tuple[TaskVolumes, ...] = ()
+
+
+class HostVolumes(VolumeReport, frozen=True, kw_only=True, gc=False):
+    """An agent's whole report. It is stored as `NodeVolumes` and `NodeVolumeDetails`."""
+
+    details: VolumeDetails | None = None
+
+
+class NodeVolumeDetails(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Under the node's id. `details` is None if the agent sends none."""
+
+    table = "node-volume-details"
+    details: VolumeDetails | None = None
 
 
 class NodeVolumes(KeyedObject, frozen=True, kw_only=True, gc=False):
@@ -46,6 +79,49 @@ class VolumeClaim(KeyedObject, frozen=True, kw_only=True, gc=False):
     node_id: NodeID
     hostname: str
     task_created_at: datetime
+
+
+class AnonymousVolumes(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The anonymous volumes that a service's next task adopts, under the service's id.
+
+    `names` are by path in the container.
+    """
+
+    table = "anonymous-volumes"
+    node_id: NodeID
+    hostname: str
+    names: Mapping[str, str]
+
+
+class OutdatedCopy(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """A volume that a service has left behind on a node; its name is `<node>/<volume>`.
+
+    Attributes:
+        moved_to: the service's new host. Empty while the slot has abandoned the volume but not
+            started elsewhere: until then the copy is still the newest.
+        path: where the service mounted it, if it is an anonymous volume.
+    """
+
+    table = "outdated-volume"
+    volume: str
+    node_id: NodeID
+    hostname: str
+    service: str
+    slot: int = 0
+    moved_to: str = ""
+    path: str = ""
+
+
+class HostMountVolume(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """A volume that was a host mount on some node while a service mounted it."""
+
+    table = "host-mount-volume"
+    volume: str
+
+
+def copy_name(node: NodeID, volume: str) -> str:
+    """Return the name of an `OutdatedCopy` in the store."""
+    return f"{node}/{quote(volume, safe='')}"
 
 
 def claim_name(service: str, slot: int, volume: str) -> str:

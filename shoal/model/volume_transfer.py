@@ -11,9 +11,11 @@ from shoal.model.json_names import FullJSON, SwarmJSON
 from shoal.model.objects import KeyedObject
 
 VOLUME_PATH = f"/shoal/{API_VERSION}/volume"
-"""With `?name=`; `&node=` leads to another host. So does `ARCHIVE_PATH`."""
+"""With `?name=`; `&node=` leads to another host. So do `ARCHIVE_PATH` and `USE_PATH`."""
 ARCHIVE_PATH = f"{VOLUME_PATH}/archive"
 PLACES_PATH = f"{VOLUME_PATH}/places"
+USE_PATH = f"{VOLUME_PATH}/use"
+RESTORE_TARGET_PATH = f"{VOLUME_PATH}/restore-target"
 HOLDS_PATH = f"{VOLUME_PATH}/holds"
 
 HOLD_TIME = timedelta(seconds=30)
@@ -47,6 +49,19 @@ class VolumePlace(FullJSON, frozen=True, kw_only=True):
     is_claimed: bool
     waiting: tuple[str, ...]
     is_starting: bool = False
+    is_outdated: bool = False
+    is_down: bool = False
+
+
+class RestoreTarget(FullJSON, frozen=True, kw_only=True):
+    """Where to restore a volume whose node is down or removed; empty if that is not the case.
+
+    `obstacle` says why the volume's services cannot start there yet.
+    """
+
+    node_id: str = ""
+    hostname: str = ""
+    obstacle: str = ""
 
 
 class HoldRequest(SwarmJSON, frozen=True, kw_only=True):

@@ -33,7 +33,7 @@ def test_a_service_goes_to_its_volume_and_leaves_it_only_when_told(cluster: Clus
     reason = "waits for volume ledger on w2 (constraint node.hostname==w1)"
     rows = eventually(lambda: cluster.docker("m1", *errors), lambda rows: reason in rows)
     [message] = [row.strip('"') for row in rows.splitlines() if reason in row]
-    cluster.docker("m1", *shlex.split(message.partition(": docker ")[2]), "-d")
+    cluster.docker("m1", *shlex.split(message.rpartition(": docker ")[2]), "-d")
     eventually(
         lambda: cluster.tasks("m1", "ledger"), lambda tasks: tasks == [("w1", "Running")]
     )

@@ -4,7 +4,7 @@ Called by `container_create`. `requests` parses and checks what a request asks f
 """
 
 import os
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -52,19 +52,22 @@ class MountPoints:
         config: ContainerConfig,
         host: HostConfig,
         tmpfs_destinations: Collection[str] = (),
+        service: str = "",
     ) -> tuple[tuple[MountPoint, ...], tuple[str, ...]]:
         """Return the mount points, and the destinations that get the image's content.
 
         The volumes cannot be removed until `release_claims` is called. A tmpfs takes precedence
-        over an anonymous volume at the same path.
+        over an anonymous volume at the same path. A task adopts the anonymous volumes of its
+        `service`.
         """
         found: dict[str, MountPoint] = {}
         populate: list[str] = []
         for mount in self._volumes_from(host, container):
             found[mount.destination] = mount
         taken = {*found, *tmpfs_destinations}
+        adopted = self._volumes.adopted_by(service)
         all_requested = [
-            requested
+            _with_adopted(requested, adopted)
             for requested in requests.requested_mounts(config, host)
             if requested.explicit or requested.destination not in taken
         ]
@@ -214,6 +217,13 @@ class MountPoints:
                 for mount in other.record.mounts
             ]
         return found
+
+
+def _with_adopted(requested: RequestedMount, adopted: Mapping[str, str]) -> RequestedMount:
+    is_plain = requested.driver in ("", "local") and not requested.options
+    if requested.type != "volume" or requested.name or not is_plain:
+        return requested
+    return replace(requested, name=adopted.get(requested.destination, ""))
 
 
 async def _in_thread(work: Callable[[], T]) -> T:

@@ -2,8 +2,8 @@
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 
 from msgspec import Struct
 
@@ -22,9 +22,11 @@ from shoal.model.volume_transfer import (
     HOLD_TIME,
     HOLDS_PATH,
     PLACES_PATH,
+    RESTORE_TARGET_PATH,
     VOLUME_PATH,
     HoldRequest,
     HoldStatus,
+    RestoreTarget,
     VolumePlace,
     VolumeUse,
     VolumeUser,
@@ -139,8 +141,35 @@ async def places_of(client: Client, name: str) -> list[VolumePlace]:
     return await client.get(PLACES_PATH, list[VolumePlace], query={"name": name})
 
 
-async def find_volume(client: Client, name: str, node: str) -> HostVolume:
-    """Without `node`: the host where services use it, the one that has it, or the client's."""
+Choice = Callable[[list[VolumePlace]], list[VolumePlace]]
+
+
+def in_use(places: list[VolumePlace]) -> list[VolumePlace]:
+    """Return the copies that services use; without any, those that are not outdated."""
+    current = [place for place in places if not place.is_outdated]
+    return [place for place in places if place.is_claimed] or current or places
+
+
+def outdated(places: list[VolumePlace]) -> list[VolumePlace]:
+    return [place for place in places if place.is_outdated] or places
+
+
+async def find_restore_target(client: Client, name: str, node: str) -> tuple[HostVolume, str]:
+    """Also return why the services cannot start there, if the volume's own host is lost."""
+    if not node and (await client.get("/info", _Info)).swarm.control_available:
+        with suppress(NotFound):  # a manager before 0.3 has no such route
+            target = await client.get(RESTORE_TARGET_PATH, RestoreTarget, query={"name": name})
+            if target.node_id:
+                return HostVolume(
+                    client, name, target.node_id, target.hostname
+                ), target.obstacle
+    return await find_volume(client, name, node), ""
+
+
+async def find_volume(
+    client: Client, name: str, node: str, choose: Choice = in_use
+) -> HostVolume:
+    """Without `node`: the one host that `choose` leaves, or the client's if none has it."""
     info = await client.get("/info", _Info)
     if not info.swarm.control_available:
         if node not in ("", info.name, info.swarm.node_id):
@@ -152,8 +181,7 @@ async def find_volume(client: Client, name: str, node: str) -> HostVolume:
     if node:
         found = await client.get(f"/nodes/{node}", _Node)
         return HostVolume(client, name, found.id, found.description.hostname or found.id)
-    places = await places_of(client, name)
-    match [place for place in places if place.is_claimed] or places:
+    match choose(await places_of(client, name)):
         case []:
             return HostVolume(client, name, info.swarm.node_id, info.name)
         case [place]:

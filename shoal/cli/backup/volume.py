@@ -1,4 +1,4 @@
-"""`shoal volume backup|restore|move`."""
+"""`shoal volume backup|restore|move|use|rm`."""
 
 import argparse
 import sys
@@ -9,12 +9,25 @@ from msgspec.structs import replace
 from multidict import MultiDict
 
 from shoal.cli.backup import files
-from shoal.cli.backup.host_volume import HostVolume, find_volume, places_of, services_stopped
+from shoal.cli.backup.host_volume import (
+    HostVolume,
+    find_restore_target,
+    find_volume,
+    outdated,
+    places_of,
+    services_stopped,
+)
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.common.backup.encryption import encrypt
 from shoal.model.errors import ClusterError, InvalidArgument
-from shoal.model.volume_transfer import ARCHIVE_PATH, HOLDS_PATH, VOLUME_PATH, HoldRequest
+from shoal.model.volume_transfer import (
+    ARCHIVE_PATH,
+    HOLDS_PATH,
+    USE_PATH,
+    VOLUME_PATH,
+    HoldRequest,
+)
 
 _COMMON_FLAGS = (
     ("--node", "node", "HOST", "the volume's host (default: the one that has it)"),
@@ -46,10 +59,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             command.add_argument(flag, dest=name, metavar=metavar, default="", help=text)
         add_connection_arguments(command)
         command.set_defaults(action=action)
+    for name, action, text in (
+        ("use", _use, "let services use an outdated copy of their volumes again"),
+        ("rm", _remove, "delete volumes and their data, even if a stopped service claims them"),
+    ):
+        command = commands.add_parser(name, help=text)
+        command.add_argument("volumes", metavar="VOLUME", nargs="+")
+        command.add_argument("--node", metavar="HOST", default="", help="the copy's host")
+        add_connection_arguments(command)
+        command.set_defaults(action=action)
 
 
 def run(arguments: argparse.Namespace) -> int:
-    if arguments.action is not _move:
+    if arguments.action in (_backup, _restore):
         arguments.passphrase = files.ask_passphrase(is_new=arguments.action is _backup)
     return run_with_client(arguments, arguments.action, needs_manager=False)
 
@@ -100,7 +122,7 @@ async def _after_backup(
 
 
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
-    volume = await find_volume(client, arguments.volume, arguments.node)
+    volume, obstacle = await find_restore_target(client, arguments.volume, arguments.node)
     async with files.open_file(arguments) as archive:
         if await files.is_of_cluster(archive):
             raise InvalidArgument(f"{arguments.file} is of a cluster: see `shoal restore`")
@@ -112,6 +134,9 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
             query = volume.query | {"force": str(int(arguments.force))}
             await client.send("POST", ARCHIVE_PATH, body=archive, query=query)
     print(f"Restored {volume.title}", flush=True)
+    if obstacle:
+        print(f"Its services cannot start yet: {obstacle}.", file=sys.stderr)
+        return 1 if arguments.after else 0
     used = (
         [one for one in await places_of(client, volume.name) if one.is_claimed]
         if volume.node
@@ -154,6 +179,40 @@ async def _move(client: Client, arguments: argparse.Namespace) -> int:
     await target.run_hook(arguments.after, arguments.hook_user)
     for volume in () if arguments.keep else sources:
         await _remove_old_copy(volume)
+    return 0
+
+
+async def _use(client: Client, arguments: argparse.Namespace) -> int:
+    names = tuple(dict.fromkeys(arguments.volumes))
+    target = await find_volume(client, names[0], arguments.node, choose=outdated)
+    copies = [replace(target, name=name) for name in names]
+    for volume in copies:
+        await volume.check_exists()
+    places = await places_of(client, names[0]) if target.node else []
+    claimed = [place for place in places if place.is_claimed]
+    # With several, each replica has its own volume, and none gives it up.
+    left = [
+        p for p in claimed if len(claimed) == 1 and p.node_id != target.node and not p.is_down
+    ]
+    hold = HoldRequest(
+        volumes=names, source=left[0].node_id if left else "", target=target.node
+    )
+    async with services_stopped(client, hold):
+        for volume in copies:
+            await client.send("POST", USE_PATH, query=volume.query)
+    for volume in copies:
+        print(f"Services now use {volume.title}", flush=True)
+        await volume.wait_for_services()
+    if left:
+        print(f"The copy on {left[0].hostname} stays, and is marked as outdated.")
+    return 0
+
+
+async def _remove(client: Client, arguments: argparse.Namespace) -> int:
+    for name in dict.fromkeys(arguments.volumes):
+        volume = await find_volume(client, name, arguments.node, choose=list)
+        await client.send("DELETE", VOLUME_PATH, query=volume.query)
+        print(f"Removed {volume.title}")
     return 0
 
 

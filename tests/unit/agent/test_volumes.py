@@ -11,6 +11,7 @@ import pytest
 
 from agent.volumes import Volumes
 from shoal.common.clock import SystemClock
+from shoal.model.assignment import AssignedVolumes, ClaimedVolume, OutdatedVolume
 from shoal.model.errors import Conflict, NotFound
 
 T = TypeVar("T")
@@ -93,3 +94,25 @@ def test_a_removal_completes_one_that_a_crash_has_interrupted(tmp_path: Path) ->
     volumes = Volumes(tmp_path, SystemClock())
     volumes.remove(volumes.ensure().name)
     assert not list(tmp_path.iterdir())
+
+
+def test_claimed_volume_is_removed_only_on_request(volumes: Volumes) -> None:
+    volumes.ensure("data")
+    volumes.assign(AssignedVolumes(claimed=(ClaimedVolume(name="data", service="db"),)))
+    with pytest.raises(Conflict, match="in use by service db"):
+        volumes.remove("data")
+    volumes.remove("data", if_claimed=True)
+    assert "data" not in volumes
+
+
+def test_mark_of_outdated_copy_outlasts_assignments_and_restart(
+    volumes: Volumes, tmp_path: Path
+) -> None:
+    volumes.ensure("data")
+    mark = OutdatedVolume(name="data", service="db", moved_to="w2")
+    volumes.assign(AssignedVolumes(outdated=(mark,)))
+    volumes.assign(AssignedVolumes())
+    restarted = Volumes(tmp_path / "volumes", SystemClock())
+    assert restarted.outdated == {"data": mark}
+    restarted.unmark("data")
+    assert Volumes(tmp_path / "volumes", SystemClock()).outdated == {}

@@ -6,10 +6,21 @@ from msgspec.structs import replace
 from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
 from manager.orchestrator import job_modes, replicated_mode, update
 from manager.restore.restorer import steps
-from manager.restore.takeover import lost_disk, next_incarnation, surviving_managers
+from manager.restore.takeover import next_incarnation, surviving_managers
+from manager.restore.volumes import lost_disk
+from manager.scheduler.outdated_copies import outdated_copies
 from manager.store.tables import Tables
 from manager.view import is_returning
-from shoal.model.assignment import Assignments, ManagerAddress, ManagerSet, MeshPart, Stamp
+from shoal.model.assignment import (
+    AssignedVolumes,
+    Assignments,
+    ClaimedVolume,
+    ManagerAddress,
+    ManagerSet,
+    MeshPart,
+    OutdatedVolume,
+    Stamp,
+)
 from shoal.model.backup import HostState
 from shoal.model.changes import Decision, Group
 from shoal.model.ids import NetworkID, NodeID
@@ -18,6 +29,8 @@ from shoal.model.objects import (
     ManagerInfo,
     NetworkAttachment,
     Node,
+    NodeDescription,
+    NodeReport,
     StoredObject,
     Task,
     VirtualIP,
@@ -208,6 +221,32 @@ def test_a_service_waits_for_a_volume_that_its_host_no_longer_has() -> None:
     claims = cluster().all_keyed(VolumeClaim)
     view = restored(make_service(spec=SPEC), stale, *claims, n1=running())
     assert lead(view, 3600) == [None]
+
+
+def test_marked_copy_on_the_backups_node_is_not_used() -> None:
+    mark = OutdatedVolume(name="data", service=SPEC.name, moved_to="gone")
+    view = restored(
+        make_service(spec=SPEC),
+        *cluster().all_keyed(VolumeClaim),
+        n1=replace(running(), outdated_volumes=(mark,)),
+    )
+    assert lead(view, 3600) == [None]
+    assert list(outdated_copies(view)) == [("n1", "data")]
+
+
+@pytest.mark.parametrize("answers", [True, False])
+def test_claim_follows_a_move_that_the_backups_node_has_missed(answers: bool) -> None:
+    claimed = AssignedVolumes(claimed=(ClaimedVolume(name="data", service=SPEC.name, slot=1),))
+    old = replace(running(), assignments=Assignments(volumes=claimed), volumes=("data",))
+    new = replace(
+        old,
+        stamp=replace(old.stamp, revision=20),
+        report=NodeReport(description=NodeDescription(hostname="m3")),
+    )
+    hosts = {"m3": new, "n1": old} if answers else {"m3": new}
+    view = restored(make_service(spec=SPEC), *cluster().all_keyed(VolumeClaim), **hosts)
+    assert [claim.node_id for claim in view.all_keyed(VolumeClaim)] == ["m3"]
+    assert list(outdated_copies(view)) == [("n1", "data")]
 
 
 def naming(*managers: str) -> HostState:

@@ -63,7 +63,7 @@ def test_the_service_follows_a_finished_move() -> None:
     view = held()
     with pytest.raises(Conflict):
         new_hold(view, MOVE, "second", at(0))
-    settle(view, Decision(groups=(finish(view, stopped_hold(view, "h")),)))
+    settle(view, Decision(groups=(finish(view, stopped_hold(view, "h"), at(0)),)))
     assert lead(view) == ["n2"]
 
 
@@ -91,7 +91,7 @@ def test_a_restore_elsewhere_attracts_it_only_from_a_lost_host(
     view.put(make_node("n1", state=state))
     view.put(new_hold(view, HoldRequest(volumes=("data",), target="n2"), "h", at(0)))
     lead(view)
-    settle(view, Decision(groups=(finish(view, stopped_hold(view, "h")),)))
+    settle(view, Decision(groups=(finish(view, stopped_hold(view, "h"), at(0)),)))
     assert lead(view) == [host]
 
 

@@ -9,7 +9,9 @@ from manager.problems.diagnosis import diagnose
 from manager.problems.facts import Facts, TaskOutput
 from manager.problems.standing import standing_of
 from shoal.model.backup import LastBackup
+from shoal.model.container import Mount
 from shoal.model.host_usage import HostUsage
+from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
 from shoal.model.objects import ManagerInfo, Node, StoredObject, Task, UpdateStatus
 from shoal.model.problems import Problem
@@ -22,6 +24,7 @@ from shoal.model.states import (
     UpdateState,
 )
 from shoal.model.store_usage import StoreUsage
+from shoal.model.volume_locations import VolumeClaim
 from tests.builders import (
     at,
     make_cluster,
@@ -146,10 +149,27 @@ def test_a_service_that_waits_for_a_drained_host_gets_it_activated() -> None:
 
 
 def test_a_task_whose_volume_is_gone_gets_both_ways_out() -> None:
-    abandon = "docker service update --label-add shoal.volumes.abandon=w1 web"
-    error = f"waits for volume data on w1 (node was removed); to run elsewhere: {abandon}"
-    commands = [one.command for one in problems(WEB, waiting(WEB, error))[0].actions]
-    assert commands == ["shoal volume restore data FILE --node HOST", abandon]
+    mount = Mount(type="volume", source="data", target="/data")
+    service = make_service(spec=make_spec(mounts=(mount,)))
+    claim = VolumeClaim(
+        id="volume-claim/web/1.data",
+        service="web",
+        slot=1,
+        volume="data",
+        node_id=NodeID("n2"),
+        hostname="w 1",
+        task_created_at=at(0),
+    )
+    restore = "shoal volume restore data FILE"
+    abandon = "docker service update --label-add shoal.volumes.abandon=n2 web"
+    task = waiting(service, "waits for volume data on w 1 (node was removed)")
+    commands = [action.command for action in problems(service, claim, task)[0].actions]
+    assert commands == [restore, abandon]
+
+    down = make_node("n2", state=NodeState.DOWN)
+    task = waiting(service, f"waits for volume data on {down.hostname} (node is down)")
+    (problem,) = problems(service, claim, task, down)
+    assert problem.actions[1].command == restore
 
 
 def test_a_full_disk_is_one_problem_with_its_tasks_and_its_store() -> None:

@@ -90,13 +90,23 @@ def hosts() -> Hosts:
 
 @pytest.mark.parametrize(
     ("change", "why"),
-    [({"availability": "drain"}, "drained"), ({"state": NodeState.DOWN}, "down")],
+    [
+        (
+            {"availability": "drain"},
+            "drained); to move the data: shoal volume move data --node host-n2 --to NODE",
+        ),
+        (
+            {"state": NodeState.DOWN},
+            "down); bring the node back, or restore a backup: shoal volume restore data FILE",
+        ),
+    ],
 )
 def test_it_waits_for_its_host(hosts: Hosts, change: dict[str, Any], why: str) -> None:
     hosts.set_node("n2", **change)
     assert hosts.places()[0] == (
-        f"waits for volume data on host-n2 (node is {why}); to run elsewhere without the data"
-        " on host-n2: docker service update --label-add shoal.volumes.abandon=host-n2 db"
+        f"waits for volume data on host-n2 (node is {why}; last resort, to start with an empty"
+        " volume and without the data on host-n2:"
+        " docker service update --label-add shoal.volumes.abandon=host-n2 db"
     )
     hosts.set_node("n2")
     assert hosts.places() == ["n2"]

@@ -1,0 +1,74 @@
+"""The volumes of tasks: what managers are told about them, and when a task may use them."""
+
+import asyncio
+from collections.abc import Iterator
+from shlex import quote
+
+from agent.delays import delayed_by
+from agent.engine.container import Container
+from agent.engine.engine import Engine
+from agent.runtime.task_controller import RuntimeFailure
+from shoal.model.apps import app_of
+from shoal.model.assignment import AssignedTask, AssignedVolumes
+from shoal.model.ids import TaskID
+from shoal.model.task_labels import SERVICE_NAME_LABEL
+from shoal.model.volume_locations import HostVolumes, TaskVolumes, VolumeDetails
+
+
+async def assign(engine: Engine, assigned: AssignedVolumes) -> None:
+    """Apply what the managers know about this host's volumes."""
+    if assigned != engine.volumes.assigned:
+        await asyncio.to_thread(engine.volumes.assign, assigned)
+
+
+def report(engine: Engine) -> HostVolumes:
+    names = engine.volumes.report
+    details = VolumeDetails(host_mounts=engine.volumes.host_mounts, tasks=tuple(_tasks(engine)))
+    return HostVolumes(local=names.local, other=names.other, details=details)
+
+
+def check_not_outdated(engine: Engine, task: AssignedTask) -> None:
+    """Reject a task whose volume is marked; a restored store may not know the mark."""
+    for mount in task.container.mounts:
+        if mount.type == "volume" and (mark := engine.volumes.outdated.get(mount.source)):
+            raise RuntimeFailure(
+                f"volume {mount.source} on this node is an outdated copy: service"
+                f" {mark.service} moved to {mark.moved_to}. To use its old data anyway, run on"
+                f" this node: shoal volume use {quote(mount.source)}"
+            )
+
+
+async def wait_for_adopted(engine: Engine, container: Container) -> None:
+    """Wait until no other task uses a volume that this one has adopted.
+
+    The leader sees to that, unless its version knows no adoption.
+    """
+    names = set(_anonymous(engine, container).values())
+    for other in list(engine.registry) if names else ():
+        shared = names.intersection(_anonymous(engine, other).values())
+        if other is not container and other.record.owner and shared:
+            with delayed_by(f"waits for task {other.record.owner} to stop using its volume"):
+                while other.state.running:
+                    await other.next_change()
+
+
+def _tasks(engine: Engine) -> Iterator[TaskVolumes]:
+    claimants = {claim.service for claim in engine.volumes.assigned.claimed if claim.adopted_at}
+    for container in engine.registry:
+        record, state = container.record, container.state
+        if record.owner and (state.running or state.started_at is None):
+            names = _anonymous(engine, container) if app_of(record.config.labels) else {}
+            if names or record.config.labels.get(SERVICE_NAME_LABEL) in claimants:
+                yield TaskVolumes(task_id=TaskID(record.owner), names=names)
+
+
+def _anonymous(engine: Engine, container: Container) -> dict[str, str]:
+    """Return the plain local volumes that the container's spec does not name, by path."""
+    record = container.record
+    return {
+        mount.destination: mount.name
+        for mount in record.mounts
+        if mount.type == "volume"
+        and engine.volumes.is_adoptable(mount.name)
+        and all(mount.name != named.source for named in record.host_config.mounts)
+    }

@@ -1,0 +1,47 @@
+"""Chooses the node on which to restore a volume whose own node is down or removed. Pure."""
+
+from manager.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestrator.slots import name_of
+from manager.scheduler.volume_advice import is_lost
+from manager.scheduler.volume_claims import meets_constraints, report_of
+from manager.view import View
+from shoal.model.errors import FailedPrecondition
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.volume_locations import VolumeClaim
+from shoal.model.volume_transfer import RestoreTarget
+
+
+def restore_target(view: View, volume: str, me: NodeID) -> RestoreTarget:
+    """Prefer a node that the volume's services may use, and that has their other volumes."""
+    claims = [claim for claim in view.all_keyed(VolumeClaim) if claim.volume == volume]
+    having = {node.id for node in view.nodes() if volume in report_of(view, node.id).local}
+    homes = {claim.node_id for claim in claims} or having
+    if not homes or not all(is_lost(view.node(home)) for home in homes):
+        return RestoreTarget()
+    names = sorted({claim.service for claim in claims})
+    services = [service for name in names if (service := view.service_named(name))]
+    with_others = {c.node_id for name in names for c in view.all_keyed(VolumeClaim, name)}
+
+    def excluded_by(node: Node) -> list[str]:
+        return [each.spec.name for each in services if not meets_constraints(each.spec, node)]
+
+    def rank(node: Node) -> tuple[int | bool, ...]:
+        return (
+            not accepts_new_tasks(node),
+            len(excluded_by(node)),
+            node.id not in with_others,
+            node.id in having,
+            all(claim.hostname != node.hostname for claim in claims),
+            node.id != me,
+        )
+
+    node = min((each for each in view.nodes() if each.is_connected), key=rank, default=None)
+    if node is None:
+        raise FailedPrecondition(f"no node is up on which volume {volume} could be restored")
+    obstacle = ""
+    if excluded := excluded_by(node):
+        obstacle = f"the constraints of service {excluded[0]} rule out that node: change them"
+    elif services and not accepts_new_tasks(node):
+        obstacle = "that node takes no tasks: set its availability to active"
+    return RestoreTarget(node_id=node.id, hostname=name_of(node), obstacle=obstacle)

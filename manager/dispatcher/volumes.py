@@ -1,0 +1,119 @@
+"""Tells each node which of its volumes services claim, and which are outdated copies. Pure."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from manager.scheduler.outdated_copies import outdated_copies
+from manager.scheduler.volume_claims import meets_constraints, shared_plugins
+from manager.scheduler.volume_nodes import node_of_copy
+from manager.view import View, adopted_volumes
+from shoal.model.assignment import AssignedVolumes, ClaimedVolume, OutdatedVolume
+from shoal.model.changes import Event
+from shoal.model.ids import NodeID
+from shoal.model.local_volumes import local_volumes, volumes_of_slot
+from shoal.model.objects import Node, Service
+from shoal.model.task_context import context_of_slot
+from shoal.model.template import expand
+from shoal.model.volume_locations import AnonymousVolumes, OutdatedCopy, VolumeClaim
+from shoal.model.volume_transfer import VolumeHold
+
+
+class VolumeAssignments:
+    """Builds the volumes of all nodes at once, and again after a change that concerns them."""
+
+    def __init__(self) -> None:
+        self._by_node: dict[NodeID, AssignedVolumes] | None = None
+        self._up_to_date: set[NodeID] = set()
+        self._anonymous: set[str] = set()
+
+    def note(self, event: Event) -> None:
+        if any(self._concerns_volumes(form) for form in (event.before, event.after)) or (
+            isinstance(event.object, Node) and _placement_changed(event)
+        ):
+            self._by_node = None
+            self._up_to_date.clear()
+
+    def may_have_changed(self, node: NodeID) -> bool:
+        """Whether a change has been noted since `of` was last called for the node."""
+        return node not in self._up_to_date
+
+    def of(self, view: View, node: NodeID) -> AssignedVolumes:
+        if self._by_node is None:
+            self._by_node = assigned_volumes(view)
+            self._anonymous = {record.id for record in view.all_keyed(AnonymousVolumes)}
+        self._up_to_date.add(node)
+        return self._by_node.get(node, AssignedVolumes())
+
+    def _concerns_volumes(self, stored: object) -> bool:
+        if isinstance(stored, Service):
+            has_anonymous = AnonymousVolumes.id_for(stored.id) in self._anonymous
+            return has_anonymous or bool(local_volumes(stored.spec, lambda _: False))
+        return isinstance(stored, VolumeClaim | AnonymousVolumes | OutdatedCopy | VolumeHold)
+
+
+def _placement_changed(event: Event) -> bool:
+    before, after = event.before, event.after
+    if not isinstance(before, Node) or not isinstance(after, Node):
+        return True
+    return (before.spec, before.role, before.description) != (
+        after.spec,
+        after.role,
+        after.description,
+    )
+
+
+def assigned_volumes(view: View) -> dict[NodeID, AssignedVolumes]:
+    """Return the volumes of each node that has any."""
+    claimed = defaultdict[NodeID, list[ClaimedVolume]](list)
+    for node, volume in (*_named(view), *_anonymous(view)):
+        claimed[node].append(volume)
+    # A hold's target is about to get new files, which must not be marked.
+    replaced = {(h.target, name) for h in view.all_keyed(VolumeHold) for name in h.volumes}
+    outdated = defaultdict[NodeID, list[OutdatedVolume]](list)
+    for (node, name), copy in outdated_copies(view).items():
+        if (node, name) not in replaced:
+            outdated[node].append(
+                OutdatedVolume(name=name, service=copy.service, moved_to=copy.moved_to)
+            )
+    return {
+        node: AssignedVolumes(claimed=tuple(claimed[node]), outdated=tuple(outdated[node]))
+        for node in {*claimed, *outdated}
+    }
+
+
+def _named(view: View) -> Iterator[tuple[NodeID, ClaimedVolume]]:
+    """A volume that no slot has used yet is claimed on every node that the service may use."""
+    is_shared = shared_plugins(view)
+    for service in view.services():
+        spec = service.spec
+        if not local_volumes(spec, is_shared):
+            continue
+        claims = view.all_keyed(VolumeClaim, spec.name)
+        used: set[str] = set()
+        for claim in claims:
+            mounted = volumes_of_slot(service, claim.slot, is_shared)
+            if (source := mounted.get(claim.volume)) is None:
+                continue
+            used.add(source)
+            if (node := node_of_copy(view, claim.node_id, claim.hostname)) is not None:
+                name = expand(source, context_of_slot(service, claim.slot, node))
+                yield node.id, ClaimedVolume(name=name, service=spec.name, slot=claim.slot)
+        unused = [source for source in local_volumes(spec, is_shared) if source not in used]
+        for node in view.nodes() if unused else ():
+            for source in unused if meets_constraints(spec, node) else ():
+                name = expand(source, context_of_slot(service, 0, node))
+                yield node.id, ClaimedVolume(name=name, service=spec.name)
+
+
+def _anonymous(view: View) -> Iterator[tuple[NodeID, ClaimedVolume]]:
+    for service in view.services():
+        if (record := view.keyed(AnonymousVolumes, service.id)) is None:
+            continue
+        is_adopted = adopted_volumes(view, service) is not None
+        for path, name in sorted(record.names.items()):
+            yield (
+                record.node_id,
+                ClaimedVolume(
+                    name=name, service=service.spec.name, adopted_at=path if is_adopted else ""
+                ),
+            )

@@ -1,0 +1,17 @@
+"""Looks up what nodes have reported about their volumes. Pure."""
+
+from manager.view import View
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.volume_locations import NodeVolumeDetails, VolumeDetails
+
+
+def details_of(view: View, node: NodeID) -> VolumeDetails | None:
+    """Return None for an agent of a version before 0.3."""
+    known = view.keyed(NodeVolumeDetails, node)
+    return known.details if known is not None else None
+
+
+def node_of_copy(view: View, node: NodeID, hostname: str) -> Node | None:
+    """Return the node, or the new one of its host if that was removed and has joined again."""
+    return view.node(node) or next((n for n in view.nodes() if n.hostname == hostname), None)
