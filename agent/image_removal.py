@@ -11,6 +11,7 @@ import structlog
 from agent.engine.events import EventBus
 from agent.images.image import Image
 from agent.images.other_hosts import LastCopies
+from agent.images.repository_check import find_in_repository
 from agent.images.store import ImageStore
 from shoal.model.errors import Conflict, NotFound, PermissionDenied, Unavailable
 
@@ -35,7 +36,7 @@ class ImageRemoval:
         Raises:
             Conflict: it is in use, or the last copy of what a service needs.
         """
-        image = self._store.find(name)
+        image = find_in_repository(self._store.find, name)
         going = self._going_with(image, name, force=force)
         async with contextlib.AsyncExitStack() as stack:
             last: LastCopies = {}

@@ -67,8 +67,7 @@ class ContainerHandlers:
             host_config=request.host_config, networking_config=request.networking_config
         ):
             raise InvalidArgument("config cannot be empty in order to create a container")
-        if call.text("platform"):
-            self._engine.check_platform(request.image, call.text("platform"))
+        self._engine.check_image(request.image, call.text("platform"))
         await check_images(self._trust, request)
         if privilege := next(of_host_config(request.host_config), ""):
             await self._names.check_use(request.image, f"the container has {privilege[:200]}")

@@ -7,6 +7,7 @@ host and cluster each. If either source breaks off, the stream ends; clients rec
 
 import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
+from functools import partial
 
 import aiohttp
 import msgspec
@@ -14,15 +15,18 @@ import structlog
 from aiohttp import web
 
 from agent.api.cluster import Cluster, JSONLines
-from agent.engine.events import Event, EventBus, Subscription, matches
+from agent.engine.events import Event, EventBus, matches
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.shared_filters import EVENT_FILTERS
 from shoal.common.engine_http.timestamps import parse_time_range, to_nanoseconds
+from shoal.common.engine_http.versions import Version
 
 log = structlog.get_logger(__name__)
+
+_IMAGE_CREATE_VERSION = (1, 46)
 
 TimedLine = tuple[int, bytes]
 """The time of an event in nanoseconds, and its line of JSON."""
@@ -48,6 +52,7 @@ class EventHandlers:
         now = self._clock.now()
         since, until = parse_time_range(call.text("since"), call.text("until"), now)
         cluster_query = {"filters": call.text("filters")}
+        is_wanted = partial(_is_wanted, filters, call.version)
         with self._bus.subscribe() as reader:
             async with self._cluster.events(cluster_query) as lines:
                 stream = await call.stream("application/json")
@@ -55,7 +60,7 @@ class EventHandlers:
                 if since is not None or until is not None:
                     until_now = to_nanoseconds(self._clock.now())
                     last = until_now if until is None else min(until, until_now)
-                    past_events = self._past(filters, since, last)
+                    past_events = self._past(is_wanted, since, last)
                     past_events += await self._past_of_cluster(cluster_query, since, last)
                 for _, line in sorted(past_events):
                     await stream.write(line)
@@ -69,18 +74,19 @@ class EventHandlers:
                         if line not in sent:  # it happened while past events were read
                             await stream.write(line)
 
-                    await self._follow(
-                        write, matching_events(reader, filters), lines, remaining_seconds
-                    )
+                    events = (event async for event in reader if is_wanted(event))
+                    await self._follow(write, events, lines, remaining_seconds)
         return stream.response
 
-    def _past(self, filters: Filters, since: int | None, until: int) -> list[TimedLine]:
+    def _past(
+        self, is_wanted: Callable[[Event], bool], since: int | None, until: int
+    ) -> list[TimedLine]:
         return [
             (event.nanos, _line(event))
             for event in self._bus.past()
             if (since is None or event.nanos >= since)
             and event.nanos <= until
-            and matches(event, filters)
+            and is_wanted(event)
         ]
 
     async def _past_of_cluster(
@@ -121,11 +127,9 @@ class EventHandlers:
                 task.cancel()
 
 
-async def matching_events(reader: Subscription, filters: Filters) -> AsyncIterator[Event]:
-    """Yield the events that match the filters."""
-    async for event in reader:
-        if matches(event, filters):
-            yield event
+def _is_wanted(filters: Filters, version: Version, event: Event) -> bool:
+    is_image_create = (event.type, event.action) == ("image", "create")
+    return matches(event, filters) and not (is_image_create and version < _IMAGE_CREATE_VERSION)
 
 
 async def _until_disconnected(lines: JSONLines | None) -> AsyncIterator[bytes]:

@@ -18,6 +18,7 @@ from agent.images.image import Image, parse_rfc3339, unix_seconds
 from agent.images.new_image import image_config
 from agent.images.platforms import Platform
 from agent.images.pull import check_platform
+from agent.images.repository_check import find_in_repository
 from agent.images.store import ImageStore
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
@@ -72,9 +73,12 @@ class ImageHandlers:
         names = [call.parts["name"]] if "name" in call.parts else call.texts("names")
         if not names:
             raise InvalidArgument("names must name the images to save", field="names")
-        if (platform := _platform(call)) is not None:
-            for name in names:
+        platform = _platform(call)
+        for name in names:
+            if platform is not None:
                 check_platform(self._store.find(name), name, platform)
+            if "@" in name:
+                find_in_repository(self._store.find, name)
         async with self._store.saved_archive(names) as archive:
             stream = await call.stream("application/x-tar")
             async for data in archive:
@@ -134,7 +138,7 @@ class ImageHandlers:
         API versions before `since` have no parameter `platform`.
         """
         name, platform = call.parts["name"], call.text("platform")
-        image = self._store.find(name)
+        image = find_in_repository(self._store.find, name)
         if platform and call.version >= since:
             check_platform(image, name, read_platform(platform))
         return image
@@ -143,7 +147,7 @@ class ImageHandlers:
         repo, tag = call.text("repo"), call.text("tag")
         if not repo:
             raise InvalidArgument("repo names no repository", field="repo")
-        source = self._store.find(call.parts["name"])
+        source = find_in_repository(self._store.find, call.parts["name"])
         name = with_tag(repo, tag)
         await self._store.tag(call.parts["name"], name)
         self._publish("tag", source, parse_reference(name).tagged().familiar)

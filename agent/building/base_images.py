@@ -12,6 +12,7 @@ from agent.images.image import Image, platform_of
 from agent.images.platforms import Platform, fits, parse_platform
 from agent.images.progress import run_with_progress
 from agent.images.pull import check_platform
+from agent.images.repository_check import find_in_repository
 from agent.images.store import ImageStore
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import NotFound
@@ -85,7 +86,7 @@ class BaseImages:
             key = (name, "" if wanted is None else str(wanted))
             return self._pulled.get(key) if self._request.is_buildkit else None
         try:
-            return self._images.find(name)
+            return find_in_repository(self._images.find, name)
         except NotFound:
             return None
 

@@ -16,6 +16,7 @@ from agent.engine.interfaces import Networking
 from agent.engine.log_forwarding import LogForwarding
 from agent.engine.network_endpoints import NetworkEndpoints
 from agent.engine.networks import published_ports
+from agent.engine.networks.endpoint_settings import with_container_settings
 from agent.network.desired_state import Attachment, Endpoint
 from agent.runtime.runtime import Exit, Runtime
 from agent.runtime.task_controller import RuntimeFailure
@@ -81,7 +82,7 @@ class ContainerStarter:
             await self._networking.detach(container.id)
         await self._preparer.unmount(container)
         endpoint = container.record.endpoint
-        container.change(endpoint=None)
+        container.change(endpoint=None, last_addresses=container.record.addresses_by_network)
         await self._network_endpoints.release(container, endpoint=endpoint)
 
     async def _mount_and_start(self, container: Container) -> None:
@@ -127,6 +128,7 @@ class ContainerStarter:
             attachments = (*attachments, *await self._network_endpoints.attachments(container))
         elif not attachments and network != "none":
             attachments = (Attachment(network=network),)
+        attachments = tuple(with_container_settings(each, record) for each in attachments)
         name_servers = record.host_config.dns
         try:
             endpoint = await self._networking.attach(

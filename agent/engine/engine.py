@@ -62,6 +62,7 @@ from agent.engine.restart_counts import RestartCounts
 from agent.engine.shared_namespaces import SharedNamespaces
 from agent.images.image import platform_of
 from agent.images.platforms import fits, parse_platform
+from agent.images.repository_check import find_in_repository
 from agent.logs.archive import LogArchive
 from agent.logs.reader import LogReader
 from agent.network import desired_state
@@ -300,11 +301,10 @@ class Engine:
             await self.lifecycle.remove(container, volumes=True)
             raise
 
-    def check_platform(self, reference: str, platform: str) -> None:
-        """Refuse an image that this host has only for another platform."""
-        image = self._images.find(reference)
-        found = platform_of(image)
-        if not fits(found, parse_platform(platform)):
+    def check_image(self, reference: str, platform: str) -> None:
+        """Refuse an image that this host has only in another repository or platform."""
+        found = platform_of(find_in_repository(self._images.find, reference))
+        if platform and not fits(found, parse_platform(platform)):
             raise NotFound(
                 f"image with reference {reference} was found but does not match the specified"
                 f" platform: wanted {platform}, actual: {found}"

@@ -15,6 +15,7 @@ from agent.engine.container import Container
 from agent.engine.interfaces import ClusterEndpoint, ClusterEndpoints, LocalDNS, Networking
 from agent.engine.local_networks import DRIVERS, HostNetworks
 from agent.engine.networks import published_ports
+from agent.engine.networks.dns_names import SHORT_ID, link_aliases, named_container
 from agent.engine.networks.endpoint_settings import (
     CANNOT_JOIN_HOST,
     CANNOT_LEAVE_HOST,
@@ -28,12 +29,13 @@ from agent.engine.networks.endpoint_settings import (
     needs_gateway,
     requested_addresses,
     sysctls,
+    with_container_settings,
 )
-from agent.engine.networks.links import Links, aliases
+from agent.engine.networks.links import Links
 from agent.engine.records import JoinedNetwork, NetworkKind, Record
 from agent.network.desired_state import ANY_ADDRESS, BRIDGE, GWBRIDGE, Attachment, Endpoint
 from agent.network.dns.network_views import NetworkView, local_view
-from agent.network.dns.zones import NamedContainer, alias_zone
+from agent.network.dns.zones import alias_zone
 from shoal.model.container import EndpointSettings
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, PermissionDenied
 from shoal.model.validate.local_network import HOST_BINDING, INTERFACE_PREFIX
@@ -41,7 +43,6 @@ from shoal.model.validate.local_network import HOST_BINDING, INTERFACE_PREFIX
 _log = structlog.get_logger(__name__)
 _GATEWAY = Attachment(network=GWBRIDGE)
 _OVERLAY = "overlay"
-_SHORT_ID = 12
 
 
 class NetworkEndpoints:
@@ -221,7 +222,8 @@ class NetworkEndpoints:
             _check_changeable(container)
             left = self._get(record, text)
             rest = tuple(each for each in record.networks if each is not left)
-            container.change(network=_kind(record), joined=rest)
+            last = record.addresses_by_network
+            container.change(network=_kind(record), joined=rest, last_addresses=last)
             endpoint = record.endpoint
             if record.state.running and endpoint is not None and endpoint.on(left.network):
                 path = _netns(container)
@@ -274,6 +276,7 @@ class NetworkEndpoints:
 
     async def _connect_running(self, container: Container, joined: JoinedNetwork) -> None:
         attachment, _ = await self._attachment(container.record, joined)
+        attachment = with_container_settings(attachment, container.record)
         endpoint = await self._networking.connect(container.id, _netns(container), attachment)
         container.change(endpoint=endpoint)
 
@@ -376,7 +379,7 @@ class NetworkEndpoints:
         container: str,
         name: str,
     ) -> ClusterEndpoint:
-        aliases = dict.fromkeys((*settings.aliases, container[:_SHORT_ID]))
+        aliases = dict.fromkeys((*settings.aliases, container[:SHORT_ID]))
         wanted = requested_addresses(settings)
         return await cluster.attach(network, container, name, tuple(aliases), wanted)
 
@@ -391,7 +394,7 @@ class NetworkEndpoints:
         own = {
             each.id: NetworkView(zone=alias_zone(aliases))
             for each in self._networks.containers
-            if (aliases := _link_aliases(each))
+            if (aliases := link_aliases(each))
         }
         return own | {
             user_network.id: local_view(
@@ -399,7 +402,7 @@ class NetworkEndpoints:
                 [
                     host
                     for each in self._networks.users_of(user_network.id)
-                    if (host := _named_container(each, user_network.id)) is not None
+                    if (host := named_container(each, user_network.id)) is not None
                 ],
                 [pool.subnet for pool in user_network.network.pools],
             )
@@ -434,30 +437,8 @@ class NetworkEndpoints:
         )
 
 
-def _link_aliases(container: Container) -> dict[str, str]:
-    """Return the link aliases that only this container can resolve, while it runs."""
-    record = container.record
-    if record.endpoint is None:
-        return {}
-    return aliases({each.name: each.settings.links for each in record.joined})
-
-
 def _cluster_tasks(container: Container) -> list[str]:
     return [each.task for each in container.record.joined if each.task]
-
-
-def _named_container(container: Container, network: str) -> NamedContainer | None:
-    """Return the container's DNS names and addresses on a network, if it is connected."""
-    record = container.record
-    interface = record.endpoint.on(network) if record.endpoint is not None else None
-    if interface is None:
-        return None
-    settings = next(each.settings for each in record.networks if each.network == network)
-    names = dict.fromkeys(
-        (record.name, *settings.aliases, record.id[:_SHORT_ID], record.config.hostname)
-    )
-    addresses = tuple(each.partition("/")[0] for each in interface.addresses)
-    return NamedContainer(names=tuple(names), addresses=addresses)
 
 
 def _same_network(one: JoinedNetwork, other: JoinedNetwork) -> bool:

@@ -143,6 +143,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
         remote_sources: sources of binds and local volumes that are in or above a mount that
             may hang, as of its last start. Only child processes may touch them.
         apparmor_profile: its AppArmor profile as of its last start; empty without AppArmor.
+        last_addresses: the IP addresses that it had on each network, by the network's id.
     """
 
     id: str
@@ -169,6 +170,13 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     files_of: str = ""
     remote_sources: tuple[str, ...] = ()
     apparmor_profile: str = ""
+    last_addresses: dict[str, tuple[str, ...]] = {}
+
+    @property
+    def addresses_by_network(self) -> dict[str, tuple[str, ...]]:
+        """Its current IP addresses on each network, else the last ones."""
+        interfaces = self.endpoint.interfaces if self.endpoint is not None else ()
+        return self.last_addresses | {each.network: each.addresses for each in interfaces}
 
     @property
     def plugin_mounts(self) -> tuple[MountPoint, ...]:

@@ -98,6 +98,7 @@ class _LogCursor(Generic[T]):
         self._directory = directory
         self._query = query
         self._convert = convert
+        self._first = query.first_time
         self._last = query.last_time
         self._log: OpenLog | None = None
         self._span = Span(0, 0, LineAssembler())
@@ -122,12 +123,14 @@ class _LogCursor(Generic[T]):
         if self._last and lines and lines[-1].time > self._last:
             lines = [line for line in lines if line.time <= self._last]
             self.is_past_end = True
+        if self._first and self._query.follow:  # `since` may be in the future
+            lines = [line for line in lines if line.time >= self._first]
         return True, self._convert(lines) if lines else None
 
     def last_lines(self) -> T | None:
         """Return the last lines without a newline."""
-        first = self._query.first_time
-        lines = [line for line in self._span.assembler.unfinished_lines if line.time >= first]
+        unfinished = self._span.assembler.unfinished_lines
+        lines = [line for line in unfinished if line.time >= self._first]
         return self._convert(lines) if lines and not self.is_past_end else None
 
     def close(self) -> None:

@@ -17,7 +17,7 @@ from agent.network.desired_state import (
     GatewayNetwork,
     Interface,
 )
-from agent.network.ipam import AddressPool, mac_of
+from agent.network.ipam import Address, AddressPool, mac_of
 from agent.network.link_plan import KernelNames, ipv6_of
 from agent.network.local_networks import ON_LINK, LocalNetwork, Pool
 from agent.network.tunnel_plan import inner_addresses
@@ -113,9 +113,9 @@ class AddressPools:
             raise FailedPrecondition(
                 "this host has no subnet for service tasks yet: no manager has assigned one"
             )
-        address = pool.allocate(container)
+        address = pool.allocate(container, _preferred(attachment))
         addresses = [f"{address}/{pool.subnet.prefixlen}"]
-        if network == GWBRIDGE and self._prefix6:
+        if network == GWBRIDGE and self._prefix6 and attachment.ipv6:
             length = IPv6Network(self._prefix6).prefixlen + pool.subnet.prefixlen
             addresses.append(f"{ipv6_of(self._prefix6, str(address))}/{length}")
         interface = Interface(
@@ -137,7 +137,7 @@ class AddressPools:
                 )
         allocated: list[tuple[AddressPool, str]] = []
         try:
-            for version in versions:
+            for version in versions if attachment.ipv6 else (4,):
                 candidates = [pool for pool in pools if pool.subnet.version == version]
                 allocated.append(_allocate_address(network, candidates, container, attachment))
         except BaseException:
@@ -218,6 +218,10 @@ def _make_pool(pool: Pool) -> AddressPool:
     )
 
 
+def _preferred(attachment: Attachment) -> list[Address]:
+    return [ip_address(text.partition("/")[0]) for text in attachment.preferred]
+
+
 def _allocate_address(
     network: LocalNetwork, pools: list[AddressPool], container: str, attachment: Attachment
 ) -> tuple[AddressPool, str]:
@@ -228,8 +232,10 @@ def _allocate_address(
         if each.version == pools[0].subnet.version
     ]
     if not wanted:
-        free = next((each for each in pools if each.has_free_address), pools[-1])
-        return free, str(free.allocate(container))
+        preferred = _preferred(attachment)
+        candidates = [pool for pool in pools if any(map(pool.is_free, preferred))] or pools
+        free = next((each for each in candidates if each.has_free_address), pools[-1])
+        return free, str(free.allocate(container, preferred))
     found = next((each for each in pools if wanted[0] in each.subnet), None)
     if found is None:
         subnets = " or ".join(str(each.subnet) for each in pools)

@@ -8,10 +8,12 @@ request would take 19 ms).
 import contextlib
 import errno
 import os
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from agent.network.desired_state import Interface
+from agent.network.desired_state import GWBRIDGE, Interface
+from agent.network.ipam import link_local_of
 from agent.network.link_plan import BridgePort
 from agent.network.netlink import link_requests, route_requests
 from agent.network.netlink import rtnetlink as rt
@@ -20,6 +22,7 @@ from agent.network.netns import in_namespace, new_namespace
 from shoal.model.errors import InvalidArgument
 
 _LOOPBACK = 1
+_RELEASE_CHECKS, _RELEASE_CHECK_SECONDS = 200, 0.01
 _SYS = Path("/proc/sys")
 _IPV6 = _SYS / "net/ipv6/conf"
 
@@ -111,18 +114,34 @@ def add_interfaces(
         if each.sysctls:
             _set_sysctls(netns, each)
     for each in interfaces:
-        index = rt.parse_link(container_channel.get(*rt.link_named(each.name))).index
-        container_channel.apply(
-            [
-                link_requests.set_link(each.name, index),
-                *(
-                    route_requests.new_address(index, address)
-                    for address in (*each.addresses, *each.link_local)
-                ),
-                *(route_requests.new_link_route(index, subnet) for subnet in each.beside),
-                *(route_requests.default_route(index, gateway) for gateway in each.gateways),
-            ]
-        )
+        _configure(container_channel, each)
+
+
+def _configure(container_channel: Channel, interface: Interface) -> None:
+    """Bring an interface up, with its addresses and routes."""
+    index = rt.parse_link(container_channel.get(*rt.link_named(interface.name))).index
+    addresses = [*interface.addresses, *interface.link_local]
+    if interface.ipv6 and interface.network != GWBRIDGE:
+        # The kernel's own would be unusable during a second of duplicate address detection.
+        addresses.append(link_local_of(interface.mac))
+    requests = [
+        link_requests.set_link(interface.name, index),
+        *(route_requests.new_address(index, address) for address in addresses),
+        *(route_requests.new_link_route(index, subnet) for subnet in interface.beside),
+        *(route_requests.default_route(index, gateway) for gateway in interface.gateways),
+    ]
+    # The kernel deletes a namespace in the background, without an event. Until then a macvlan
+    # or ipvlan device of the container's last run has the same addresses.
+    for _ in range(_RELEASE_CHECKS):
+        try:
+            container_channel.apply(requests)
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+            time.sleep(_RELEASE_CHECK_SECONDS)
+        else:
+            return
+    container_channel.apply(requests)
 
 
 def _add_child_device(

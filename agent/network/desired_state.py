@@ -68,6 +68,8 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True):
         sysctls: settings of the interface, such as `net.ipv4.conf.IFNAME.forwarding=1`.
         service: for a task's gateway network, which is left out if all other networks are
             internal and this service publishes no port. "": it is always joined.
+        preferred: on the host's own networks, addresses to use again if they are free.
+        ipv6: False: the container has turned IPv6 off, and gets no such address from this host.
     """
 
     network: str
@@ -80,6 +82,8 @@ class Attachment(msgspec.Struct, frozen=True, kw_only=True):
     priority: int = 0
     sysctls: tuple[str, ...] = ()
     service: ServiceID = ServiceID("")
+    preferred: tuple[str, ...] = ()
+    ipv6: bool = True
 
 
 class Interface(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,8 +1,8 @@
 """Address pool of one subnet: which addresses are in use, and by whom.
 
-An address that was just freed is not given out at once, because the old container's link may
-still exist: the pool continues with the next higher address. Nothing is stored on disk: after a
-restart `take` restores the pool from the containers' records.
+The pool continues with the next higher address, so a stopped container's address stays free for
+it as long as possible. Nothing is stored on disk: after a restart `take` restores the pool from
+the records of running containers.
 """
 
 from collections.abc import Iterable
@@ -17,6 +17,13 @@ Network = IPv4Network | IPv6Network
 def mac_of(address: IPv4Address | str) -> str:
     """Return a container's MAC address, which follows from its IPv4 address as with Docker."""
     return "02:42:" + ":".join(f"{byte:02x}" for byte in IPv4Address(address).packed)
+
+
+def link_local_of(mac: str) -> str:
+    """Return the IPv6 link-local address that follows from a MAC address (EUI-64)."""
+    octets = bytes.fromhex(mac.replace(":", "").replace("-", ""))
+    identifier = bytes([octets[0] ^ 2, *octets[1:3], 0xFF, 0xFE, *octets[3:]])
+    return f"{IPv6Address('fe80::') + int.from_bytes(identifier)}/64"
 
 
 class AddressPool:
@@ -55,8 +62,13 @@ class AddressPool:
         """Whether `allocate` has an address left."""
         return sum(1 for e in self._taken if self._offset(e) is not None) < self._size
 
-    def allocate(self, owner: str) -> Address:
-        """Return the next free address.
+    def is_free(self, address: Address) -> bool:
+        """Whether `allocate` could return this address."""
+        in_range = address in self.subnet and self._offset(address) is not None
+        return in_range and address not in self._taken and address not in self._reserved
+
+    def allocate(self, owner: str, preferred: Iterable[Address] = ()) -> Address:
+        """Return a preferred address if it is free, else the next free one.
 
         Raises:
             ResourceExhausted: all are in use.
@@ -65,6 +77,9 @@ class AddressPool:
             raise ResourceExhausted(
                 f"no free address in {self.subnet}: all {self._size} are in use on this host"
             )
+        if (address := next(filter(self.is_free, preferred), None)) is not None:
+            self.take(owner, address)
+            return address
         while True:
             address = self.subnet.network_address.__class__(self._first + self._next)
             self._next = (self._next + 1) % self._count

@@ -21,6 +21,8 @@ class Answer(msgspec.Struct, frozen=True):
 
     @property
     def said(self) -> Any:
+        if self.body.endswith(b"\r\n") and not self.body.startswith(b"{"):  # attach's errors
+            return {"message": self.body.decode().removesuffix("\r\n")}
         return json.loads(self.body) if self.body.strip() else None
 
 

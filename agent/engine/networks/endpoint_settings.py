@@ -11,8 +11,8 @@ from ipaddress import IPv6Address, ip_address
 from msgspec.structs import replace
 
 from agent.engine.networks.links import parse
-from agent.engine.records import JoinedNetwork, NetworkKind
-from agent.network.desired_state import BRIDGE
+from agent.engine.records import JoinedNetwork, NetworkKind, Record
+from agent.network.desired_state import BRIDGE, Attachment
 from shoal.model.container import (
     ContainerConfig,
     ContainerCreate,
@@ -80,13 +80,12 @@ def requested_networks(
         if kind != "container":
             check_settings(mode, _with_mac(found.get(mode, _NO_SETTINGS), config))
         return {}
-    if found and mode not in found:
-        return found  # the request names other networks in place of the mode's
-    first = found.pop(mode, _NO_SETTINGS)
-    first = _with_mac(first, config)
-    if mode != BRIDGE and not first.links:
+    # The mode may name a network by its id and the settings by its name, as Watchtower does.
+    main = mode if mode in found else next(iter(found), mode)
+    first = _with_mac(found.pop(main, _NO_SETTINGS), config)
+    if BRIDGE not in (mode, main) and not first.links:
         first = replace(first, links=host.links or ())
-    return {mode: first, **found}
+    return {main: first, **found}
 
 
 def _with_mac(settings: EndpointSettings, config: ContainerConfig) -> EndpointSettings:
@@ -256,6 +255,20 @@ def link_local_addresses(settings: EndpointSettings) -> tuple[str, ...]:
     """Return the requested link-local addresses, with their prefix length."""
     requested = settings.ipam_config or EndpointIPAMConfig()
     return tuple(f"{a}/{64 if ':' in a else 16}" for a in requested.link_local_ips)
+
+
+def with_container_settings(attachment: Attachment, record: Record) -> Attachment:
+    """Add the container's last addresses on the network, and whether it has turned IPv6 off."""
+    own = dict(setting.split("=", 1) for setting in attachment.sysctls)
+    disabled = (
+        record.host_config.sysctls.get("net.ipv6.conf.all.disable_ipv6", "0"),
+        own.get("net.ipv6.conf.IFNAME.disable_ipv6", "0"),
+    )
+    return replace(
+        attachment,
+        preferred=record.addresses_by_network.get(attachment.network, ()),
+        ipv6=all(value.strip() == "0" for value in disabled),
+    )
 
 
 def by_priority(networks: Sequence[JoinedNetwork]) -> list[JoinedNetwork]:

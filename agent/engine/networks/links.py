@@ -46,13 +46,16 @@ def parse(text: str) -> tuple[str, str]:
     return name, (alias or name).removeprefix("/")
 
 
-def aliases(settings: Mapping[str, Sequence[str]]) -> dict[str, str]:
-    """Return container names by link alias, each also with the network's name appended."""
-    found: dict[str, str] = {}
+def aliases(settings: Mapping[str, Sequence[str]]) -> dict[str, tuple[str, ...]]:
+    """Return the targets of each link alias, which also exists with its network appended.
+
+    A target is `container.network`, so a link resolves only on the network that it was made on.
+    """
+    found: dict[str, tuple[str, ...]] = {}
     for network, links in settings.items():
         for name, alias in map(parse, links):
-            found.setdefault(alias.lower(), name.lower())
-            found[f"{alias}.{network}".lower()] = name.lower()
+            for key in (alias.lower(), f"{alias}.{network}".lower()):
+                found[key] = (*found.get(key, ()), f"{name}.{network}".lower())
     return found
 
 

@@ -34,7 +34,7 @@ class Zone(msgspec.Struct, frozen=True, kw_only=True):
     names: Mapping[str, tuple[bytes, ...]]
     pointers: Mapping[bytes, str]
     ports: Mapping[str, tuple[messages.SrvRecord, ...]] = {}
-    aliases: Mapping[str, str] = {}
+    aliases: Mapping[str, tuple[str, ...]] = {}
     subnets: tuple[tuple[bytes, int], ...] = ()
 
     def matching_names(self, name: str) -> Iterator[str]:
@@ -69,7 +69,8 @@ def answer(
     if query.type == messages.PTR and query.name.endswith(".arpa"):
         return _answer_pointer(query, query_id, zones, max_size)
     known = False
-    wanted = zones[0].aliases.get(query.name, query.name) if zones else query.name
+    targets = zones[0].aliases.get(query.name, ()) if zones else ()
+    wanted = next((name for name in targets if _exists(name, zones)), query.name)
     for zone in zones:
         for name in zone.matching_names(wanted):
             ports, found = zone.ports.get(name), zone.names.get(name)
@@ -81,6 +82,10 @@ def answer(
                 shuffle(chosen)
                 return messages.addresses(query, query_id, chosen, max_size)
     return messages.addresses(query, query_id, (), max_size) if known else None
+
+
+def _exists(name: str, zones: Sequence[Zone]) -> bool:
+    return any(form in zone.names for zone in zones for form in zone.matching_names(name))
 
 
 def _of_type(found: Sequence[bytes], kind: int) -> list[bytes]:

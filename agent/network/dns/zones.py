@@ -85,7 +85,7 @@ def local_zone(
     return _merge(network, (_container_names(network, hosts),), subnets)
 
 
-def alias_zone(aliases: Mapping[str, str]) -> Zone:
+def alias_zone(aliases: Mapping[str, tuple[str, ...]]) -> Zone:
     """Return a zone for one container alone, with its own names for others (links)."""
     return Zone(network="", names={}, pointers={}, aliases=aliases)
 

@@ -78,6 +78,15 @@ def error_response(status: int, message: str, refusals: Sequence[str] = ()) -> w
     )
 
 
+def text_response_to(error: ClusterError) -> web.Response:
+    """Return the response to an attach that failed: Docker sends plain text there, not JSON."""
+    return web.Response(
+        status=status_of(error),
+        body=f"{printable(str(error))}\r\n".encode(),
+        content_type="application/vnd.docker.raw-stream",
+    )
+
+
 def response_to(error: ClusterError) -> web.Response:
     """Return the response to a request that failed with this error."""
     refusals = error.refusals if isinstance(error, InvalidArgument) else ()

@@ -6,6 +6,7 @@ their traceback and answered with status 500 and a general message.
 
 import asyncio
 import os
+import re
 import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -26,6 +27,7 @@ from shoal.common.engine_http.error_responses import (
     disk_full_error,
     error_response,
     response_to,
+    text_response_to,
 )
 from shoal.common.engine_http.relay import FindServer, Relay
 from shoal.common.engine_http.router import Route, Router
@@ -39,6 +41,7 @@ RunHandler = Callable[[Route, Call], Awaitable[web.StreamResponse]]
 
 _SHUTDOWN_SECONDS = 2.0
 _STREAM_END_SECONDS = 0.2  # for lists to be sent completely; who follows events asks again
+_ATTACH = re.compile(r"/containers/[^/]+/attach")
 _BACKLOG = 1024  # so that a burst of clients is not refused while a request is processed
 log = structlog.get_logger(__name__)
 
@@ -179,7 +182,9 @@ class EngineServer:
                 return await self._run(route, call)
         except ClusterError as error:
             log.debug("request refused", path=request.path, reason=str(error))
-            return _error_unless_started(call, response_to(error))
+            is_attach = request.method == "POST" and _ATTACH.fullmatch(path)
+            respond = text_response_to if is_attach else response_to
+            return _error_unless_started(call, respond(error))
         except ConnectionError:
             raise
         except TimeoutError:

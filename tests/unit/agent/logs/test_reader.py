@@ -8,6 +8,7 @@ import pytest
 
 from agent.logs.lines import STDERR, STDOUT
 from agent.logs.query import LogQuery
+from agent.logs.reader import _LogCursor
 from tests.unit.agent.logs.writing import (
     BEGINNING,
     Record,
@@ -34,6 +35,17 @@ async def test_what_ends_without_a_newline_is_a_line(
 ) -> None:
     write(tmp_path / "log", [out(0, "a"), out(0, "b"), part(0, "c")])
     assert [text for _, _, text in await read(tmp_path, LogQuery(tail=tail))] == wanted
+
+
+async def test_follow_skips_lines_written_before_a_future_since(tmp_path: Path) -> None:
+    write(tmp_path / "log", [out(0, "old")])
+    query = LogQuery(follow=True, since=BEGINNING + timedelta(milliseconds=5))
+    cursor = _LogCursor(tmp_path, query, list)
+    assert all(cursor.find_start(has_ended=False))
+    write(tmp_path / "log", [out(4, "early"), out(5, "wanted")])
+    _, lines = cursor.read_block()
+    cursor.close()
+    assert [line.data for line in lines or ()] == [b"wanted\n"]
 
 
 async def test_a_line_is_one_however_it_was_written(tmp_path: Path) -> None:

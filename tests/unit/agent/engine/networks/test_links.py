@@ -156,7 +156,7 @@ def test_a_link_can_be_removed(host: Host) -> None:
 def test_on_networks_with_names_links_are_aliases(host: Host) -> None:
     assert host.add("web", "later:x", mode="red").record.links == ()
     assert aliases({"red": ("Db:Store",), "blue": ("other:store",)}) == {
-        "store": "db",
-        "store.red": "db",
-        "store.blue": "other",
+        "store": ("db.red", "other.blue"),
+        "store.red": ("db.red",),
+        "store.blue": ("other.blue",),
     }
