@@ -20,7 +20,7 @@ from agent.images.image import Image, Progress
 from agent.images.progress import PullProgress
 from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
 from agent.runtime.task_controller import ContainerState, RuntimeFailure
-from agent.secrets_and_configs import ProvidedFile, SecretsAndConfigs
+from agent.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAndConfigs
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.errors import (
     ClusterError,
@@ -137,7 +137,13 @@ class EngineController:
             attachments=attachments_of(self._task),
             labels=self._task.labels,
             files=[
-                MountPoint(type="bind", source=file.source, destination=file.target, rw=False)
+                MountPoint(
+                    type="bind",
+                    name=CONFIG_FILE if file.is_config else "",
+                    source=file.source,
+                    destination=file.target,
+                    rw=False,
+                )
                 for file in files
             ],
         )

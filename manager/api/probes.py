@@ -17,11 +17,12 @@ from manager.api.backend import Backend
 from manager.control.lookup import find_service
 from manager.ingress.proxy_service import active_settings
 from manager.view import View
+from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.http_client import failure_reason
 from shoal.model.defaults import ingress_ports
-from shoal.model.ingress.routes import urls_of
+from shoal.model.ingress.routes import routes_of, urls_of
 from shoal.model.objects import Service
 from shoal.model.probe_api import PROBE_PATH, Probe, ProbeOutcome
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
@@ -30,6 +31,8 @@ from shoal.model.states import NodeState, TaskState
 _MAX_HOSTS = 10
 _MAX_ADDRESSES = 10
 _ANSWER_SECONDS = 15
+_ROUTE_SECONDS = 2.0
+"""The time that hosts get to load a changed route."""
 _STATUS_LINE = re.compile(rb"HTTP/1\.\d ((\d{3})[ -~]{0,60})")
 _TRAEFIK_CERTIFICATE = b"TRAEFIK DEFAULT CERT"
 _TRAEFIK_NO_SERVER = b"no available server\n"
@@ -56,10 +59,20 @@ class ProbeHandlers:
 
     async def service(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
-        targets = list(_targets(view, find_service(view, call.parts["id"])))
-        async with asyncio.TaskGroup() as group:
-            probes = [group.create_task(probe(each), name="probe") for each in targets]
-        return call.json([each.result() for each in probes])
+        service = find_service(view, call.parts["id"])
+        return call.json(await probe_service(view, service, self._backend.clock))
+
+
+async def probe_service(view: View, service: Service, clock: Clock) -> list[Probe]:
+    """Probe all addresses. A route that has just changed must not answer in its old form."""
+    before = service.previous_spec
+    if before is not None and routes_of(before) != routes_of(service.spec):
+        age = (clock.now() - service.updated_at).total_seconds()
+        await asyncio.sleep(min(max(_ROUTE_SECONDS - age, 0), _ROUTE_SECONDS))
+    targets = list(_targets(view, service))
+    async with asyncio.TaskGroup() as group:
+        probes = [group.create_task(probe(each), name="probe") for each in targets]
+    return [each.result() for each in probes]
 
 
 def _targets(view: View, service: Service) -> Iterator[ProbeTarget]:

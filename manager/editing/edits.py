@@ -27,6 +27,7 @@ from shoal.model.apps import app_of, short_name
 from shoal.model.compose_files import NOT_KEPT
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
+from shoal.model.local_volumes import volume_warnings
 from shoal.model.shoal_labels import SHARE_VOLUMES
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import IMAGE_LABEL
@@ -106,7 +107,20 @@ def edit_target(view: View, before: Converted, after: Converted) -> Target:
     }
     staying = {one.name for one in after.stored.values()}
     removed = tuple(one.name for one in before.stored.values() if one.name not in staying)
-    return Target(app=replace(changed, services=services), removed=removed, is_edit=True)
+    notices = (*changed.notices, *_new_volume_warnings(view, services))
+    return Target(
+        app=replace(changed, services=services, notices=notices), removed=removed, is_edit=True
+    )
+
+
+def _new_volume_warnings(view: View, services: Mapping[str, AppService]) -> Iterator[str]:
+    """Yield the warnings of `shoal deploy` that the edit causes."""
+    for name, service in services.items():
+        present = view.service_named(name)
+        known = list(volume_warnings(present.spec)) if present else []
+        for warning in volume_warnings(service.spec):
+            if warning not in known:
+                yield f"service {short_name(service.spec)}: {warning}"
 
 
 def _chosen(before: Converted, after: Converted, renewed: Container[str]) -> set[str]:

@@ -73,7 +73,11 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _off(client: Client, _: argparse.Namespace) -> int:
+    before = await client.get(INGRESS_PATH, IngressStatus)
     _print(await client.call("DELETE", INGRESS_PATH, IngressStatus))
+    if before.routes:
+        print("These routes no longer answer; `shoal ingress on` brings them back:\n")
+        print_table(("ROUTE", "SERVICE"), [(r.url, r.service) for r in before.routes])
     return 0
 
 
