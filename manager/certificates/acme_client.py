@@ -6,10 +6,10 @@ the epoch ends, and its errors drop `Retry-After`. Its JOSE library is used for 
 
 import hashlib
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
-from typing import TypeVar
+from typing import Annotated, TypeVar
 
 import aiohttp
 import msgspec
@@ -22,7 +22,7 @@ from msgspec import Struct
 from yarl import URL
 
 from shoal import __version__
-from shoal.common.certificates import load_key
+from shoal.common.certificates import load_chain, load_key
 from shoal.common.clock import Clock
 from shoal.common.http_client import (
     failure_reason,
@@ -88,6 +88,18 @@ class _Directory(Struct, frozen=True, rename="camel"):
     new_nonce: str
     new_account: str
     new_order: str
+    renewal_info: str = ""
+
+
+class Window(Struct, frozen=True):
+    """The time in which the authority wants a certificate renewed."""
+
+    start: Annotated[datetime, msgspec.Meta(tz=True)]
+    end: Annotated[datetime, msgspec.Meta(tz=True)]
+
+
+class _RenewalInfo(Struct, frozen=True, rename="camel"):
+    suggested_window: Window
 
 
 class _Response(Struct, frozen=True):
@@ -164,10 +176,30 @@ class AcmeClient:
         response = await self._post(url, {**contact, "termsOfServiceAgreed": True})
         self.account_url = response.created()
 
-    async def place_order(self, name: str) -> str:
-        """Order a certificate, and return the order's URL."""
+    async def place_order(self, name: str, replaced_chain: str = "") -> str:
+        """Order a certificate, and return the order's URL.
+
+        Authorities exempt an order from rate limits if it names the certificate it replaces.
+        """
         payload = {"identifiers": [{"type": "dns", "value": name}]}
-        return (await self._post((await self.directory()).new_order, payload)).created()
+        directory = await self.directory()
+        if directory.renewal_info and replaced_chain and (old := ari_id(replaced_chain)):
+            # Refused: an earlier order has named it, or it belongs to another account.
+            with suppress(Refused):
+                replacing = {**payload, "replaces": old}
+                return (await self._post(directory.new_order, replacing)).created()
+        return (await self._post(directory.new_order, payload)).created()
+
+    async def renewal_window(self, chain: str) -> Window | None:
+        """Return when to renew a certificate; None if the authority does not offer this."""
+        base = (await self.directory()).renewal_info
+        if not base or not (identifier := ari_id(chain)):
+            return None
+        response = await self._send("GET", f"{base.rstrip('/')}/{identifier}")
+        window = response.parsed(_RenewalInfo).suggested_window
+        if window.end < window.start:
+            raise Refused(Problem(detail="its renewal window ends before it starts"))
+        return window
 
     async def read(self, url: str, model: type[T]) -> T:
         return (await self._post(url, None)).parsed(model)
@@ -253,6 +285,18 @@ async def acme_client(
     headers = {"User-Agent": f"shoal/{__version__}"}
     async with http_session(_TIMEOUT, headers, extra_roots=extra_roots) as session:
         yield AcmeClient(session, directory, key_pem, clock)
+
+
+def ari_id(chain: str) -> str:
+    """Return a certificate's identifier of RFC 9773; "" if it lacks its issuer's key id."""
+    leaf = load_chain(chain.encode())[0]
+    try:
+        extension = leaf.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier)
+    except x509.ExtensionNotFound:
+        return ""
+    key, serial = extension.value.key_identifier, leaf.serial_number
+    encoded = serial.to_bytes(serial.bit_length() // 8 + 1, signed=True)  # as in DER
+    return f"{encode_b64jose(key)}.{encode_b64jose(encoded)}" if key else ""
 
 
 def parse_retry_after(header: str, now: datetime) -> datetime:

@@ -1,13 +1,17 @@
-"""Asks every host that is up for an HTTP-01 response, as the authority will.
+"""Requests an HTTP-01 response from the hosts before the authority does.
 
-The authority may reach any of them, also one that only forwards, and each of its failures
-counts against a limit. A host that `--node-label` leaves out may keep the port closed or give
-it to another program, or it would stop all renewals for good.
+Each failure at the authority counts against a limit, so the hosts that the domain resolves to
+must answer first. If it resolves to other addresses (NAT, a load balancer), any host may get
+the request: one must answer, and the others get time to receive the token, but block nothing.
 """
 
 import asyncio
+import socket
+from collections.abc import Awaitable, Callable, Sequence
+from ipaddress import ip_address
 
 import aiohttp
+from msgspec import Struct
 from yarl import URL
 
 from manager.ingress.proxy_service import ingress_nodes, is_chosen
@@ -20,71 +24,136 @@ from shoal.model.objects import Node
 
 _TIMEOUT = aiohttp.ClientTimeout(total=5)
 _POLL_SECONDS = 0.2
+_DNS_SECONDS = 3.0
 _MAX_BODY = 4096
 _NAMED_HOSTS = 5
+
+Resolve = Callable[[str], Awaitable[set[str]]]
 
 
 class NotAnswered(Exception):
     """An ingress host does not give the response; the authority has not been asked to look."""
 
 
+class _Failure(Struct, frozen=True):
+    reason: str
+    is_closed: bool = False
+
+
+async def resolve_addresses(name: str) -> set[str]:
+    """Return the IP addresses of a domain; none if the lookup fails."""
+    try:
+        async with asyncio.timeout(_DNS_SECONDS):
+            loop = asyncio.get_running_loop()
+            found = await loop.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError):  # a timeout is an OSError
+        return set()
+    return {str(ip_address(address[0])) for *_, address in found}
+
+
 class ChallengeCheck:
     """Polls `port` of the hosts that are up, and gives up after `seconds`."""
 
-    def __init__(self, view: View, port: int = 80, seconds: float = 30.0) -> None:
+    def __init__(
+        self,
+        view: View,
+        port: int = 80,
+        seconds: float = 30.0,
+        resolve: Resolve = resolve_addresses,
+    ) -> None:
         self._view = view
         self._port = port
         self._seconds = seconds
+        self._resolve = resolve
 
-    async def wait_until_answered(self, name: str, token: str, response: str) -> None:
-        """Return once all hosts answer in the same round; raises `NotAnswered`."""
-        loop = asyncio.get_running_loop()
-        deadline = loop.time() + self._seconds
+    async def wait_until_answered(
+        self, name: str, token: str, response: str, *, is_retry: bool = False
+    ) -> None:
+        """Return once the authority may be asked; raises `NotAnswered`.
+
+        If the domain does not resolve here, every ingress host must answer at the first try.
+        """
+        addresses, loop = await self._resolve(name), asyncio.get_running_loop()
+        deadline, needs_all = loop.time() + self._seconds, not (addresses or is_retry)
         connector = aiohttp.TCPConnector(force_close=True)
         async with aiohttp.ClientSession(
             connector=connector, timeout=_TIMEOUT, headers={"Host": name}
         ) as session:
-            while problems := await self._problems(session, token, response):
-                if loop.time() >= deadline:
+            while True:
+                nodes = self._nodes_to_ask(addresses)
+                async with asyncio.TaskGroup() as group:
+                    asked = [
+                        group.create_task(self._ask(session, node, token, response))
+                        for node in nodes
+                    ]
+                is_late = loop.time() >= deadline
+                answers = [
+                    (node, task.result()) for node, task in zip(nodes, asked, strict=True)
+                ]
+                problems = self._problems(
+                    answers, addresses, needs_all=needs_all, is_late=is_late
+                )
+                if not problems:
+                    return
+                if is_late:
                     raise NotAnswered(
-                        f"every ingress host must answer the challenge on port {self._port}"
-                        f" before the authority is asked: {'; '.join(problems[:_NAMED_HOSTS])}"
+                        f"the hosts that {name} points to must answer the challenge on port"
+                        f" {self._port} before the authority is asked:"
+                        f" {'; '.join(problems[:_NAMED_HOSTS])}"
                     )
                 await asyncio.sleep(_POLL_SECONDS)
 
-    async def _problems(
-        self, session: aiohttp.ClientSession, token: str, response: str
-    ) -> list[str]:
-        if not any(node.addr for node in ingress_nodes(self._view)):
-            return ["no ingress host is up"]
-        nodes = [node for node in self._view.nodes() if self._is_asked(node)]
-        async with asyncio.TaskGroup() as group:
-            asked = [group.create_task(self._ask(session, n, token, response)) for n in nodes]
-        return [
-            f"{node.hostname} ({node.addr}): {task.result()}"
-            for node, task in zip(nodes, asked, strict=True)
-            if task.result()
-        ]
+    def _nodes_to_ask(self, addresses: set[str]) -> list[Node]:
+        up = [node for node in self._view.nodes() if node.addr and not is_down(node)]
+        in_dns = [node for node in up if node.addr in addresses]
+        if in_dns and addresses <= {node.addr for node in self._view.nodes()}:
+            return in_dns
+        return [node for node in up if node in in_dns or self._may_serve(node)]
 
-    def _is_asked(self, node: Node) -> bool:
-        if not node.addr or is_down(node):
-            return False
-        taken = {(one.protocol, one.port) for one in node.taken_ports}
+    def _may_serve(self, node: Node) -> bool:
+        """A host that `--node-label` leaves out may give the port to another program."""
+        taken = {(port.protocol, port.port) for port in node.taken_ports}
         return ("tcp", self._port) not in taken or is_chosen(self._view, node)
+
+    def _problems(
+        self,
+        answers: Sequence[tuple[Node, _Failure | None]],
+        addresses: set[str],
+        *,
+        needs_all: bool,
+        is_late: bool,
+    ) -> list[str]:
+        """Return the failures that keep the authority from being asked."""
+        if not answers or not any(node.addr for node in ingress_nodes(self._view)):
+            return ["no ingress host is up"]
+        failed = [(node, failure) for node, failure in answers if failure is not None]
+
+        def blocks(node: Node, failure: _Failure) -> bool:
+            if node.addr in addresses or len(failed) == len(answers):
+                return True
+            if failure.is_closed:
+                return needs_all and is_chosen(self._view, node)
+            return needs_all or not is_late
+
+        return [
+            f"{node.hostname} ({node.addr}): {failure.reason}"
+            for node, failure in failed
+            if blocks(node, failure)
+        ]
 
     async def _ask(
         self, session: aiohttp.ClientSession, node: Node, token: str, response: str
-    ) -> str:
+    ) -> _Failure | None:
         url = URL.build(
             scheme="http", host=node.addr, port=self._port, path=CHALLENGE_PATH + token
         )
         try:
             async with session.get(url, allow_redirects=False) as answer:
                 if answer.status != 200:
-                    return f"status {answer.status}"
+                    return _Failure(f"status {answer.status}")
                 body = await read_small_body(answer, _MAX_BODY)
         except (aiohttp.ClientConnectorError, TimeoutError) as error:
-            return failure_reason(error) if is_chosen(self._view, node) else ""
+            return _Failure(failure_reason(error), is_closed=True)
         except (aiohttp.ClientError, OSError, ResourceExhausted) as error:
-            return failure_reason(error)
-        return "" if body.strip() == response.encode() else "another server answers"
+            return _Failure(failure_reason(error))
+        return None if body.strip() == response.encode() else _Failure("another server answers")

@@ -7,21 +7,32 @@ that is deployed again is a reason to order one.
 import hashlib
 from collections import defaultdict
 from collections.abc import Iterable
+from datetime import UTC, datetime
 
 from manager.certificates.names import why_not_acme
 from manager.ingress.claims import names_for_certificates
 from manager.ingress.proxy_service import active_settings
 from manager.view import View
 from shoal.model.ingress.api import IngressSpec
-from shoal.model.ingress.certificates import Certificate, CertificateOrder, Source
+from shoal.model.ingress.certificates import (
+    Certificate,
+    CertificateOrder,
+    CertificateRenewal,
+    Source,
+)
 from shoal.model.ingress.host_label import wildcard_of
 
 CA_NAME = "root"
 _PREFERENCE = list(Source)
+_NEVER = datetime.max.replace(tzinfo=UTC)
 
 
 def certificate_id(source: Source, names: Iterable[str]) -> str:
     return Certificate.id_for(f"{source}/{digest(*sorted(names))}")
+
+
+def renewal_id(certificate: Certificate) -> str:
+    return CertificateRenewal.id_for(certificate.id.partition("/")[2])
 
 
 def digest(*texts: str) -> str:
@@ -37,6 +48,7 @@ class Inventory:
         self.names = frozenset(names_for_certificates(view))
         self.certificates = view.all_keyed(Certificate)
         self.orders = {order.name: order for order in view.all_keyed(CertificateOrder)}
+        self.renewals = {renewal.id: renewal for renewal in view.all_keyed(CertificateRenewal)}
         self._by_name: defaultdict[str, list[Certificate]] = defaultdict(list)
         for certificate in self.certificates:
             for name in certificate.names:
@@ -55,6 +67,13 @@ class Inventory:
         return max(
             valid, key=lambda c: (_PREFERENCE.index(c.source), c.updated_at), default=None
         )
+
+    def requested_renewal(self, certificate: Certificate) -> datetime:
+        """Return when the authority wants a certificate renewed; never if it has not said."""
+        renewal = self.renewals.get(renewal_id(certificate))
+        if renewal is None or renewal.chain_digest != digest(certificate.chain):
+            return _NEVER
+        return renewal.renew_at
 
     def in_use(self) -> frozenset[str]:
         """Return the ids of the certificates that serve a name."""

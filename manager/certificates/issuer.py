@@ -16,13 +16,19 @@ from manager.certificates.dns_hook import record_name
 from manager.certificates.inventory import CA_NAME, Inventory
 from manager.certificates.ordering import OrderAttempt
 from manager.certificates.records import NotStored, Records, put
+from manager.certificates.renewal_info import RenewalInfoPoller
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Change, Create, Event
 from shoal.model.ingress.api import IngressSpec
-from shoal.model.ingress.certificates import Certificate, CertificateOrder, IngressCA
+from shoal.model.ingress.certificates import (
+    Certificate,
+    CertificateOrder,
+    CertificateRenewal,
+    IngressCA,
+)
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.objects import Service
 
@@ -60,6 +66,8 @@ class Issuer:
         stop_listening = self._memory.listen(self._on_events)
         try:
             async with asyncio.TaskGroup() as group:
+                poller = RenewalInfoPoller(self._records, self._accounts, self._clock)
+                group.create_task(poller.run(), name="renewal information")
                 while True:
                     self._woken.clear()
                     seconds = await self._start_due_work(group)
@@ -129,4 +137,6 @@ def _changes_plan(event: Event) -> bool:
         case CertificateOrder() as earlier, CertificateOrder() as later:
             return later.retry_at < earlier.retry_at  # a user asks for another try
         case _:
-            return isinstance(event.object, Service | Certificate | IngressSettings)
+            return isinstance(
+                event.object, Service | Certificate | CertificateRenewal | IngressSettings
+            )

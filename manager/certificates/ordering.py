@@ -26,6 +26,7 @@ from manager.certificates.acme_client import (
 )
 from manager.certificates.challenge_check import ChallengeCheck, NotAnswered
 from manager.certificates.dns_hook import run_dns_hook
+from manager.certificates.inventory import certificate_id
 from manager.certificates.names import directory_of, is_wildcard
 from manager.certificates.pem_bundle import read_bundle
 from manager.certificates.records import NotStored, Records, put
@@ -137,7 +138,11 @@ class OrderAttempt:
     async def _place(self, client: AcmeClient) -> None:
         placed = (*self._order.placed, self._clock.now())[-schedule.ORDERS_PER_HOUR :]
         await self._save(placed=placed, sealed_key=self._sealer.seal(new_key_pem(), self._id))
-        await self._save(url=await client.place_order(self._name))
+        old = self._records.memory.find(certificate_id(Source.ACME, [self._name]))
+        chain = ""
+        if isinstance(old, Certificate) and old.directory == self._order.directory:
+            chain = old.chain
+        await self._save(url=await client.place_order(self._name, chain))
 
     async def _authorize(self, client: AcmeClient, url: str) -> None:
         found = await client.read(url, Authorization)
@@ -172,7 +177,9 @@ class OrderAttempt:
 
     async def _publish(self, token: str, response: str) -> None:
         await self._save(challenges={token: response})
-        await self._check.wait_until_answered(self._name, token, response)
+        await self._check.wait_until_answered(
+            self._name, token, response, is_retry=self._order.failed_checks > 0
+        )
 
     async def _poll(
         self, client: AcmeClient, url: str, model: type[Polled], *waiting: str

@@ -10,7 +10,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.certificates.inventory import Inventory, digest
+from manager.certificates.inventory import Inventory, digest, renewal_id
 from manager.certificates.names import directory_of
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.ingress.api import IngressSpec
@@ -47,6 +47,8 @@ def plan(inventory: Inventory, now: datetime) -> Plan:
     }
     signatures = dict(_signatures(inventory, now))
     changes = list(_clean_up(inventory, set(_due(due, now)), now))
+    orphans = inventory.renewals.keys() - set(map(renewal_id, inventory.certificates))
+    changes += [(Delete(inventory.renewals[key]), EPOCH) for key in sorted(orphans)]
     times = [*orders.values(), *signatures.values(), *(at for _, at in changes)]
     return Plan(
         changes=tuple(change for change, at in changes if at <= now),
@@ -61,7 +63,7 @@ def renewal_time(inventory: Inventory, name: str, now: datetime) -> datetime:
     directory = directory_of(inventory.spec)
     return max(
         (
-            _replace_at(one, now)
+            min(_replace_at(one, now), inventory.requested_renewal(one))
             for one in inventory.covering(name)
             if one.source is Source.OWN or one.directory == directory
         ),

@@ -81,6 +81,21 @@ class CertificateOrder(KeyedObject, frozen=True, kw_only=True, gc=False):
     error: str = ""
 
 
+class CertificateRenewal(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """When the authority wants a certificate renewed.
+
+    Attributes:
+        chain_digest: of the certificate that this is about; its successor has the same id.
+        not_before: the earliest `renew_at`, whatever the authority asks for.
+    """
+
+    table = "certificate-renewal"
+
+    chain_digest: str
+    renew_at: datetime
+    not_before: datetime = EPOCH
+
+
 class AcmeAccount(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The cluster's account with one authority. `url` is empty until it is registered.
 

@@ -9,7 +9,7 @@ from aiohttp import web
 from msgspec.structs import replace
 from typing_extensions import override
 
-from manager.certificates.challenge_check import ChallengeCheck
+from manager.certificates.challenge_check import ChallengeCheck, Resolve
 from manager.certificates.delivery import certificate_delivery
 from manager.certificates.inventory import Inventory
 from manager.certificates.issuer import Issuer
@@ -36,6 +36,13 @@ HTTP_PORT = 15002
 _EPOCH_KEY = b"epoch"
 
 
+def resolving_to(*addresses: str) -> Resolve:
+    async def resolve(_: str) -> set[str]:
+        return set(addresses)
+
+    return resolve
+
+
 class MovableClock(SystemClock):
     offset = timedelta()
 
@@ -51,7 +58,7 @@ class Leader:
         self.manager = manager
         self.memory = manager.memory
         self.clock = MovableClock()
-        self.check = ChallengeCheck(self.memory, HTTP_PORT, seconds=0)
+        self.check = ChallengeCheck(self.memory, HTTP_PORT, 0, resolving_to())
         self.hides_from_authority = False
 
     async def new_epoch(self) -> tuple[bytes, int]:

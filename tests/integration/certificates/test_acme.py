@@ -4,10 +4,11 @@ import base64
 import contextlib
 import os
 from collections.abc import AsyncIterator, Iterator, Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 from ipaddress import IPv4Address
 from pathlib import Path
 
+import aiohttp
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
@@ -15,7 +16,8 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.certificates.accounts import Accounts
-from manager.certificates.challenge_check import ChallengeCheck, NotAnswered
+from manager.certificates.acme_client import ari_id
+from manager.certificates.challenge_check import ChallengeCheck, NotAnswered, resolve_addresses
 from manager.certificates.inventory import Inventory
 from manager.certificates.ordering import OrderAttempt
 from manager.certificates.records import NotStored, Records
@@ -23,15 +25,16 @@ from manager.store.commit import Commit, Outcome
 from manager.store.kv import Prefix
 from manager.store.tables import tables_of
 from shoal.common.certificates import find_root, load_chain
+from shoal.common.http_client import public_tls_context
 from shoal.common.random_values import SystemIds
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import Conflict
-from shoal.model.ingress.certificates import Source
+from shoal.model.ingress.certificates import Certificate, CertificateRenewal, Source
 from shoal.model.objects import TakenPort
 from shoal.model.states import NodeState
 from tests.acme_server import ACCOUNTS, ISSUED, ORDERS, Pebble
 from tests.builders import make_node
-from tests.integration.certificates.leader import HTTP_PORT, Leader
+from tests.integration.certificates.leader import HTTP_PORT, Leader, resolving_to
 from tests.unit.manager.api.manager_api import HOSTNAMES, WORKER, running_manager
 from tests.unit.manager.certificates.builders import ingress_on, routed
 
@@ -208,7 +211,82 @@ async def test_hosts_that_only_forward_are_checked(label: str, host: str, proble
             await stack.enter_async_context(RawTestServer(answer, host=address, port=HTTP_PORT))
         if problem:
             stack.enter_context(pytest.raises(NotAnswered, match=rf"{SILENT}\): {problem}"))
-        await ChallengeCheck(view, HTTP_PORT, 0).wait_until_answered(NAME, "token", "response")
+        check = ChallengeCheck(view, HTTP_PORT, 0, resolving_to())
+        await check.wait_until_answered(NAME, "token", "response")
+
+
+@pytest.mark.parametrize("dns", [(ADDRESS,), ("192.0.2.7",), (ADDRESS, "2001:db8::7")])
+async def test_closed_port_of_a_host_outside_the_dns_blocks_nothing(
+    leader: Leader, dns: tuple[str, ...]
+) -> None:
+    await leader.move_host(WORKER, SILENT)
+    leader.check = ChallengeCheck(leader.memory, HTTP_PORT, 0, resolving_to(*dns))
+    async with leader.leading():
+        await leader.until(lambda: leader.status(NAME).state != "pending")
+        assert (leader.status(NAME).state, leader.status(NAME).source) == ("ready", Source.ACME)
+
+
+async def test_unresolved_domain_is_ordered_at_the_second_try(leader: Leader) -> None:
+    await leader.move_host(WORKER, SILENT)
+    async with leader.leading():
+        await leader.jump_to(await leader.failed(NAME))
+        await leader.issued(NAME)
+
+
+async def test_host_in_the_dns_must_answer(leader: Leader, pebble: Pebble) -> None:
+    await leader.move_host(WORKER, SILENT)
+    leader.check = ChallengeCheck(leader.memory, HTTP_PORT, 0, resolving_to(ADDRESS, SILENT))
+    async with leader.leading():
+        await leader.jump_to(await leader.failed(NAME))
+        await leader.failed(NAME, 2)
+    assert f"w1 ({SILENT}): dial tcp" in leader.status(NAME).message
+    assert pebble.count(ORDERS) == 0
+
+
+async def test_domain_is_resolved_by_the_system() -> None:
+    assert "127.0.0.1" in await resolve_addresses("localhost")
+
+
+@contextlib.asynccontextmanager
+async def with_renewal_info(
+    leader: Leader, pebble: Pebble, days: dict[str, int]
+) -> AsyncIterator[None]:
+    """Use Pebble's directory with a `renewalInfo` added; windows start in `days["all"]`."""
+
+    async def answer(request: web.BaseRequest) -> web.Response:
+        if request.path == "/dir":
+            return web.json_response(directory | {"renewalInfo": str(server.make_url("/ari/"))})
+        known = {ari_id(each.chain) for each in leader.memory.all_keyed(Certificate)}
+        assert request.path.removeprefix("/ari/") in known
+        start = began + days["all"] * DAY
+        window = {"start": start.isoformat(), "end": (start + HOUR).isoformat()}
+        return web.json_response({"suggestedWindow": window}, headers={"Retry-After": "3600"})
+
+    began, trust = leader.clock.now(), public_tls_context(str(pebble.ca_file))
+    async with (
+        aiohttp.ClientSession() as session,
+        session.get(pebble.directory, ssl=trust) as got,
+    ):
+        directory = await got.json()
+    async with RawTestServer(answer) as server:
+        await leader.configure(acme_directory=str(server.make_url("/dir")))
+        yield
+
+
+async def test_revoked_certificate_is_renewed_once(leader: Leader, pebble: Pebble) -> None:
+    def renewals() -> list[datetime]:
+        return [each.renew_at for each in leader.memory.all_keyed(CertificateRenewal)]
+
+    days = {"all": 50}
+    async with with_renewal_info(leader, pebble, days), leader.leading():
+        await leader.until(renewals)
+        (first,) = leader.delivery().certificates
+        assert 49 * DAY < renewals()[0] - leader.clock.now() < 51 * DAY
+        days["all"] = -1
+        await leader.jump_to(leader.clock.now() + 2 * HOUR)
+        await leader.until(lambda: first not in leader.delivery().certificates)
+        await leader.until(lambda: renewals()[0] > leader.clock.now() + 47 * HOUR)
+    assert pebble.count(ORDERS) == 2
 
 
 async def test_neither_users_nor_new_leaders_cause_five_failures_in_an_hour(
