@@ -1,6 +1,7 @@
 """Handles `/shoal/v1/volume`: reads and replaces all files of a volume, here or on `?node=`."""
 
 import asyncio
+import shutil
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -152,7 +153,14 @@ class VolumeArchiveHandlers:
             for one in map(self._engine.find, self._engine.users_of(name))
             if one.state.running
         )
-        return VolumeUse(exists=True, has_files=has_files, labels=volume.labels, users=users)
+        disk = await asyncio.to_thread(shutil.disk_usage, volume.mountpoint)
+        return VolumeUse(
+            exists=True,
+            has_files=has_files,
+            labels=volume.labels,
+            users=users,
+            disk_used=disk.used,
+        )
 
     def _plain(self, name: str) -> Volume:
         if (other := self._engine.plugins.records.get(name)) is not None:

@@ -30,12 +30,16 @@ class VolumeUser(FullJSON, frozen=True, kw_only=True):
 
 
 class VolumeUse(FullJSON, frozen=True, kw_only=True):
-    """A volume as its host sees it."""
+    """A volume as its host sees it.
+
+    `disk_used`: the bytes in use on its file system, a quick upper estimate of its size.
+    """
 
     exists: bool = False
     has_files: bool = False
     labels: Mapping[str, str] = field(default_factory=dict)
     users: tuple[VolumeUser, ...] = ()
+    disk_used: int | None = None
 
 
 class VolumePlace(FullJSON, frozen=True, kw_only=True):

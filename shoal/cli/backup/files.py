@@ -78,8 +78,12 @@ def access_to(location: str, arguments: argparse.Namespace) -> tuple[Destination
     )
 
 
-async def write_file(arguments: argparse.Namespace, encrypted: AsyncIterable[bytes]) -> None:
-    """Write FILE, and say so."""
+async def write_file(
+    arguments: argparse.Namespace,
+    encrypted: AsyncIterable[bytes],
+    expected_bytes: int | None = 0,
+) -> None:
+    """Write FILE, and say so. `expected_bytes` is as for `open_storage`."""
     if arguments.file == "-":
         if sys.stdout.isatty():
             raise InvalidArgument("a backup is not written to a terminal: name a file")
@@ -87,7 +91,9 @@ async def write_file(arguments: argparse.Namespace, encrypted: AsyncIterable[byt
             await asyncio.to_thread(_write_output, chunk)
         return
     directory, name = _split(arguments.file)
-    async with open_storage(*access_to(directory, arguments), SystemClock()) as storage:
+    async with open_storage(
+        *access_to(directory, arguments), SystemClock(), expected_bytes
+    ) as storage:
         await storage.write(name, encrypted)
     print(f"Wrote {arguments.file}")
 

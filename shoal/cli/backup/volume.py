@@ -95,7 +95,8 @@ async def _backup(client: Client, arguments: argparse.Namespace) -> int:
         services_stopped(client, hold),
         client.stream("GET", ARCHIVE_PATH, query=volume.query) as archive,
     ):
-        await files.write_file(arguments, encrypt(archive, arguments.passphrase))
+        encrypted = encrypt(archive, arguments.passphrase)
+        await files.write_file(arguments, encrypted, (await volume.use()).disk_used)
     return 0
 
 
