@@ -5,7 +5,7 @@ import contextlib
 import socket
 from collections.abc import Awaitable, Callable
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from manager.access.sessions import Principal, Sessions
 from manager.access.settings import Settings, fingerprint
@@ -13,9 +13,16 @@ from manager.access.users import Users
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
 from shoal.common.ports import is_free, port_owner
-from shoal.model.access.api import AccessStatus, AddedUser, DashboardRequest, Invitation, Role
+from shoal.model.access.api import (
+    AccessStatus,
+    AddedUser,
+    DashboardRequest,
+    Invitation,
+    OidcSettings,
+    Role,
+)
 from shoal.model.access.image_names import NameChanges
-from shoal.model.access.records import SETTINGS_NAME, OidcProvider
+from shoal.model.access.records import SETTINGS_NAME, OidcEmailTrust, OidcProvider
 from shoal.model.audit import Caller
 from shoal.model.errors import InvalidArgument, Unavailable
 
@@ -77,6 +84,14 @@ class AccessControl:
     def provider(self) -> OidcProvider | None:
         return self.operations.memory.keyed(OidcProvider, SETTINGS_NAME)
 
+    def email_trust(self) -> OidcEmailTrust | None:
+        return self.operations.memory.keyed(OidcEmailTrust, SETTINGS_NAME)
+
+    def oidc_settings(self, provider: OidcProvider) -> OidcSettings:
+        trust = self.email_trust()
+        is_trusted = trust is not None and trust.stamp == provider.stamp
+        return OidcSettings(**asdict(provider.spec), trust_email=is_trusted)
+
     def status(self) -> AccessStatus:
         settings, provider = self.settings.get(), self.provider()
         return AccessStatus(
@@ -87,7 +102,7 @@ class AccessControl:
             addresses=self.settings.addresses(),
             ca=settings.ca,
             users=self.users.statuses(),
-            oidc=None if provider is None else provider.spec,
+            oidc=None if provider is None else self.oidc_settings(provider),
         )
 
     async def with_port_open(self, added: AddedUser) -> AddedUser:

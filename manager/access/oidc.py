@@ -8,7 +8,7 @@ import base64
 import hashlib
 from collections.abc import Mapping
 from datetime import datetime, timedelta
-from typing import Any, TypeVar
+from typing import TypeVar
 from urllib.parse import quote
 
 import aiohttp
@@ -18,23 +18,23 @@ from msgspec.structs import replace
 from yarl import URL
 
 from manager.access.control import AccessControl
+from manager.access.oidc_claims import Claims, groups_of, name_of, role_of, with_user_info
 from manager.access.sessions import Principal
+from manager.certificates.records import put
 from shoal.common.certificates import load_chain
 from shoal.common.http_client import failure_reason, http_session, read_small_body, send_request
 from shoal.common.random_values import new_hex_id
-from shoal.model.access.api import OidcSpec, Role
-from shoal.model.access.records import SETTINGS_NAME, OidcProvider
-from shoal.model.changes import Create, Delete, Group, Update
+from shoal.model.access.api import OidcSettings, OidcSpec
+from shoal.model.access.records import SETTINGS_NAME, OidcEmailTrust, OidcProvider
+from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import (
     FailedPrecondition,
     InvalidArgument,
     NotFound,
-    PermissionDenied,
     Unauthenticated,
 )
 
 T = TypeVar("T")
-Claims = dict[str, Any]
 
 _TIMEOUT = aiohttp.ClientTimeout(total=15)
 _MAX_BYTES = 1 << 20
@@ -73,7 +73,7 @@ class Oidc:
         self._access = access
         self._operations = access.operations
 
-    async def configure(self, spec: OidcSpec) -> None:
+    async def configure(self, spec: OidcSettings) -> None:
         """Store a provider that answers. Sessions of the earlier configuration end."""
         if not spec.client_id:
             raise InvalidArgument("the client id is missing", field="clientId")
@@ -83,24 +83,33 @@ class Oidc:
             load_chain(spec.ca.encode(), what="provider's CA")
         await _discover(spec)
         key = OidcProvider.id_for(SETTINGS_NAME)
+        stored = {name: getattr(spec, name) for name in OidcSpec.__struct_fields__}
         new = OidcProvider(
             id=key,
-            spec=replace(spec, client_secret=""),
+            spec=OidcSpec(**stored | {"client_secret": ""}),
             stamp=self._operations.ids.new(),
             sealed_client_secret=self._operations.sealer.seal(spec.client_secret.encode(), key),
         )
 
         def decide() -> tuple[Group, None]:
-            old = self._access.provider()
-            change = Create(new) if old is None else Update(replace(new, guard=old.guard))
-            return Group((change,), "OIDC configured"), None
+            memory = self._operations.memory
+            trust = OidcEmailTrust(id=OidcEmailTrust.id_for(SETTINGS_NAME), stamp=new.stamp)
+            changes = (put(memory, trust),) if spec.trust_email else self._end_email_trust()
+            return Group((put(memory, new), *changes), "OIDC configured"), None
 
         await self._operations.writer.write(decide)
 
     async def remove(self) -> None:
         await self._operations.writer.write(
-            lambda: (Group((Delete(self._provider()),), "OIDC removed"), None)
+            lambda: (
+                Group((Delete(self._provider()), *self._end_email_trust()), "OIDC removed"),
+                None,
+            )
         )
+
+    def _end_email_trust(self) -> tuple[Change, ...]:
+        trust = self._access.email_trust()
+        return () if trust is None else (Delete(trust),)
 
     async def start(self, redirect_uri: str) -> tuple[str, str]:
         """Return where to send the browser, and the ticket that it needs when it is back."""
@@ -128,18 +137,18 @@ class Oidc:
         if state != ticket.state or ticket.expires <= self._access.clock.now():
             raise Unauthenticated("this login took too long or began elsewhere: try again")
         secret = self._operations.sealer.open(provider.sealed_client_secret, provider.id)
-        spec = replace(provider.spec, client_secret=secret.decode())
+        spec = replace(self._access.oidc_settings(provider), client_secret=secret.decode())
         found = await _discover(spec)
         tokens = await _exchange(spec, found, ticket, code)
         keys = await _ask(spec, found.jwks_uri, Claims)
         claims = _verify(tokens.id_token, keys, found.issuer, spec.client_id, ticket.nonce)
-        if found.userinfo_endpoint and not (_groups(spec, claims) and "email" in claims):
+        if found.userinfo_endpoint and not (groups_of(spec, claims) and "email" in claims):
             bearer = {"Authorization": f"Bearer {tokens.access_token}"}
             more = await _ask(spec, found.userinfo_endpoint, Claims, bearer)
             claims = with_user_info(claims, more)
-        # No user's name has a colon, so the audit log tells the two kinds apart.
-        name = f"oidc:{_verified_mail(claims) or claims['sub']}"
-        return Principal(name, _role(spec, claims, name), provider.id, provider.stamp)
+        return Principal(
+            name_of(spec, claims), role_of(spec, claims), provider.id, provider.stamp
+        )
 
     def _provider(self) -> OidcProvider:
         provider = self._access.provider()
@@ -195,48 +204,6 @@ def _verify(token: str, keys: Claims, issuer: str, client_id: str, nonce: str) -
     if claims.get("nonce") != nonce or claims.get("azp", client_id) != client_id:
         raise Unauthenticated("the provider's ID token belongs to another login")
     return claims
-
-
-def with_user_info(claims: Claims, info: Claims) -> Claims:
-    """Add what the ID token lacks. `email_verified` counts only for the address beside it."""
-    if info.get("sub") != claims["sub"]:
-        return claims
-    merged = info | claims
-    source = claims if "email_verified" in claims else info
-    if str(source.get("email")).lower() != str(merged.get("email")).lower():
-        merged.pop("email_verified", None)
-    return merged
-
-
-def _verified_mail(claims: Claims) -> str:
-    verified = claims.get("email_verified") in (True, "true")
-    return str(claims.get("email", "")).lower() if verified else ""
-
-
-def _groups(spec: OidcSpec, claims: Claims) -> set[str]:
-    """Read the claim of that name, or the path with dots (Keycloak's `realm_access.roles`)."""
-    name = spec.groups_claim
-    value: Any = claims
-    for step in [name] if name in claims else name.split("."):
-        value = value.get(step) if isinstance(value, dict) else None
-    listed = value if isinstance(value, list | dict) else [value]
-    return {each for each in listed if isinstance(each, str)}
-
-
-def _role(spec: OidcSpec, claims: Claims, name: str) -> Role:
-    groups, mail = _groups(spec, claims), _verified_mail(claims)
-    granted = {
-        Role.ADMIN: spec.admins,
-        Role.DEPLOYER: spec.deployers,
-        Role.VIEWER: spec.viewers,
-    }
-    for role, entries in granted.items():
-        if any(e.lower() == mail if "@" in e else e == "*" or e in groups for e in entries):
-            return role
-    raise PermissionDenied(
-        f"{name} has no role here (groups: {', '.join(sorted(groups)) or 'none'}): an admin"
-        " gives one with `shoal access oidc`"
-    )
 
 
 def _secure_url(text: str) -> URL:

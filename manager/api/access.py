@@ -74,7 +74,7 @@ class AccessHandlers:
         await import_in_thread("manager.access.oidc")
         from manager.access.oidc import Oidc
 
-        await Oidc(self._access).configure(await call.body(api.OidcSpec))
+        await Oidc(self._access).configure(await call.body(api.OidcSettings))
         return call.empty()
 
     async def remove_oidc(self, call: Call) -> web.StreamResponse:

@@ -4,6 +4,7 @@ from shoal.model.access.records import (
     AccessSettings,
     DeployerImages,
     EndedSession,
+    OidcEmailTrust,
     OidcProvider,
     User,
 )
@@ -15,6 +16,7 @@ from shoal.model.ingress.certificates import (
     AcmeAccount,
     Certificate,
     CertificateOrder,
+    CertificateRenewal,
     IngressCA,
 )
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
@@ -42,6 +44,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AccessSettings,  # access/settings
     User,  # user/<name>
     OidcProvider,  # oidc/settings
+    OidcEmailTrust,  # oidc-email-trust/settings
     EndedSession,  # ended-session/<id>
     DeployerImages,  # deployer-images/<repository, percent-encoded>
     BackupSchedule,  # backup-schedule/scheduled
@@ -58,6 +61,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     IngressSettings,  # ingress/settings
     Certificate,  # certificate/<source>/<digest of its names>
     CertificateOrder,  # certificate-order/<host name>
+    CertificateRenewal,  # certificate-renewal/acme/<digest of its names>
     AcmeAccount,  # acme-account/<digest of the directory's URL>
     ClusterPlugin,  # cluster-plugin/<name>
     IngressCA,  # ingress-ca/root

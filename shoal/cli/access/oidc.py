@@ -7,11 +7,11 @@ from yarl import URL
 from shoal.cli.client.api import Client
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.model.access import api
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add a flag for each field of `OidcSpec`."""
+    """Add a flag for each field of `OidcSettings`."""
     parser.description = "Flags replace the whole configuration; without any it is shown."
     add = parser.add_argument
     add("switch", nargs="?", choices=("off",), help="remove the provider, and end its sessions")
@@ -27,6 +27,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for role in api.Role:
         text = "a group, a verified mail address, or '*'; may be repeated"
         add(f"--{role}", dest=f"{role}s", metavar="WHO", action="append", help=text)
+    add(
+        "--trust-email",
+        action="store_true",
+        help="accept email addresses that the provider does not mark as verified; safe only if"
+        " users cannot choose their own address",
+    )
     add("--groups-claim", metavar="NAME", help="the claim that lists groups (groups)")
     add("--scope", dest="scopes", action="append", help="instead of profile, email and groups")
     add("--ca", metavar="FILE", help="trust this CA for the provider")
@@ -35,7 +41,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 async def configure(client: Client, arguments: argparse.Namespace) -> int:
     """Carry the flags out, then show the configuration."""
     flags = vars(arguments) | {"client_secret": arguments.secret}
-    given = {name: flags[name] for name in api.OidcSpec.__struct_fields__ if flags[name]}
+    given = {name: flags[name] for name in api.OidcSettings.__struct_fields__ if flags[name]}
     if arguments.switch and given:
         raise InvalidArgument("`shoal access oidc off` takes no settings")
     if arguments.switch:
@@ -44,8 +50,13 @@ async def configure(client: Client, arguments: argparse.Namespace) -> int:
         if not (arguments.issuer and arguments.client_id):
             raise InvalidArgument("give the whole configuration, with --issuer and --client-id")
         given["ca"] = read_pem_files([arguments.ca]) if arguments.ca else ""
-        await client.send("POST", api.OIDC_PATH, body=api.OidcSpec(**given))
-    _print(await client.get(api.ACCESS_PATH, api.AccessStatus))
+        await client.send("POST", api.OIDC_PATH, body=api.OidcSettings(**given))
+    status = await client.get(api.ACCESS_PATH, api.AccessStatus)
+    _print(status)
+    if arguments.trust_email and not (status.oidc and status.oidc.trust_email):
+        raise FailedPrecondition(
+            "this manager ignores --trust-email: upgrade it, and run the command again"
+        )
     return 0
 
 
@@ -56,6 +67,8 @@ def _print(status: api.AccessStatus) -> None:
     print(f"People log in at {spec.issuer}, for the client {spec.client_id}.")
     for role in api.Role:
         print(f"  {role}: {', '.join(getattr(spec, f'{role}s')) or 'nobody'}")
+    if spec.trust_email:
+        print("Email addresses count even if the provider has not verified them.")
     print("The provider must allow a redirect URI for each address that people use, such as")
     for host in status.addresses:
         origin = URL.build(scheme="https", host=host, port=status.port)

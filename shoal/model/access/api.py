@@ -4,7 +4,7 @@ GET    /shoal/v1/access               AccessStatus
 POST   /shoal/v1/access/users         UserRequest -> AddedUser
 POST   /shoal/v1/access/users/NAME    UserRequest -> AddedUser; what is empty stays
 DELETE /shoal/v1/access/users/NAME
-POST   /shoal/v1/access/oidc          OidcSpec
+POST   /shoal/v1/access/oidc          OidcSettings
 DELETE /shoal/v1/access/oidc
 POST   /shoal/v1/dashboard            DashboardRequest or nothing -> Invitation
 DELETE /shoal/v1/dashboard
@@ -97,6 +97,16 @@ class OidcSpec(Struct, frozen=True, kw_only=True, rename="camel"):
     viewers: tuple[str, ...] = ()
 
 
+class OidcSettings(OidcSpec, frozen=True, kw_only=True, rename="camel"):
+    """`OidcSpec` and what is stored beside it, as the API takes and shows them.
+
+    Attributes:
+        trust_email: an email address counts even if the provider does not mark it as verified.
+    """
+
+    trust_email: bool = False
+
+
 class AccessStatus(Struct, frozen=True, kw_only=True):
     """Who may in. `error` says why this manager does not listen although it should."""
 
@@ -107,7 +117,7 @@ class AccessStatus(Struct, frozen=True, kw_only=True):
     addresses: tuple[str, ...]
     ca: str
     users: tuple[UserStatus, ...]
-    oidc: OidcSpec | None
+    oidc: OidcSettings | None
 
 
 class DashboardRequest(Struct, frozen=True, kw_only=True):

@@ -57,6 +57,17 @@ class OidcProvider(KeyedObject, frozen=True, kw_only=True, gc=False):
     sealed_client_secret: bytes = b""
 
 
+class OidcEmailTrust(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Unverified email addresses count for the provider with this `stamp`.
+
+    The stamp ends that when a manager of an earlier version replaces the provider.
+    """
+
+    table: ClassVar[str] = "oidc-email-trust"
+
+    stamp: str
+
+
 class EndedSession(KeyedObject, frozen=True, kw_only=True, gc=False):
     """A session that was logged out of, kept until it would have expired."""
 

@@ -60,3 +60,18 @@ async def test_tokens_of_other_logins_are_refused(port: Port, provider: Provider
     assert (await log_in(port, state="other"))[0] == 401
     provider.key = ec.generate_private_key(ec.SECP256R1())
     assert "Signature" in (await log_in(port))[1]["message"]
+
+
+async def test_unverified_address_counts_only_while_it_is_trusted(
+    port: Port, provider: Provider
+) -> None:
+    provider.claims = {"email": "alice@example.com", "email_verified": False}
+    status, refusal = await log_in(port)
+    assert (status, "--trust-email" in refusal["message"]) == (403, True)
+    settings = {**SPEC, "issuer": provider.url}
+    await port.as_root(f"POST {OIDC_PATH}", {**settings, "trustEmail": True})
+    session = (await log_in(port))[1]
+    assert (session["name"], session["role"]) == ("oidc:alice@example.com", "admin")
+    assert (await port.ask(f"GET /api{ACCESS_PATH}", session["token"]))[1]["oidc"]["trustEmail"]
+    await port.as_root(f"POST {OIDC_PATH}", settings)
+    assert (await log_in(port))[0] == 403

@@ -1,6 +1,10 @@
-"""What the provider's user info adds to an ID token."""
+"""The claims of an OpenID Connect provider, and the role that they give."""
 
-from manager.access.oidc import with_user_info
+import pytest
+
+from manager.access.oidc_claims import Claims, role_of, with_user_info
+from shoal.model.access.api import OidcSettings, Role
+from shoal.model.errors import PermissionDenied
 
 MAIL = {"sub": "7", "email": "alice@example.com"}
 VERIFIED = {"sub": "7", "email_verified": True}
@@ -20,3 +24,30 @@ def test_the_user_info_verifies_its_own_address() -> None:
 
 def test_that_of_another_user_adds_nothing() -> None:
     assert with_user_info(MAIL, {"sub": "8", "groups": ["staff"]}) == MAIL
+
+
+BY_EMAIL = OidcSettings(admins=("Alice@example.com",))
+
+
+@pytest.mark.parametrize("value", [True, "true", "True", "1", 1])
+def test_entra_verifies_an_address_with_xms_edov(value: object) -> None:
+    assert role_of(BY_EMAIL, MAIL | {"xms_edov": value}) is Role.ADMIN
+
+
+def test_xms_edov_does_not_verify_an_address_from_the_user_info() -> None:
+    assert with_user_info({"sub": "7", "xms_edov": True}, MAIL) == MAIL
+
+
+@pytest.mark.parametrize(
+    ("claims", "cause"),
+    [
+        (MAIL, "neither `email_verified` nor.*`xms_edov`.*--trust-email"),
+        (MAIL | {"xms_edov": "0"}, "`xms_edov: false`"),
+        (MAIL | {"email_verified": False, "xms_edov": True}, "`email_verified: false`"),
+        (VERIFIED, "no `email` claim"),
+        ({"sub": "7", "_claim_names": {"groups": "src1"}}, "left out the groups"),
+    ],
+)
+def test_refusal_names_the_cause(claims: Claims, cause: str) -> None:
+    with pytest.raises(PermissionDenied, match=cause):
+        role_of(BY_EMAIL, claims)

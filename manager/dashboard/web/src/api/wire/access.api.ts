@@ -8,7 +8,7 @@ export interface AccessStatus {
   addresses: string[];
   ca: string;
   users: UserStatus[];
-  oidc: OidcSpec | null;
+  oidc: OidcSettings | null;
 }
 
 export interface UserStatus {
@@ -19,7 +19,7 @@ export interface UserStatus {
   created: string;
 }
 
-export interface OidcSpec {
+export interface OidcSettings {
   issuer: string;
   clientId: string;
   clientSecret: string;
@@ -29,4 +29,5 @@ export interface OidcSpec {
   admins: string[];
   deployers: string[];
   viewers: string[];
+  trustEmail: boolean;
 }

@@ -3,7 +3,7 @@ import { path, post, remove } from "@/api/client";
 import { useLive } from "@/api/live";
 import { auth, beginSession, may, type Role, type Session, session } from "@/api/session";
 import { useGet } from "@/api/useGet";
-import type { AccessStatus, OidcSpec, UserStatus } from "@/api/wire/access.api";
+import type { AccessStatus, OidcSettings, UserStatus } from "@/api/wire/access.api";
 import { dateAndTime } from "@/format";
 import { ActionButton, Badge, Card, type Column, Copy, Facts, Field, Loaded, Page, Table } from "@/ui";
 
@@ -163,7 +163,7 @@ function UserFields({ user }: { user?: UserStatus }) {
   );
 }
 
-function SingleSignOn({ oidc }: { oidc?: OidcSpec | null }) {
+function SingleSignOn({ oidc }: { oidc?: OidcSettings | null }) {
   return (
     <Card title="Single sign-on">
       <Facts
@@ -172,6 +172,7 @@ function SingleSignOn({ oidc }: { oidc?: OidcSpec | null }) {
           Admins: oidc?.admins?.join(", "),
           Deployers: oidc?.deployers?.join(", "),
           Viewers: oidc?.viewers?.join(", "),
+          "Unverified email addresses": oidc?.trustEmail ? "trusted" : undefined,
           "Redirect URI": `${location.origin}/auth/oidc/callback`,
         }}
       />
