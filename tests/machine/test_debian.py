@@ -230,11 +230,37 @@ def test_apparmor_profile_follows_security_opt_and_privileged(machine: Machine) 
     flags = "--runtime runc --security-opt apparmor=custom --security-opt no-new-privileges"
     machine.run(f"docker run -d --name custom {flags} busybox sleep 100000")
     seen = machine.run(f"docker exec custom sh -c '{_PROFILE}; cat /etc/hostname || true'")
+    machine.run("docker rm -f custom")
     assert "custom (enforce)" in seen
     assert "Permission denied" in seen
-    machine.run("docker rm -f custom")
     refused = machine.run("docker run --rm --security-opt apparmor=nope busybox true || true")
     assert "AppArmor profile 'nope' is not loaded" in refused
+
+
+def test_signals_work_under_the_systems_apparmor_profile_for_crun(
+    machine: Machine, release: str
+) -> None:
+    """With no-new-privileges, crun stacks the container's profile on its own."""
+    if release == "bookworm":
+        pytest.skip("Debian 12 has no AppArmor profile for crun")
+    machine.run("apparmor_parser -rK /etc/apparmor.d/crun")
+    script = f"{_PROFILE}; sleep 100 & readlink /proc/$!/cwd; kill $!; echo kill $?"
+    flags = "--security-opt no-new-privileges"
+    seen = machine.run(f"docker run --rm {flags} busybox sh -c '{script}'").splitlines()
+    machine.run("echo -n crun >/sys/kernel/security/apparmor/.remove")
+    assert "shoal-default" in seen[0]
+    assert seen[1:] == ["/", "kill 0"]
+
+
+def test_macvlan_container_restarts_with_its_address(machine: Machine) -> None:
+    machine.run("docker network create -d macvlan -o parent=eth0 --subnet 10.9.0.0/24 lan")
+    machine.run(
+        "docker run -d --name lan --network lan --stop-signal KILL busybox sleep 100000"
+    )
+    address = "docker inspect -f '{{.NetworkSettings.Networks.lan.IPAddress}}' lan"
+    seen = machine.run(f"{address}; docker restart lan; {address}")
+    machine.run("docker rm -f lan; docker network rm lan")
+    assert seen.splitlines() == ["10.9.0.2", "lan", "10.9.0.2"]
 
 
 def test_containers_outlive_the_unit(machine: Machine) -> None:

@@ -153,15 +153,12 @@ class MountPoints:
             await self._provide_source(requested)
         if requested.type == "volume":
             self._volumes.claim(requested.name, container)
-            try:
-                volume = await self.plugins.volumes.ensure(
-                    requested.name,
-                    requested.driver,
-                    dict(requested.labels),
-                    dict(requested.options),
-                )
-            except NotFound as error:  # of the driver; clients take a 404 for a missing image
-                raise InvalidArgument(str(error), field="HostConfig.Mounts") from error
+            volume = await self.plugins.volumes.ensure(
+                requested.name,
+                requested.driver,
+                dict(requested.labels),
+                dict(requested.options),
+            )
         if volume is None:
             return await _in_thread(partial(self._create_on_host, requested, container))
         return replace(requests.mount_point(requested, "", volume.name), driver=volume.driver)

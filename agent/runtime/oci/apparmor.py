@@ -20,7 +20,7 @@ UNCONFINED = "unconfined"
 _DOCKER_PROFILE = "docker-default"
 _LOAD_SECONDS = 60
 
-# Ubuntu's crun has a profile of its own, on which this one may be stacked (`//&`).
+# On Ubuntu and Debian 13 crun has a profile, on which this one may be stacked (`//&`).
 _PROFILE = """
 profile NAME flags=(attach_disconnected,mediate_deleted) {
   capability,

@@ -59,9 +59,6 @@ def container_process(request: ContainerRequest) -> dict[str, Any]:
     process["env"] = environment(request)
     process["terminal"] = request.config.tty
     process["oomScoreAdj"] = request.host.oom_score_adj
-    if request.apparmor_profile not in ("", "unconfined"):
-        # runc and crun apply it to each exec, too.
-        process["apparmorProfile"] = request.apparmor_profile
     _set_console_size(process, request.config.tty, request.terminal_size)
     return process
 
@@ -141,6 +138,8 @@ def _process(
         "capabilities": {"bounding": list(granted), "effective": initial, "permitted": initial},
         "noNewPrivileges": security(request.host.security_opt).no_new_privileges,
     }
+    if request.apparmor_profile not in ("", "unconfined"):  # runc's execs do not inherit it
+        process["apparmorProfile"] = request.apparmor_profile
     if request.host.ulimits:
         process["rlimits"] = [
             {"type": f"RLIMIT_{limit.name.upper()}", "soft": _limit(limit.soft)}

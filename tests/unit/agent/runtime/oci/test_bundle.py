@@ -169,6 +169,14 @@ def test_users() -> None:
             find_user(number, PASSWD, GROUP)
 
 
+@pytest.mark.parametrize(("profile", "expected"), [("web", "web"), ("unconfined", None)])
+def test_exec_gets_the_containers_apparmor_profile(profile: str, expected: str | None) -> None:
+    container = replace(request(), apparmor_profile=profile)
+    assert oci_config(container)["process"].get("apparmorProfile") == expected
+    privileged_exec = exec_process(container, ExecRequest(args=("id",), privileged=True))
+    assert privileged_exec.get("apparmorProfile") == expected
+
+
 def test_namespace_and_mount_calls_need_the_capability() -> None:
     profile = default_profile()
     plain = compile_profile(profile, DEFAULT_CAPABILITIES, "x86_64")
