@@ -31,6 +31,8 @@ def differences_from_specs(hosts: Hosts) -> Iterator[str]:
         seen = sorted(map(_role, nodes.body), key=str) if nodes.is_success else nodes.body
         if seen != roles:
             yield f"{manager} says of the nodes: {seen}"
+        elif moved := [n["Status"] for n in nodes.body if not _has_own_address(hosts, n)]:
+            yield f"{manager} knows nodes by other addresses: {moved}"
     services, tasks = hosts.call("m1", "/services"), hosts.call("m1", "/tasks")
     if services is None or tasks is None:
         yield "m1 lists no services or tasks"
@@ -57,12 +59,16 @@ def _role(node: dict[str, Any]) -> tuple[str, str, str | None]:
     return node["Description"].get("Hostname", ""), node["Status"]["State"], reachability
 
 
+def _has_own_address(hosts: Hosts, node: dict[str, Any]) -> bool:
+    return bool(node["Status"]["Addr"] == hosts.hosts[_role(node)[0]]["address"])
+
+
 def unchanging_processes(hosts: Hosts) -> Processes:
     found = {}
     for host in HOSTS:
         for container in hosts.insist(host, "GET", "/containers/json").body:
             name = container["Names"][0][1:]
-            if name.startswith(("steady.", "plain")):
+            if name.startswith(("steady.", "pinned.", "plain")):
                 details = hosts.insist(host, "GET", f"/containers/{name}/json").body
                 found[host, name] = details["State"]["Pid"]
     return found
@@ -70,7 +76,9 @@ def unchanging_processes(hosts: Hosts) -> Processes:
 
 def needless_restarts(now: Round, before: Processes, after: Processes) -> Iterator[str]:
     for (host, name), pid in before.items():
-        excused = now.powerless if name == "plain" else now.unreachable
+        excused = now.powerless if name == "plain" else now.powerless | now.left
+        if now.runs_earlier_version and name != "plain":
+            excused |= now.unreachable
         if host not in excused and after.get((host, name)) != pid:
             yield f"{name} on {host} was ended without need"
 

@@ -2,6 +2,7 @@
 
 import os
 import random
+import shlex
 import shutil
 import signal
 import subprocess
@@ -9,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from tests.e2e.cluster import eventually
-from tests.faults.hosts import EARLIER_VERSION, HOSTS, MANAGERS, WORKERS, Hosts
+from tests.faults.hosts import BEFORE_BOOT, EARLIER_VERSION, HOSTS, MANAGERS, WORKERS, Hosts
 from tests.faults.instrumented_host import CLOCK_OFFSET, REPLAY
 from tests.upgrade.versions import FIRST
 
@@ -18,7 +19,9 @@ class Round:
     """Faults that are there at the same time, each on hosts of its own.
 
     Attributes:
-        unreachable: hosts that the cluster may rightly give up, with their tasks.
+        unreachable: hosts that the cluster may rightly give up, and whose tasks may move.
+        left: hosts that have left the cluster.
+        runs_earlier_version: whether a leader may be of the earlier version.
         powerless: hosts whose containers have ended.
         can_start_tasks: whether an update has no reason to lose replicas.
     """
@@ -29,6 +32,8 @@ class Round:
         self.descriptions: list[str] = []
         self.unreachable: set[str] = set()
         self.powerless: set[str] = set()
+        self.left: set[str] = set()
+        self.runs_earlier_version = False
         self.can_start_tasks = True
         self._taken: set[str] = set()
 
@@ -75,6 +80,7 @@ def change_role(now: Round) -> Iterator[None]:
 def rejoin(now: Round) -> Iterator[None]:
     hosts, host = now.hosts, now.victim(WORKERS, unreachable=True)
     now.describe(f"{host} leaves the cluster")
+    now.left.add(host)
     hosts.docker(host, "swarm", "leave")
     yield
     hosts.insist("m1", "DELETE", f"/nodes/{host}?force=1")
@@ -85,6 +91,7 @@ def rejoin(now: Round) -> Iterator[None]:
 def upgrade(now: Round) -> Iterator[None]:
     host = now.victim()
     now.describe(f"{host} returns to {FIRST} and is upgraded")
+    now.runs_earlier_version = True
     link = now.hosts.scratch / host / EARLIER_VERSION
     link.symlink_to(now.hosts.earlier_version.shoal)
     now.hosts.sandbox("stop", host)
@@ -114,6 +121,36 @@ def power_cut(now: Round) -> Iterator[None]:
     now.hosts.sandbox("kill", host)
     yield
     now.hosts.sandbox("start", host)
+
+
+def late_address(now: Round) -> Iterator[None]:
+    """A host boots with a public address only; its own appears later, as that of a VPN does."""
+    host = now.victim(unreachable=True)
+    now.describe(f"{host} boots without its address")
+    now.powerless.add(host)
+    ip = ["ip", "-n", now.hosts.hosts[host]["netns"]]
+    address = f"{now.hosts.hosts[host]['address']}/24 dev eth0"
+    at_boot = (
+        f"address del {address}",
+        "link add public0 up type bridge",
+        "address add 198.51.100.10/24 dev public0",
+    )
+    now.hosts.sandbox("kill", host)
+    script = "\n".join(f"{shlex.join(ip)} {command}" for command in at_boot)
+    now.hosts.set_switch(host, BEFORE_BOOT, script)
+    now.hosts.sandbox("start", host)
+    yield
+    for command in (f"address add {address}", "link del public0"):
+        subprocess.run([*ip, *command.split()], check=True)
+
+
+def packet_loss(now: Round) -> Iterator[None]:
+    """A host's link loses too few packets to give the host up."""
+    host, percent = now.victim(), now.chance.choice(["1", "3", "5"])
+    now.describe(f"{host} loses {percent} % of its packets")
+    now.hosts.sandbox("link", host, "loss", percent)
+    yield
+    now.hosts.sandbox("link", host, "loss", "0")
 
 
 def pause(now: Round) -> Iterator[None]:
@@ -205,7 +242,7 @@ FAULTS: dict[str, Callable[[Round], Iterator[None]]] = {
     fault.__name__.replace("_", "-"): fault
     for fault in (
         *(rejoin, change_role, upgrade, kill, power_cut, pause, unplug, partition),
-        *(full_disk, clock_jump, late_message),
+        *(full_disk, clock_jump, late_message, late_address, packet_loss),
     )
 }
 """They begin in this order and end in the reverse one: the first two need a quorum."""

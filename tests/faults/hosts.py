@@ -28,12 +28,15 @@ HOSTS = (*MANAGERS, *WORKERS)
 NOT_SENT = 0
 NO_ANSWER = 599
 EARLIER_VERSION = "earlier-version"
+BEFORE_BOOT = "before-boot"
+"""A script that runs once, before the host's next supervisor."""
 
 # The sandbox calls it with `host --state DIRECTORY ...`. A power cut takes the bind mount away.
 _LAUNCHER = """#!/bin/sh -e
 own={scratch}/$(hostname)
 exec >>{records}/"$(hostname).log" 2>&1
 mountpoint -q "$3" || mount --bind "$own/disk" "$3"
+[ ! -e "$own/{boot}" ] || {{ sh -e "$own/{boot}"; rm "$own/{boot}"; }}
 [ ! -e "$own/{earlier}" ] || exec "$own/{earlier}" "$@"
 PYTHONPATH={root} exec {python} -m tests.faults.instrumented_host "$own" "$@"
 """
@@ -127,7 +130,8 @@ def running_hosts(records: Path, plant: str | None) -> Iterator[Hosts]:
         hosts = Hosts(scratch, records, stack.enter_context(ExitStack()))
         paths = {"scratch": scratch, "records": records, "root": ROOT, "python": sys.executable}
         quoted = {name: shlex.quote(str(path)) for name, path in paths.items()}
-        (scratch / "shoal").write_text(_LAUNCHER.format(**quoted, earlier=EARLIER_VERSION))
+        launcher = _LAUNCHER.format(**quoted, earlier=EARLIER_VERSION, boot=BEFORE_BOOT)
+        (scratch / "shoal").write_text(launcher)
         (scratch / "shoal").chmod(0o755)
         for host in HOSTS:
             disk = scratch / host / "disk"

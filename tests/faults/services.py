@@ -1,7 +1,8 @@
 """What runs during the faults, and the client that keeps changing it.
 
-`steady` and a plain container on each host never change. `rolling` is updated, and its
-containers write into one file when they start and stop. `passing` comes and goes.
+`steady`, `pinned` (one replica that cannot move) and a plain container on each host never
+change. `rolling` is updated, and its containers write into one file when they start and stop.
+`passing` comes and goes.
 """
 
 import random
@@ -35,6 +36,7 @@ def start(hosts: Hosts) -> None:
     hosts.docker("m1", "network", "create", "-d", "overlay", "inner")
     hosts.docker("m1", *create, "--name=steady", "--mode=global", "--network=inner",
                  f"--publish={PORT}:80", "demo/web:1")  # fmt: skip
+    hosts.docker("m1", *create, "--name=pinned", "--constraint=node.hostname==w1", "demo/web:1")
     hosts.docker("m1", *create, "--name=rolling", "--replicas=4", "--update-monitor=1ms",
                  "--update-delay=300ms", "--update-failure-action=continue",
                  "--env=TASK={{.Task.Slot}} {{.Task.ID}}",
