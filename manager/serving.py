@@ -8,8 +8,8 @@ from shoal.model.states import NodeState, TaskState
 def gets_requests(view: View, task: Task) -> bool:
     """Whether the task gets requests: it runs, is not to stop, and its node is not down.
 
-    The last status from a node that is down remains, and a global service's task there is not
-    stopped; it must get no requests in all that time.
+    The last status from a node that is down remains, and a task there is not stopped until
+    another replaces it; it must get no requests in all that time.
     """
     node = view.node(task.node_id) if task.node_id is not None else None
     return node is not None and not is_down(node) and is_wanted_and_running(task)
@@ -23,3 +23,22 @@ def is_wanted_and_running(task: Task) -> bool:
 def is_down(node: Node) -> bool:
     """Whether the node is down."""
     return node.state is NodeState.DOWN
+
+
+def is_on_down_node(view: View, task: Task) -> bool:
+    """Whether the task's node is down, so that its status may be out of date."""
+    node = view.node(task.node_id) if task.node_id is not None else None
+    return node is not None and is_down(node)
+
+
+def awaits_successor(view: View, task: Task) -> bool:
+    """Whether a replica on a node that is down is wanted only until another replaces it."""
+    return bool(task.slot) and task.wanted and not task.ended and is_on_down_node(view, task)
+
+
+def shown_desired_state(view: View, task: Task) -> TaskState:
+    """Return the desired state for clients, which expect one wanted task in each slot.
+
+    Proxies and scripts take a task that runs and should run for one that can be reached.
+    """
+    return TaskState.SHUTDOWN if awaits_successor(view, task) else task.desired_state

@@ -16,6 +16,7 @@ from agent.runtime.task_controller import ContainerState, RuntimeFailure
 from shoal.common.clock import Clock
 from shoal.model.assignment import AssignedTask
 from shoal.model.ids import TaskID
+from shoal.model.states import EXIT_CODE_LOST
 
 KILLED = 137
 STOPPED = 0
@@ -68,6 +69,7 @@ class FakeContainer:
         self.address = address
         self.state = ContainerState()
         self.exit_code: int | None = None
+        self.lost_power = False
         self.changed = asyncio.Event()
         self._on_event = on_event
 
@@ -88,6 +90,7 @@ class FakeContainer:
         """Mark the container as exited, if it runs."""
         if self.runs:
             self.exit_code = code
+            self.lost_power = event is ContainerEvent.POWER_LOST
             self.changed.set()
             self._on_event(self.task.id, event)
 
@@ -209,6 +212,9 @@ class FakeController:
         container = self._container()
         while container.exit_code is None:
             await container.changed.wait()
+        if container.lost_power:
+            reason = f"task: non-zero exit ({container.exit_code}): {EXIT_CODE_LOST}"
+            raise RuntimeFailure(reason, exit_code=container.exit_code)
         if self._behaviour.unhealthy:
             raise RuntimeFailure("unhealthy container", exit_code=container.exit_code)
         if container.exit_code:

@@ -14,9 +14,10 @@ from manager.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.model.objects import Network, Service, Task
+from shoal.model.states import NodeState
 
-_Context = tuple[str | None, Iterable[Network], Service | None, TakenPorts]
-"""Its node's subnet, the networks, its service if ports are taken, and the taken ports."""
+_Context = tuple[tuple[str, NodeState] | None, Iterable[Network], Service | None, TakenPorts]
+"""Its node's subnet and state, the networks, its service if ports are taken, and those."""
 
 
 class TaskHandlers:
@@ -47,9 +48,9 @@ class TaskHandlers:
 
 def _with_context(view: View, tasks: Iterable[Task]) -> Iterator[tuple[Task, _Context]]:
     """Yield each task with everything that its JSON shows of other objects."""
-    subnets = {node.id: node.subnet for node in view.nodes()}
+    nodes = {node.id: (node.subnet, node.state) for node in view.nodes()}
     networks, taken = view.networks(), taken_ports(view)
     for task in tasks:
-        subnet = subnets.get(task.node_id) if task.node_id is not None else None
+        node = nodes.get(task.node_id) if task.node_id is not None else None
         service = view.service(task.service_id) if taken else None
-        yield task, (subnet, networks, service, taken)
+        yield task, (node, networks, service, taken)

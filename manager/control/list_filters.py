@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from manager.control.lookup import find_node, find_service, visible_payloads
+from manager.serving import is_on_down_node, shown_desired_state
 from manager.view import View
 from shoal.common.engine_http.query import Filters
 from shoal.model.defaults import Mode, endpoint_of, job_size, mode_of, replicas_of
@@ -62,8 +63,9 @@ def count_tasks(view: View, service: Service) -> TaskCounts:
     for task in view.tasks_of_service(service.id):
         if task.job_iteration != run:
             continue
-        desired += task.wanted and not (run is not None and task.ended)
-        running += task.wanted and task.status.state is TaskState.RUNNING
+        wanted = task.wanted and not is_on_down_node(view, task)
+        desired += wanted and not (run is not None and task.ended)
+        running += wanted and task.status.state is TaskState.RUNNING
         completed += task.status.state is TaskState.COMPLETE
     mode = mode_of(service.spec)
     if mode is Mode.REPLICATED:
@@ -99,7 +101,7 @@ def _filtered_tasks(view: View, filters: Filters) -> list[Task]:
     if nodes:
         tests.append(lambda task: task.node_id in nodes)
     if desired:
-        tests.append(lambda task: task.desired_state in desired)
+        tests.append(lambda task: shown_desired_state(view, task) in desired)
     if up_to_date is not None:
         tests.append(lambda task: is_up_to_date(view, task) is up_to_date)
     if "id" in filters:

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 
 from manager.orchestrator.global_mode import accepts_new_tasks, constraints_of
+from manager.orchestrator.lost_tasks import next_report_deadline
 from manager.orchestrator.new_tasks import TaskMaker, iteration_of
 from manager.orchestrator.restart import heal
 from manager.orchestrator.slots import SlotKey, by_slot, is_finished
@@ -47,7 +48,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         groups.extend(_replicated(make, tasks_by_slot))
     else:
         groups.extend(_global(make, tasks_by_slot))
-    return Decision(groups=tuple(groups)) if groups else NOTHING
+    wake_at = next_report_deadline(make, tasks_by_slot.values())
+    return Decision(groups=tuple(groups), wake_at=wake_at)
 
 
 def _replicated(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:

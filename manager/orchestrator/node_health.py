@@ -5,6 +5,8 @@ grace period starts here. A node that never had a session stays UNKNOWN. A doubt
 not count, even if its key exists until a dead manager's lease ends: the agent of a living host
 opens another one at once. A host that answers although its daemons do not
 (`manager.membership.restart_grace` asks it) gets more time; a node that left gets none.
+If most nodes fall silent together, the leader's own network is the likelier cause: they get
+`MASS_SILENCE_LIMIT` instead of the grace period.
 """
 
 from datetime import datetime, timedelta
@@ -35,6 +37,18 @@ ANSWERING_HOST_LIMIT = timedelta(seconds=15)
 """How long a node may be without a session while its host still answers, or twice the grace
 period if that is longer. Its containers run on while its daemons restart, are upgraded, or have
 not noticed yet that their manager is gone."""
+MASS_SILENCE_LIMIT = timedelta(seconds=60)
+"""How long nodes may be without a session while more than half of them are, and at least two.
+Otherwise a leader that is cut off would move all tasks to its own node."""
+MASS_SILENCE_MESSAGE = (
+    "most nodes lost their sessions at once, so the managers may be cut off; "
+    f"its tasks are replaced after {MASS_SILENCE_LIMIT.seconds} s"
+)
+RECONNECT_SPREAD = timedelta(seconds=15)
+"""How long after the first agents the last ones may reconnect, since all of them back off."""
+LATE_RETURN = timedelta(seconds=0.5)
+"""A network that returns this close to the end of the grace period has missed the last probe of
+`manager.membership.restart_grace`."""
 GRACE_GROWS_ABOVE_NODES = 500
 """With more nodes than this, the grace period grows in proportion to their number."""
 
@@ -91,7 +105,35 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     due = _due(view, node.lost_since, last_heard(node))
     if now < due:
         return Decision(wake_at=due)
+    limit = node.lost_since + MASS_SILENCE_LIMIT
+    if now < limit and _are_most_nodes_silent(view, node.lost_since, now):
+        wake_at = min(now + cluster_grace_period(view), limit)
+        if node.message == MASS_SILENCE_MESSAGE:
+            return Decision(wake_at=wake_at)
+        waiting = msgspec.structs.replace(node, updated_at=now, message=MASS_SILENCE_MESSAGE)
+        return Decision(
+            groups=(Group((Update(waiting),), "most nodes are silent"),), wake_at=wake_at
+        )
     return _down(node, now, f"no session for {(now - node.lost_since).total_seconds():.1f} s")
+
+
+def _are_most_nodes_silent(view: View, lost_at: datetime, now: datetime) -> bool:
+    """Whether most nodes that were up are without a session, or were until a moment ago.
+
+    Agents that only had to change their manager are back early in the grace period, and do not
+    count. After a forced new cluster the cause is known: the other managers are gone.
+    """
+    cluster = view.cluster()
+    if cluster and cluster.forced_at and lost_at < cluster.forced_at + FORCED_CLUSTER_GRACE:
+        return False
+    late = max(lost_at + cluster_grace_period(view) - LATE_RETURN, now - RECONNECT_SPREAD)
+    up = [node for node in view.nodes() if node.state is NodeState.READY]
+    silent = sum(not node.is_connected or _connected_between(node, late, now) for node in up)
+    return silent >= 2 and 2 * silent > len(up)
+
+
+def _connected_between(node: Node, start: datetime, end: datetime) -> bool:
+    return node.session is not None and start < node.session.since <= end
 
 
 def _due(view: View, lost_at: datetime, heard_at: datetime) -> datetime:

@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 
 import msgspec
 
-from manager.orchestrator.slots import by_slot
+from manager.orchestrator.slots import by_slot, ended_by_itself
 from manager.view import View
 from shoal.model.apps import AppVersion, VersionState
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
@@ -70,6 +70,7 @@ def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Tas
     """Return the slot's oldest ended tasks beyond the limit.
 
     The last task of a finished slot is kept, or the slot would look as if it never had a task.
+    So is a successor that has failed beside a living task, or it would be tried again at once.
     """
     if limit < 0:
         return ()
@@ -77,7 +78,8 @@ def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Tas
     keep = max(limit, attempts + 1) if attempts else limit
     living = sum(1 for task in slot if task.wanted or not task.ended)
     ended = [task for task in slot if not task.wanted and task.ended]
-    room = max(keep - living, 0 if living else 1)
+    keeps_last = not living or (not slot[-1].wanted and ended_by_itself(slot[-1]))
+    room = max(keep - living, int(keeps_last))
     return ended[: max(len(ended) - room, 0)]
 
 

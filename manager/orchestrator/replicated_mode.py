@@ -8,9 +8,11 @@ the most tasks of this service.
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
+from manager.orchestrator.lost_tasks import next_report_deadline
 from manager.orchestrator.new_tasks import TaskMaker
 from manager.orchestrator.restart import heal
 from manager.orchestrator.slots import SlotKey, by_slot, is_finished
+from manager.serving import gets_requests
 from manager.view import View
 from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.defaults import Mode, mode_of, replicas_of
@@ -34,7 +36,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         if any(task.wanted for task in tasks) or is_finished(tasks)
     }
     replicas = replicas_of(service.spec)
-    removed = slots_to_remove(occupied, len(occupied) - replicas)
+    removed = slots_to_remove(view, occupied, len(occupied) - replicas)
     groups: list[Group] = []
     for slot_key, tasks in occupied.items():
         if slot_key not in removed:
@@ -46,7 +48,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         if slot_key not in occupied and slot_key[0] > replicas
     ]
     groups.extend(_remove_slots(make, tasks_by_slot, (*removed, *free)))
-    return Decision(groups=tuple(groups)) if groups else NOTHING
+    wake_at = next_report_deadline(make, tasks_by_slot.values())
+    return Decision(groups=tuple(groups), wake_at=wake_at)
 
 
 def _fill(
@@ -79,14 +82,14 @@ def _remove_slots(
             yield Group(changes, reason="scale down")
 
 
-def slots_to_remove(occupied: TasksBySlot, count: int) -> dict[SlotKey, None]:
+def slots_to_remove(view: View, occupied: TasksBySlot, count: int) -> dict[SlotKey, None]:
     """Return the slots to remove: those not running first, then those on the fullest nodes."""
     if count <= 0:
         return {}
     running_on_node: dict[NodeID, int] = {}
     ranked: list[tuple[bool, int, int, SlotKey]] = []
     for slot_key, tasks in occupied.items():
-        node = _running_node(tasks)
+        node = _running_node(view, tasks)
         if node is not None:
             running_on_node[node] = running_on_node.get(node, 0) + 1
         nth = running_on_node[node] if node is not None else 0
@@ -95,9 +98,9 @@ def slots_to_remove(occupied: TasksBySlot, count: int) -> dict[SlotKey, None]:
     return {entry[3]: None for entry in ranked[:count]}
 
 
-def _running_node(tasks: Sequence[Task]) -> NodeID | None:
+def _running_node(view: View, tasks: Sequence[Task]) -> NodeID | None:
     """Return the node of the slot's running task."""
     for task in tasks:
-        if task.wanted and task.status.state is TaskState.RUNNING:
+        if gets_requests(view, task):
             return task.node_id
     return None

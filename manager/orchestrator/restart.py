@@ -11,23 +11,31 @@ from datetime import datetime, timedelta
 import msgspec
 
 from manager.orchestrator.clock_skew import is_in_future
+from manager.orchestrator.lost_tasks import (
+    awaits_report_until,
+    create_successor,
+    has_successor,
+    lost_task_to_keep,
+)
 from manager.orchestrator.new_tasks import TaskMaker, final_desired_state
 from manager.orchestrator.slots import (
     SlotKey,
     creation_order,
     ended_by_itself,
+    is_finished,
     may_restart,
     stopping,
     unreachable,
     why_it_must_leave,
 )
 from manager.orchestrator.start_first_pairs import is_running, tasks_to_stop
+from manager.orchestrator.update_rules import starts_first
 from manager.view import View
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.defaults import longest_stop_time, restart_rule, update_rule
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Task
-from shoal.model.states import Availability, TaskState, UpdateOrder
+from shoal.model.states import Availability, TaskState, UpdateOrder, ended_with_host
 
 STOP_MARGIN = timedelta(seconds=45)
 """How long after its stop grace period a task may take to end: until no host sends it requests,
@@ -37,6 +45,16 @@ TOO_MANY = "one task too many in its slot"
 
 def heal(make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]) -> list[Group]:
     """Return the changes that a slot needs now so that it has a running task; often none."""
+    if awaits_report_until(make, tasks) is not None:
+        return []
+    lost = lost_task_to_keep(make, tasks)
+    others = [task for task in tasks if task is not lost]
+    if lost is None or has_successor(make, lost, others):
+        return _heal_tasks(make, slot_key, others)
+    return create_successor(make, slot_key, lost, others)
+
+
+def _heal_tasks(make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]) -> list[Group]:
     delayed = [task for task in tasks if _is_in_restart_delay(task, make.now)]
     if any(task.wanted and not task.ended for task in tasks):
         # An outdated one is not tried again while another task of the slot lives.
@@ -100,7 +118,7 @@ def _finish_replacement(
     living = [task for task in tasks if task.wanted and not task.ended]
     last = max(dead, key=creation_order)
     due = len(living) == 1 and make.is_outdated(living[0]) and not make.is_outdated(last)
-    if due and may_restart(last, tasks):
+    if due and starts_first(make.view, make.service, slot_key) and may_restart(last, tasks):
         delay = restart_rule(last.service_spec).delay
         created = make.create(
             slot_key, living[0], start_first=True, delay=delay, reason=_restart_reason(last)
@@ -179,7 +197,11 @@ def _restart(
     changes: list[Change] = [make.stop(task, "ended") for task in dead]
     if may_restart(newest, tasks):
         delay = restart_rule(newest.service_spec).delay
-        if _is_on_drained_node(make.view, newest):
+        # The delay slows crash loops down; after a reboot there is none.
+        has_rebooted = (
+            ended_with_host(newest.status.err) and newest.created_at + delay <= make.now
+        )
+        if has_rebooted or _is_on_drained_node(make.view, newest):
             delay = timedelta()
         changes.append(
             make.create(
@@ -188,6 +210,13 @@ def _restart(
                 delay=delay,
                 reason=_restart_reason(newest),
             )
+        )
+    elif not is_finished(tasks):
+        # It has outlived its successors. As the slot's last tasks, they would cause a restart.
+        changes.extend(
+            make.remove(task, "the task that it was to replace has ended")
+            for task in tasks
+            if not task.wanted and creation_order(task) > creation_order(newest)
         )
     return [Group(tuple(changes), reason=_restart_reason(newest))]
 

@@ -17,7 +17,13 @@ from shoal.model.objects import Node, Service, Task
 from shoal.model.run_options import run_options
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import TaskSpec
-from shoal.model.states import Availability, NodeState, RestartCondition, TaskState
+from shoal.model.states import (
+    Availability,
+    NodeState,
+    RestartCondition,
+    TaskState,
+    ended_with_host,
+)
 
 SlotKey = tuple[int, str]
 """(slot number, "") in replicated services, (0, node id) in global ones."""
@@ -47,8 +53,8 @@ def creation_order(task: Task) -> tuple[object, str]:
 
 
 def ended_by_itself(task: Task) -> bool:
-    """Whether the task completed, failed or was rejected, rather than being stopped."""
-    return task.status.state in _BY_ITSELF
+    """Whether the task completed, failed or was rejected: not stopped, not powered off."""
+    return task.status.state in _BY_ITSELF and not ended_with_host(task.status.err)
 
 
 def stopping(task: Task) -> bool:
@@ -98,8 +104,10 @@ def may_restart(task: Task, history: Sequence[Task]) -> bool:
     """Whether the restart policy allows a new task after the end of `task`.
 
     Attempts are the slot's earlier tasks of the same spec version that ended by themselves,
-    within the policy's window. Tasks that were stopped do not count.
+    within the policy's window. Tasks that were stopped, or ended with their host, do not count.
     """
+    if ended_with_host(task.status.err) and task.wanted:
+        return True
     rule = restart_rule(task.service_spec)
     if rule.condition is RestartCondition.NONE:
         return False
@@ -142,9 +150,12 @@ def last_task(tasks: Sequence[Task]) -> Task | None:
 
 
 def is_finished(tasks: Sequence[Task]) -> bool:
-    """Whether the slot's last task ended by itself and the restart policy allows no other."""
+    """Whether the slot's last task has ended and the restart policy allows no other.
+
+    A slot that version 0.2 gave up after a power cut stays finished: an upgrade reruns no job.
+    """
     last = last_task(tasks)
-    return last is not None and ended_by_itself(last) and not may_restart(last, tasks)
+    return last is not None and last.status.state in _BY_ITSELF and not may_restart(last, tasks)
 
 
 class OutdatedTasks(msgspec.Struct):

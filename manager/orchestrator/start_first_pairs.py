@@ -3,13 +3,19 @@
 Pure. Called by `restart.heal`. A slot has at most two wanted tasks: one that runs and, for a
 start-first update or a drained node, the one that replaces it as soon as it runs too. A running
 task that is up to date and can stay on its node needs no replacement, so an update that is
-taken back does not disturb it.
+taken back does not disturb it, nor does a successor that was created while its node was down.
 """
 
 from collections.abc import Mapping, Sequence
 
 from manager.orchestrator.new_tasks import TaskMaker
-from manager.orchestrator.slots import creation_order, unreachable, why_it_must_leave
+from manager.orchestrator.slots import (
+    creation_order,
+    slot_key_of,
+    unreachable,
+    why_it_must_leave,
+)
+from manager.orchestrator.update_rules import starts_first
 from shoal.model.ids import TaskID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
@@ -61,13 +67,29 @@ def _next_task(make: TaskMaker, living: Sequence[Task], running: Task | None) ->
         key=lambda task: (
             not make.is_outdated(task),
             can_stay(make, task),
+            task.status.state >= TaskState.STARTING,
             creation_order(task),
         ),
         default=None,
     )
-    if next_task is None or running is None or can_stay(make, next_task):
+    if next_task is None or running is None:
         return next_task
-    return None
+    return (
+        next_task if can_stay(make, next_task) and _may_join(make, next_task, running) else None
+    )
+
+
+def _may_join(make: TaskMaker, task: Task, running: Task) -> bool:
+    """Whether the task may go on beside the running one.
+
+    A successor that still waits when the old task's node returns could be placed on that node,
+    and use the same volumes. A stop-first update replaces the old task in its turn instead.
+    """
+    return (
+        task.status.state >= TaskState.ASSIGNED
+        or why_it_must_leave(make.view, running) is not None
+        or starts_first(make.view, make.service, slot_key_of(task))
+    )
 
 
 def _stop_reason(make: TaskMaker, task: Task, kept: Task | None) -> str:

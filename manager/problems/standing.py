@@ -14,11 +14,10 @@ from manager.orchestrator.slots import by_slot, creation_order, ended_by_itself
 from manager.serving import gets_requests, is_wanted_and_running
 from manager.view import View
 from shoal.model.objects import Service, Task
-from shoal.model.states import ENDED_BY_SHUTDOWN, EXIT_CODE_LOST, TaskState, UpdateState
+from shoal.model.states import TaskState, UpdateState
 
 SETTLING = timedelta(seconds=2)
 """Tasks wait so long in the ordinary course of things, as for the port of the one before."""
-_WITH_ITS_HOST = (ENDED_BY_SHUTDOWN, EXIT_CODE_LOST)
 _LEAST_CALM, _MOST_CALM = timedelta(seconds=30), timedelta(minutes=30)
 
 
@@ -128,10 +127,7 @@ def exit_code_of(task: Task) -> int | None:
 
 
 def _failures(everyone: Sequence[Task], tasks: Readiness) -> Iterator[Failure]:
-    crashed = {
-        task.id for task in tasks.crashed if not task.status.err.endswith(_WITH_ITS_HOST)
-    }
-    crashed |= {task.id for task in tasks.given_up}
+    crashed = {task.id for task in (*tasks.crashed, *tasks.given_up)}
     running = {one.id for one in (*tasks.running, *tasks.coming) if is_wanted_and_running(one)}
     for slot in by_slot(everyone if crashed else ()).values():
         if not (row := _last_in_a_row(slot, crashed)):

@@ -18,6 +18,7 @@ from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import refusal, relevant_filters
 from manager.scheduler.spread import label_readers
 from manager.scheduler.volume_hosts import pinned_volumes
+from manager.serving import gets_requests
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_rebalanced
@@ -38,7 +39,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if service is None or service.update is not None or not is_rebalanced(service.spec):
         return NOTHING
     tasks = [task for task in view.tasks_of_service(service.id) if task.wanted]
-    if not tasks or any(task.moves or not _runs(task) for task in tasks):
+    if not tasks or any(task.moves or not gets_requests(view, task) for task in tasks):
         return NOTHING
     if pinned_volumes(view, tasks[0]):  # of a plugin: the spec does not show its scope
         return NOTHING
@@ -62,10 +63,6 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     last = max((t for t in tasks if t.node_id == source.id), key=lambda t: (t.created_at, t.id))
     why = f"another node has fewer tasks of the service than {source.hostname or source.id}"
     return Decision(groups=(Group((Update(replace(last, moves=why, updated_at=now)),), why),))
-
-
-def _runs(task: Task) -> bool:
-    return task.status.state is TaskState.RUNNING
 
 
 def _node_id(node: Node) -> str:

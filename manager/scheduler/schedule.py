@@ -19,13 +19,14 @@ from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import ENOUGH_NODES, explain, refusal, relevant_filters
 from manager.scheduler.spread import Rank, SpreadTree, label_readers
 from manager.scheduler.volume_hosts import VolumeHosts, pinned_volumes, why_volume_is_busy
+from manager.serving import awaits_successor, is_down
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Failure, Group, Update
 from shoal.model.constraints import without_constraints
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Node, Task, TaskStatus
 from shoal.model.resources import claim_generic
-from shoal.model.states import TaskState
+from shoal.model.states import TaskState, ended_with_host
 
 ASSIGNED_MESSAGE = "scheduler assigned task to node"
 PENDING_MESSAGE = "pending task scheduling"
@@ -174,7 +175,8 @@ class SchedulingPass:
         tree = SpreadTree(readers, self._rank(tasks[0]))
         if readers:
             service = tasks[0].service_id
-            tree.count((node, self._load.tasks_of(node.id, service)) for node in self._nodes)
+            up = (node for node in self._nodes if not is_down(node))
+            tree.count((node, self._load.tasks_of(node.id, service)) for node in up)
         candidates = _rotated(nodes, tasks[0])
         enough = len(self._nodes) if readers else ENOUGH_NODES
         refusals: list[str] = []
@@ -225,6 +227,7 @@ class SchedulingPass:
         for other in self._view.tasks_of_service(task.service_id):
             if (
                 other.status.state in (TaskState.FAILED, TaskState.REJECTED)
+                and not ended_with_host(other.status.err)
                 and other.node_id is not None
                 and other.spec_version == task.spec_version
                 and other.status.timestamp >= since
@@ -255,9 +258,26 @@ class SchedulingPass:
                 state=TaskState.ASSIGNED, timestamp=self._now, message=ASSIGNED_MESSAGE
             ),
         )
+        changes = [Update(changed)]
         if pinned_volumes(self._view, task):
             self._volumes.add(changed)
-        yield Group((Update(changed),), reason=ASSIGNED_MESSAGE)
+            changes.extend(self._stop_lost_predecessor(task))
+        yield Group(tuple(changes), reason=ASSIGNED_MESSAGE)
+
+    def _stop_lost_predecessor(self, task: Task) -> Iterable[Update]:
+        """Stop the slot's task on a node that is down: its volumes are on another node now.
+
+        If it ran on after its node's return, the slot's next task would get the wrong data.
+        """
+        lost = self._view.task(task.replaces) if task.replaces is not None else None
+        node = self._view.node(lost.node_id) if lost and lost.node_id else None
+        if lost is not None and node is not None and awaits_successor(self._view, lost):
+            reason = f"node {node.hostname or node.id} is down"
+            yield Update(
+                msgspec.structs.replace(
+                    lost, desired_state=TaskState.SHUTDOWN, updated_at=self._now, reason=reason
+                )
+            )
 
     def _keep_pending(self, task: Task, why: str) -> Iterable[Group]:
         """Keep the task PENDING with the reason; write nothing if it shows that already."""

@@ -159,3 +159,8 @@ class RestartCondition(StrEnum):
     NONE = "none"
     ON_FAILURE = "on-failure"
     ANY = "any"
+
+
+def ended_with_host(error: str) -> bool:
+    """Whether a task with this error failed only because its host shut down or lost power."""
+    return error.endswith((ENDED_BY_SHUTDOWN, EXIT_CODE_LOST))

@@ -18,6 +18,7 @@ from manager.loops.table import TABLE
 from manager.orchestrator import enforcer, reaper, replicated_mode, restart, update
 from manager.orchestrator.new_tasks import TaskMaker
 from manager.scheduler import schedule
+from manager.serving import awaits_successor
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
@@ -340,3 +341,13 @@ class TellsAllSecrets(Dispatcher):
                 for secret in self._memory.secrets():
                     to_message(Payload(id=secret.id, data=b"-"), difference.secrets.add())
         return news
+
+
+def stop_tasks_of_down_nodes(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Stop a task as soon as its node is down, without waiting for its successor."""
+    service = view.service(ServiceID(key))
+    lost = [t for t in view.tasks_of_service(ServiceID(key)) if awaits_successor(view, t)]
+    if service is None or not lost:
+        return restart.decide(view, key, now, ids)
+    make = TaskMaker(view, service, now, ids)
+    return Decision(groups=tuple(Group((make.stop(task, "down"),)) for task in lost))

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing_extensions import override
 
 from manager.loops.table import TABLE
-from shoal.model.ids import NodeID, ServiceID
+from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 from tests.builders import make_spec
@@ -31,7 +31,7 @@ def play(
             await script(self)
 
     world = run_world(lambda group: ScriptedWorld(number, TABLE, components, group))
-    assert not world.truth.violations
+    assert not world.truth.violations, "\n".join(world.trace[-60:])
 
 
 async def until(holds: Callable[[], bool]) -> None:
@@ -60,3 +60,15 @@ async def start_service(
     world.expected.has_service(service, spec)
     await until(lambda: len(running(world, service)) == tasks)
     return service
+
+
+async def update_service(world: World, service: ServiceID, spec: ServiceSpec) -> None:
+    manager = next(iter(world.managers.values()))
+    current = manager.memory.service(service)
+    assert current is not None
+    await world.user().change(manager, current, spec)
+
+
+def containers(world: World) -> set[TaskID]:
+    """Return the tasks whose containers run, whatever the managers know."""
+    return {task for host in world.hosts.values() for task in host.containers.running()}

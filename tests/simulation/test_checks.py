@@ -20,6 +20,7 @@ SOON = 20
         ("schedule", planted_faults.schedule_on_taken_ports, "have port", 0),
         ("start", planted_faults.start_without_delay, "before its delay", 0),
         ("start", planted_faults.start_beside, "was started on", 3),
+        ("start", planted_faults.stop_tasks_of_down_nodes, "no successor has taken", 0),
         ("reaper", planted_faults.reap_what_lives, "was deleted while", 0),
         ("replicated", planted_faults.one_too_many, "slots for", 0),
         (

@@ -89,14 +89,14 @@ class Readiness:
         recent_states = self._truth.recent_states(service)
         if (
             self._surplus(service, task, recent_states)
-            or self._misfit(task, recent_states)
+            or is_misplaced(self._truth, task, recent_states)
             or task.moves
         ):
             return
         name = self._truth.name(task)
         beside = [one for one in self._tasks_of_slot(task) if one.wanted and one.id != task.id]
         replaced = any(one.status.state is TaskState.RUNNING for one in beside)
-        if all(_same(held.spec, task.service_spec) for held in recent_states):
+        if all(makes_same_tasks(held.spec, task.service_spec) for held in recent_states):
             why = "for another, and was right all the while" if replaced else _NO_REASON
             self._truth.report(f"{name} was stopped {why}")
             return
@@ -181,16 +181,6 @@ class Readiness:
         occupied.add(slot_key_of(task))
         return len(occupied) > min(replicas_of(held.spec) for held in recent_states)
 
-    def _misfit(self, task: Task, recent_states: Sequence[ServiceState]) -> bool:
-        node = self._truth.view.node(task.node_id) if task.node_id is not None else None
-        if node is None:
-            return True
-        for spec in (task.service_spec, *(held.spec for held in recent_states)):
-            placement = spec.task_template.placement
-            if placement is not None and first_unmet(parse_all(placement.constraints), node):
-                return True
-        return False
-
     # -- starts
 
     def _released(self, task: Task) -> None:
@@ -263,7 +253,19 @@ class Readiness:
         return BEGIN + timedelta(seconds=self._truth.now())
 
 
-def _same(one: ServiceSpec, other: ServiceSpec) -> bool:
+def is_misplaced(truth: Truth, task: Task, recent_states: Sequence[ServiceState]) -> bool:
+    """Whether the task's node is gone or misses a constraint of a recent spec."""
+    node = truth.view.node(task.node_id) if task.node_id is not None else None
+    if node is None:
+        return True
+    for spec in (task.service_spec, *(held.spec for held in recent_states)):
+        placement = spec.task_template.placement
+        if placement is not None and first_unmet(parse_all(placement.constraints), node):
+            return True
+    return False
+
+
+def makes_same_tasks(one: ServiceSpec, other: ServiceSpec) -> bool:
     return one.task_template == other.task_template and one.endpoint_spec == other.endpoint_spec
 
 

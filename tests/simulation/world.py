@@ -48,6 +48,7 @@ from tests.simulation.sent_assignments import SentAssignments
 from tests.simulation.store import WitnessedEtcd
 from tests.simulation.subnets import FreeSubnets
 from tests.simulation.truth import Truth
+from tests.simulation.unreachable_nodes import UnreachableNodes
 from tests.simulation.updates import Readiness
 from tests.simulation.users import User, host_size, initial_node_spec, plan
 from tests.simulation.virtual_time import BEGIN, VirtualLoop, run_virtually
@@ -122,6 +123,7 @@ class World:
                 Jobs(self.truth),
                 LocalVolumes(self.truth),
                 Readiness(self.truth),
+                UnreachableNodes(self.truth),
                 FinishedUpdates(self.truth),
             )
         ]

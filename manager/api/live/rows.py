@@ -6,7 +6,7 @@ from manager.orchestrator.slots import OutdatedTasks, name_of
 from manager.orchestrator.update import next_deadline, rule_of
 from manager.problems.quorum import is_lost
 from manager.problems.standing import Standing, exit_code_of
-from manager.serving import is_down
+from manager.serving import is_down, shown_desired_state
 from manager.view import View
 from shoal.model.apps import app_of
 from shoal.model.defaults import is_job, mode_of
@@ -98,7 +98,7 @@ def task_row(task: Task, outdated: OutdatedTasks) -> TaskRow:
         slot=task.slot,
         node_id=task.node_id or "",
         state=status.state.api_name,
-        desired_state=task.desired_state.api_name,
+        desired_state=shown_desired_state(outdated.view, task).api_name,
         error=status.err,
         exit_code=exit_code_of(task),
         container_id=status.container.container_id if status.container else "",

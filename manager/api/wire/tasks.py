@@ -6,6 +6,8 @@ import msgspec
 
 from manager.api.wire.envelope import Json, envelope, instant
 from manager.api.wire.networks import swarm_network_json
+from manager.orchestrator.slots import why_it_must_leave
+from manager.serving import awaits_successor, shown_desired_state
 from manager.view import View, ingress_of
 from shoal.model.defaults import endpoint_of, ingress_ports
 from shoal.model.ids import NetworkID
@@ -39,8 +41,10 @@ def task_json(view: View, task: Task, taken: TakenPorts) -> Json:
         out["Slot"] = slot
     if task.node_id is not None:
         out["NodeID"] = task.node_id
-    out["Status"] = _status(task, _not_published(view, task, taken))
-    out["DesiredState"] = task.desired_state.api_name
+    out["Status"] = _status(
+        task, _why_stopping(view, task) or _not_published(view, task, taken)
+    )
+    out["DesiredState"] = shown_desired_state(view, task).api_name
     attachments = [*_ingress_attachment(view, task), *task.networks]
     if attachments:
         out["NetworksAttachments"] = [
@@ -93,16 +97,21 @@ def _not_published(view: View, task: Task, taken: TakenPorts) -> str:
     return "; ".join(taken[key] for key in published if key in taken)
 
 
-def _status(task: Task, not_published: str) -> Json:
+def _why_stopping(view: View, task: Task) -> str:
+    """Swarm shows lost tasks as "Running" without a reason; here `Err` says why they stop."""
+    if awaits_successor(view, task):
+        return why_it_must_leave(view, task) or ""
+    return "" if task.wanted or task.ended else task.reason
+
+
+def _status(task: Task, notice: str) -> Json:
     status = task.status
     out: Json = {
         "Timestamp": instant(status.timestamp),
         "State": status.state.api_name,
         "Message": status.message,
     }
-    # Swarm shows lost tasks as "Running" without a reason; here `Err` says why they stop.
-    stopping = "" if task.wanted or task.ended else task.reason
-    if error := status.err or stopping or not_published:
+    if error := status.err or notice:
         out["Err"] = error
     container = status.container if status.state >= TaskState.STARTING else None
     if container is None and task.ended and task.node_id is not None:

@@ -175,7 +175,8 @@ def test_attempts_are_of_one_version_and_only_ends_by_themselves() -> None:
 @pytest.mark.parametrize(
     ("nodes", "why"),
     [
-        ([make_node("n1", state=NodeState.DOWN)], "node host-n1 is down"),
+        ([make_node("n1", state=NodeState.DOWN, left=True)], "node host-n1 is down"),
+        ([make_node("n1", state=NodeState.DOWN, availability="drain")], "node host-n1 is down"),
         ([make_node("n1", availability="drain")], "node host-n1 is drained"),
         ([make_node("n2")], "node n1 was removed"),
     ],
@@ -282,12 +283,10 @@ def test_of_two_that_leave_the_one_that_serves_stays() -> None:
     assert (new.replaces, new.start_after) == ("t1", None)
 
 
-def test_one_that_does_not_run_or_whose_node_is_lost_is_not_kept() -> None:
+def test_drained_task_that_does_not_run_is_not_kept() -> None:
     service = serviced(update=START_FIRST)
     starting = heal(service, [make_task(state=S.STARTING)], *DRAINED)
     assert desires(starting) == {"t1": S.SHUTDOWN}
-    lost = heal(service, [make_task()], make_node("n1", state=NodeState.DOWN))
-    assert desires(lost) == {"t1": S.SHUTDOWN}
 
 
 def test_a_successor_that_dies_beside_a_drained_task_is_followed_by_the_policy() -> None:
@@ -318,7 +317,8 @@ def test_a_successor_that_cannot_be_prepared_is_not_followed_before_its_time() -
     dead = make_task("t2", service, node="n2", state=S.REJECTED, created=99)
     waits = replace(dead, desired_state=S.READY, replaces=TaskID("t1"), start_after=at(107))
     assert heal(service, [make_task(), waits], *DRAINED) == NOTHING
-    lost = heal(service, [make_task(), waits], make_node("n1", state=NodeState.DOWN))
+    down = make_node("n1", state=NodeState.DOWN, availability="drain")
+    lost = heal(service, [make_task(), waits], down)
     assert created(lost), "nothing serves: somewhere it may be had"
 
 

@@ -85,7 +85,8 @@ def test_a_running_task_says_where_a_port_of_its_service_is_taken() -> None:
     ended = replace(of_web, status=replace(of_web.status, state=TaskState.COMPLETE))
     assert "Err" not in shown(ended, there)
     assert "Err" not in shown(of_web, tables(web, replace(host, taken_ports=()), of_web))
-    assert "Err" not in shown(of_web, tables(web, replace(host, state=NodeState.DOWN), of_web))
+    down = replace(host, id=NodeID("n2"), state=NodeState.DOWN)
+    assert "Err" not in shown(of_web, tables(web, make_node("n1"), down, of_web))
 
 
 def test_host_ports_and_ports_of_the_cluster_are_told_apart() -> None:
