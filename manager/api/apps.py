@@ -32,6 +32,7 @@ from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 if TYPE_CHECKING:
     from manager.apps.deployer import Deployer
     from manager.apps.rollout import Rollout
+    from manager.apps.target import Target
 
 
 class AppHandlers:
@@ -96,7 +97,9 @@ class AppHandlers:
                 "Unbuilt: only a plan can do without built images", field="Unbuilt"
             )
         target = await deployer.project(call.parts["app"], request)
-        rollout = await deployer.begin(target, request.timeout)
+        rollout = await _begin(call, deployer, target, request.timeout)
+        if isinstance(rollout, web.StreamResponse):
+            return rollout
         notices = target.app.notices
         try:
             await self._files.keep(app_owner(target.app.name), request.written)
@@ -108,13 +111,29 @@ class AppHandlers:
         deployer = await self._deployer()
         request = await call.body(RollbackRequest)
         target = await deployer.version(call.parts["app"], request)
-        rollout = await deployer.begin(target, request.timeout)
+        rollout = await _begin(call, deployer, target, request.timeout)
+        if isinstance(rollout, web.StreamResponse):
+            return rollout
         return await roll_out(call, rollout, target.app.notices)
 
     async def mark_failed(self, call: Call) -> web.StreamResponse:
         deployer = await self._deployer()
         await deployer.mark_failed(call.parts["app"], call.parts["number"])
         return call.empty(204)
+
+
+async def _begin(
+    call: Call, deployer: "Deployer", target: "Target", timeout: int
+) -> "Rollout | web.StreamResponse":
+    """Begin the rollout, or answer with the risky changes that the user has yet to confirm."""
+    from manager.apps.deployer import UnconfirmedRisks
+
+    try:
+        return await deployer.begin(target, timeout)
+    except UnconfirmedRisks as error:
+        stream = await call.stream("application/json")
+        await stream.json(DeployEvent(unconfirmed=error.risks))
+        return stream.response
 
 
 async def roll_out(

@@ -10,6 +10,7 @@ from manager.api.json_cache import JSONCache
 from manager.api.services import version_of
 from manager.api.wire.envelope import Json
 from manager.api.wire.nodes import node_json
+from manager.apps.drain_risks import drain_risks
 from manager.control.cluster import TLSInfo, node_tls
 from manager.control.list_filters import NODE_FILTERS, list_nodes
 from manager.control.lookup import find_node
@@ -22,6 +23,7 @@ from shoal.model.json_names import SwarmJSON
 from shoal.model.objects import Cluster, Network, Node
 from shoal.model.routes import RouteConflicts
 from shoal.model.spec.node import NodeSpec
+from shoal.model.states import Availability
 
 _Context = tuple[Cluster | None, NodeID | None, RouteConflicts]
 """The cluster, its leader, and conflicts between routes of hosts and subnets of the cluster."""
@@ -94,8 +96,13 @@ class NodeHandlers:
             availability=body.availability,
         )
         nodes = self._backend.operations.nodes
-        await nodes.update(call.parts["id"], spec, version_of(call))
-        return call.empty(200)
+        version, warnings = version_of(call), []
+        if body.availability.lower() == Availability.DRAIN:
+            view = (await self._backend.read(call)).memory
+            risks = drain_risks(view, find_node(view, call.parts["id"]))
+            warnings = [risk.message for risk in risks]
+        await nodes.update(call.parts["id"], spec, version)
+        return call.json({"Warnings": warnings}) if warnings else call.empty(200)
 
     async def remove(self, call: Call) -> web.StreamResponse:
         nodes = self._backend.operations.nodes

@@ -18,6 +18,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.local_volumes import volume_warnings
 from shoal.model.numbers import parse_integer
 from shoal.model.objects import Service
+from shoal.model.risks import update_risks
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.task import task_warnings
 
@@ -78,8 +79,12 @@ class ServiceHandlers:
             rollback=call.text("rollback"),
         )
         await self._versions.before_write(spec)
-        await self._backend.operations.services.update(call.parts["id"], request)
-        return call.json({"Warnings": _warnings(spec)})
+        before, after = await self._backend.operations.services.update(
+            call.parts["id"], request
+        )
+        await self._versions.after_update(before, after)
+        risks = [risk.message for risk in update_risks(before, after)]
+        return call.json({"Warnings": [*(_warnings(spec) or ()), *risks] or None})
 
     async def remove(self, call: Call) -> web.StreamResponse:
         await self._versions.before_removal(call.parts["id"])

@@ -10,12 +10,15 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from manager.apps.app_records import AppRecords
 from manager.apps.external_volumes import missing_volumes
 from manager.apps.forecast import forecast
 from manager.apps.images import AskAgent, ImagePinner, with_credentials
+from manager.apps.kept_files import KeptFiles
 from manager.apps.planner import DeployPlan, ObjectStep, Planner
+from manager.apps.risks import deploy_risks
 from manager.apps.rollout import Rollout
-from manager.apps.target import Target, project_target, version_target
+from manager.apps.target import Target, origin_of, project_target, version_target
 from manager.apps.versions import current_specs, rollback_version, stored_versions
 from manager.compose.conversion import convert
 from manager.control.operations import Operations
@@ -26,17 +29,28 @@ from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.app_api import DeployRequest, Plan, RollbackRequest
+from shoal.model.app_records import AppOrigin, ProjectOrigin
 from shoal.model.apps import AppVersion, VersionState
 from shoal.model.changes import Group, Update
+from shoal.model.compose_files import app_owner
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Config, Network, Secret
+from shoal.model.risks import RiskyChange
 
 MAX_TIMEOUT = 7 * 24 * 3600
 _REPORT_SECONDS = 4
 _BATCH_BYTES = 500 << 10
 _BATCH_OBJECTS = 200
 """With up to three versions, this much fits into one transaction."""
+
+
+class UnconfirmedRisks(Conflict):
+    """The client wants to ask its user about risky changes first. Nothing was written."""
+
+    def __init__(self, risks: tuple[RiskyChange, ...]) -> None:
+        super().__init__("; ".join(risk.message for risk in risks))
+        self.risks = risks
 
 
 class Deployer:
@@ -56,7 +70,13 @@ class Deployer:
         await self._operations.barrier.wait()
         pinner = ImagePinner(self._memory, self._operations.me, self._ask_agent, request)
         target = await self.with_volumes_checked(project_target(self._memory, spec, request))
+        target = replace(target, previous_origin=self._origin(app))
         return with_credentials(await pinner.pinned(target), request.credentials)
+
+    def _origin(self, app: str) -> ProjectOrigin | None:
+        if (stored := self._memory.keyed(AppOrigin, app)) is not None:
+            return stored.origin
+        return origin_of(KeptFiles(self._operations, self._clock).read(app_owner(app)))
 
     async def with_volumes_checked(self, target: Target) -> Target:
         """A host reports a volume that was just created with its next heartbeat."""
@@ -75,7 +95,8 @@ class Deployer:
         """Return what a rollback asks for."""
         await self._operations.barrier.wait()
         version = rollback_version(self._memory, app, request.version)
-        return with_credentials(version_target(self._memory, version), request.credentials)
+        target = replace(version_target(self._memory, version), confirmed=request.confirmed)
+        return with_credentials(target, request.credentials)
 
     async def mark_failed(self, app: str, number: str) -> None:
         """Note that a version does not work although its tasks run, for later rollbacks."""
@@ -95,7 +116,8 @@ class Deployer:
         changes = await asyncio.to_thread(
             forecast, copy, plan, self._clock.now(), self._operations.ids
         )
-        return Plan(changes=changes, notices=target.app.notices)
+        notices = (*target.app.notices, *plan.notices)
+        return Plan(changes=changes, notices=notices, risks=plan.risks)
 
     async def begin(self, target: Target, patience: int) -> Rollout:
         """Check everything, then write all but the services; mostly that is one transaction.
@@ -110,12 +132,25 @@ class Deployer:
         writer, plan = self._operations.writer, first
         await writer.check_room(Group((*first.all_changes, *first.version_changes)))
         for _ in range(len(first.objects) + ATTEMPTS):
+            risks = tuple(r for r in plan.risks if r.message not in (target.confirmed or ()))
+            if risks and target.confirmed is not None:
+                raise UnconfirmedRisks(risks)
             if await uninterrupted(writer.write(partial(self._next_write, target, copy, plan))):
-                plan = replace(plan, objects=first.objects)
+                plan = replace(plan, objects=first.objects, risks=risks)
+                await self._record(target, plan)
                 timeout = timedelta(seconds=patience)
-                return Rollout(self._operations, self._clock, plan, timeout, self._ask_agent)
+                return Rollout(
+                    self._operations, self._clock, target, plan, timeout, self._ask_agent
+                )
             copy, plan = await self._plan(target)
         raise Conflict(f"somebody else keeps changing app {target.app.name}; try again")
+
+    async def _record(self, target: Target, plan: DeployPlan) -> None:
+        records = AppRecords(self._operations, self._clock, target.app.name)
+        if target.origin is not None:
+            await records.set_origin(target.origin)
+        if target.is_edit:
+            await records.record_edits([step.spec_change for step in plan.services])
 
     def _next_write(self, target: Target, copy: View, plan: DeployPlan) -> tuple[Group, bool]:
         """Return the next changes, none if the plan is stale, and whether they are the last."""
@@ -132,7 +167,8 @@ class Deployer:
 
         def plan() -> tuple[Tables, DeployPlan]:
             copy = tables_of(objects)
-            return copy, Planner(copy, target, sealer, now, ids).plan()
+            made = Planner(copy, target, sealer, now, ids).plan()
+            return copy, replace(made, risks=deploy_risks(copy, target, made.services))
 
         copy, planned = await asyncio.to_thread(plan)
         await self._operations.writer.admit(planned.all_changes)

@@ -98,7 +98,12 @@ class ImagePinner:
             services={name: task.result() for name, task in tasks.items()},
             notices=(*target.app.notices, *sorted(self._notices)),
         )
-        return replace(target, app=app)
+        resolved_tags = frozenset(
+            name
+            for name, service in target.app.services.items()
+            if (image := image_of(service.spec)) not in self._built and "@" not in image
+        )
+        return replace(target, app=app, resolved_tags=resolved_tags)
 
     async def _pinned(self, service: AppService) -> AppService:
         spec = service.spec

@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps import versions
+from manager.apps.name_clashes import name_clash_notices
 from manager.apps.readiness import PAUSED, readiness_of, update_state
 from manager.apps.service_specs import (
     resolved,
@@ -32,10 +33,12 @@ from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.apps import AppVersion, VersionState, app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Update
-from shoal.model.defaults import job_schedule, mode_of
+from shoal.model.data_mounts import Storage, data_mounts
+from shoal.model.defaults import is_job, job_schedule, mode_of
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
 from shoal.model.objects import Service
+from shoal.model.risks import RiskyChange
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec_differences import differing_services
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES, check_spec
@@ -79,6 +82,19 @@ class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
     def replaces_tasks(self) -> bool:
         return self.before is not None and not compare_specs(self.before.spec, self.spec)[0]
 
+    @property
+    def spec_change(self) -> tuple[ServiceSpec | None, ServiceSpec | None]:
+        """The spec before and after the step; None if the service does not exist."""
+        before = self.before.spec if self.before is not None else None
+        return before, self.spec if self.action is not Action.REMOVE else None
+
+    @property
+    def new_storage(self) -> list[Storage]:
+        """The named volumes and host paths that the service begins to write to."""
+        old = data_mounts(self.before.spec).values() if self.before is not None else ()
+        new = dict.fromkeys(data_mounts(self.spec).values())
+        return [storage for storage in new if storage.source and storage not in old]
+
 
 class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
     """A deploy that the cluster accepts.
@@ -87,6 +103,7 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
         version: the app's newest version once `version_changes` are written.
         is_last_version: that is the one to deploy. If not, an earlier one runs and stays.
         all_changes: those of networks, secrets, configs and services, as if made at once.
+        notices: those that only the plan shows, beside the notices of the target.
     """
 
     objects: tuple[ObjectStep, ...]
@@ -95,6 +112,8 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
     is_last_version: bool
     version_changes: tuple[Change, ...]
     all_changes: tuple[Change, ...]
+    notices: tuple[str, ...] = ()
+    risks: tuple[RiskyChange, ...] = ()
 
 
 def service_change(
@@ -139,7 +158,7 @@ class Planner:
 
     def plan(self) -> DeployPlan:
         """Return the plan. Raises `InvalidArgument` with a line for each refusal."""
-        for stage in (self._plan_objects, self._plan_services):
+        for stage in (self._plan_objects, self._plan_services, self._check_orphans):
             stage()
             if self._refusals:
                 raise InvalidArgument.listing(self._refusals)
@@ -153,6 +172,7 @@ class Planner:
             is_last_version=last.services == versions.current_specs(self._draft, last.app),
             version_changes=fold(self._changes),
             all_changes=all_changes,
+            notices=tuple(name_clash_notices(self._draft, last.app)),
         )
 
     def _apply(self, *changes: Change) -> None:
@@ -228,6 +248,25 @@ class Planner:
             depends_on=service.depends_on,
             credentials=self._target.credentials.get(spec.name, ""),
         )
+
+    def _check_orphans(self) -> None:
+        """Refuse to start a renamed service on the files that its predecessor writes to."""
+        writers = {
+            storage: orphan.spec.name
+            for orphan in filter(None, map(self._view.service_named, self._target.orphans))
+            if not is_job(orphan.spec) or not readiness_of(self._view, orphan).is_ready
+            for storage in data_mounts(orphan.spec).values()
+            if ".Service." not in storage.source
+        }
+        self._refusals += [
+            f"service {short_name(step.spec)}: {storage.description} is in use by"
+            f" {writers[storage]}, which the project no longer has. Two services that write the"
+            " same files corrupt a database: deploy with --remove-orphans to remove the old one"
+            " first (the data stays), or add it to the project"
+            for step in self._steps.values()
+            for storage in step.new_storage
+            if storage in writers
+        ]
 
     def _force_update(self, service: AppService, spec: ServiceSpec, before: Service) -> int:
         """Return the present counter, or a higher one if the same tasks have to start again."""

@@ -11,10 +11,12 @@ from collections.abc import Iterable
 import msgspec
 import structlog
 
+from manager.apps.app_records import AppRecords
 from manager.apps.versions import adding, stored_versions, unstored_version
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import current_caller
 from shoal.model.apps import app_of
 from shoal.model.changes import Group
 from shoal.model.errors import ClusterError
@@ -59,6 +61,15 @@ class VersionRecorder:
         """Note that a service is about to be created or updated."""
         if app := app_of(spec.labels):
             (await self._batch_for(app, spec.name)).written.add(spec.name)
+
+    async def after_update(self, before: ServiceSpec, after: ServiceSpec) -> None:
+        """Record an update as a manual edit, unless it is part of `docker stack deploy`."""
+        if not (app := app_of(after.labels)):
+            return
+        batch = self._open_batch(app)
+        is_from_stack_file = batch is not None and batch.pause == STACK_PAUSE_SECONDS
+        if not is_from_stack_file or current_caller().via == "dashboard":
+            await AppRecords(self._operations, self._clock, app).record_edits([(before, after)])
 
     async def before_removal(self, name_or_id: str) -> None:
         """Note that a service is about to be removed."""

@@ -7,13 +7,16 @@ from datetime import timedelta
 
 import structlog
 
+from manager.apps.app_records import AppRecords
 from manager.apps.app_writer import AppWriter
 from manager.apps.image_volumes import image_volume_notices
 from manager.apps.images import AskAgent
 from manager.apps.planner import Action, DeployPlan
 from manager.apps.service_rollout import Phase, ServiceRollout
+from manager.apps.service_specs import has_open_replicas
 from manager.apps.service_watch import Trouble
 from manager.apps.status import app_status
+from manager.apps.target import Target
 from manager.apps.versions import kept_versions
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
@@ -41,6 +44,7 @@ class Rollout:
         self,
         operations: Operations,
         clock: Clock,
+        target: Target,
         plan: DeployPlan,
         timeout: timedelta,
         ask_agent: AskAgent,
@@ -48,6 +52,7 @@ class Rollout:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock
+        self._target = target
         self._plan = plan
         self._ask_agent = ask_agent
         self._app = plan.version.app
@@ -61,6 +66,8 @@ class Rollout:
 
     async def run(self, send: Send) -> None:
         """Send progress, and at last the verdict."""
+        for notice in (*self._plan.notices, *(risk.warning for risk in self._plan.risks)):
+            await send(DeployEvent(notice=notice))
         for step in self._plan.objects:
             if step.changes:
                 state = "Created" if step.action is Action.CREATE else "Updated"
@@ -121,7 +128,19 @@ class Rollout:
             await self._writer.finish(
                 VersionState.FAILED if has_failed else VersionState.DEPLOYED
             )
+        if not (self._target.is_edit or self._target.restores):
+            await self._forget_edits()
         return True
+
+    async def _forget_edits(self) -> None:
+        """Services that now match the project have no manual edits left."""
+        deployed = {
+            name for name, service in self._services.items() if service.phase is Phase.SUCCEEDED
+        }
+        wanted = self._target.app.services.items()
+        unscaled = {name for name, service in wanted if has_open_replicas(service.spec)}
+        records = AppRecords(self._operations, self._clock, self._app)
+        await records.forget_edits(deployed, unscaled)
 
     def _is_removing(self) -> bool:
         return any(one.is_removal and not one.progress.done for one in self._services.values())

@@ -29,13 +29,21 @@ from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
 
 def resolved(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
     """Return the spec as it would be stored; a number of replicas that it leaves open stays."""
-    replicated = spec.mode.replicated
-    is_open = mode_of(spec) is Mode.REPLICATED and (
-        replicated is None or replicated.replicas is None
-    )
-    if is_open and present is not None and mode_of(present.spec) is Mode.REPLICATED:
+    if (
+        has_open_replicas(spec)
+        and present is not None
+        and mode_of(present.spec) is Mode.REPLICATED
+    ):
         spec = replace(spec, mode=present.spec.mode)
     return resolve_networks(view, _with_ids(view, canonical_service(spec)))
+
+
+def has_open_replicas(spec: ServiceSpec) -> bool:
+    """Whether the spec of a replicated service gives no number of replicas."""
+    replicated = spec.mode.replicated
+    return mode_of(spec) is Mode.REPLICATED and (
+        replicated is None or replicated.replicas is None
+    )
 
 
 def _with_ids(view: View, spec: ServiceSpec) -> ServiceSpec:

@@ -13,7 +13,9 @@ from manager.compose.app_spec import AppService, AppSpec, Condition, Dependency
 from manager.control.lookup import visible_networks
 from manager.view import View
 from shoal.model.app_api import DeployRequest
+from shoal.model.app_records import ProjectOrigin
 from shoal.model.apps import AppVersion, app_of, short_name
+from shoal.model.compose_files import WrittenProject
 from shoal.model.errors import InvalidArgument
 from shoal.model.local_volumes import volume_warnings
 from shoal.model.spec.service import ServiceSpec
@@ -25,18 +27,29 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         app: only the chosen services and what they use. Here all services go by their full
             names, such as `shop_web`.
+        orphans: services of the app that the project lacks, and that keep running.
         forced: services whose tasks are replaced in any case.
         credentials: by service, the header `X-Registry-Auth` for its image.
         restores: the version that a rollback returns to.
         is_edit: the specs are stored ones with changes, so they get no defaults.
+        is_unbuilt: some images are yet to be built, so more may change than the plan shows.
+        resolved_tags: services whose image is whatever its tag points to now.
+        previous_origin: the project that the app was last deployed from.
+        confirmed: as in `DeployRequest`.
     """
 
     app: AppSpec
     removed: tuple[str, ...] = ()
+    orphans: tuple[str, ...] = ()
     forced: tuple[str, ...] = ()
     credentials: Mapping[str, str] = msgspec.field(default_factory=dict)
     restores: int = 0
     is_edit: bool = False
+    is_unbuilt: bool = False
+    resolved_tags: frozenset[str] = frozenset()
+    origin: ProjectOrigin | None = None
+    previous_origin: ProjectOrigin | None = None
+    confirmed: tuple[str, ...] | None = None
 
 
 def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
@@ -75,8 +88,17 @@ def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
     return Target(
         app=replace(with_services(app, services), notices=notices),
         removed=orphans if request.remove_orphans else (),
+        orphans=() if request.remove_orphans else orphans,
         forced=tuple(names[key] for key in forced),
+        is_unbuilt=bool(request.unbuilt),
+        origin=request.origin or origin_of(request.written),
+        confirmed=request.confirmed,
     )
+
+
+def origin_of(written: WrittenProject | None) -> ProjectOrigin | None:
+    """Return the origin as far as the files show it; version 0.2 sent and stored no other."""
+    return ProjectOrigin(directory=written.directory) if written is not None else None
 
 
 def with_services(app: AppSpec, services: Mapping[str, AppService]) -> AppSpec:

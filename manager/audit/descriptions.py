@@ -11,6 +11,7 @@ from manager.store.keys import TABLES
 from manager.store.tables import Tables
 from shoal.model.access.records import DeployerImages, EndedSession, User
 from shoal.model.alerts import AlertSilence
+from shoal.model.app_records import AppEdits, AppOrigin
 from shoal.model.apps import AppVersion, VersionState
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group, Update
@@ -51,6 +52,8 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
         after = change.object
         match after:
             case Task() | ServiceVersion() | DeployerImages():
+                continue
+            case AppEdits() | AppOrigin():
                 continue
             case LastBackup():
                 yield Description("backup", "create", "")

@@ -10,6 +10,7 @@ from manager.compose.document import Document, is_external, note_settings_of_ext
 from manager.compose.element import Element
 from manager.compose.secrets_and_configs import config_of_bind
 from shoal.model.container import BindOptions, DriverConfig, Mount, TmpfsOptions, VolumeOptions
+from shoal.model.data_mounts import is_data_path
 from shoal.model.plugins import is_volume_plugin
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.task import ConfigReference
@@ -19,7 +20,6 @@ _REFUSED_TYPES = {
     "image": "services cannot mount images: use COPY --from=IMAGE in a Dockerfile",
     "npipe": "named pipes are for Windows: bind a Unix socket",
 }
-_OF_EVERY_HOST = ("/dev/", "/etc/", "/lib/", "/proc/", "/run/", "/sys/", "/var/run/")
 
 
 class Mounts(msgspec.Struct):
@@ -101,7 +101,7 @@ def _mount(document: Document, item: Element) -> Mount:
 
 
 def _note_host_path(item: Element, mount: Mount) -> None:
-    is_data = mount.source.startswith("/") and not f"{mount.source}/".startswith(_OF_EVERY_HOST)
+    is_data = is_data_path(mount.source)
     if is_data and not mount.read_only and not item["bind"]["create_host_path"].is_given:
         item.notice(
             f"{mount.source!r} must exist on the task's host: choose the host with"

@@ -103,8 +103,10 @@ class Services:
 
         return await self._writer.write(decide, len(encode(spec)))
 
-    async def update(self, name_or_id: str, request: ServiceUpdate) -> None:
-        """Replace the spec, or go back to the previous one."""
+    async def update(
+        self, name_or_id: str, request: ServiceUpdate
+    ) -> tuple[ServiceSpec, ServiceSpec]:
+        """Replace the spec, or go back to the previous one. Return the old and the new spec."""
         if request.rollback not in ("", "none", "previous"):
             raise invalid("rollback", f"unrecognized rollback option {request.rollback}")
         if request.registry_auth_from not in ("", "spec", "previous-spec"):
@@ -114,7 +116,7 @@ class Services:
             )
         auth = read_header(request.registry_auth)
 
-        def decide() -> tuple[Group, None]:
+        def decide() -> tuple[Group, tuple[ServiceSpec, ServiceSpec]]:
             service = find_service(self._memory, name_or_id)
             self._check_version(service, request.version)
             changed = changed_service(self._memory, service, request, self._clock.now())
@@ -123,9 +125,10 @@ class Services:
                 given_for = request.spec if auth else service.spec
                 sealed = seal_registry_auth(self._sealer, service.id, text, given_for)
                 changed = msgspec.structs.replace(changed, registry_auth=sealed)
-            return Group((Update(changed),), f"service {service.spec.name} updated"), None
+            group = Group((Update(changed),), f"service {service.spec.name} updated")
+            return group, (service.spec, changed.spec)
 
-        await self._writer.write(decide, len(encode(request.spec)))
+        return await self._writer.write(decide, len(encode(request.spec)))
 
     async def remove(self, name_or_id: str) -> None:
         """Remove a service; the orchestrators then stop its tasks."""

@@ -20,6 +20,7 @@ from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import IdSource
 from shoal.model.objects import Service
 from shoal.model.problems import Request
+from shoal.model.risks import update_risks
 from shoal.model.service_api import Preview
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec
@@ -72,6 +73,7 @@ def preview(
         changes=service_forecast(today, [step], [Update(after)], now, ids),
         notices=tuple(_login_notices(before, after.spec)),
         requests=(Request(path=path, body=msgspec.to_builtins(after.spec)),),
+        risks=tuple(update_risks(before.spec, after.spec)),
     )
 
 

@@ -9,6 +9,7 @@ from shoal.model.access.records import (
     User,
 )
 from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
+from shoal.model.app_records import AppEdits, AppOrigin
 from shoal.model.apps import AppVersion
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.compose_files import ComposeFiles
@@ -39,6 +40,8 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AlertChannel,  # alert-channel/<name>
     AlertSettings,  # alert-settings/settings
     AlertSilence,  # alert-silence/<what it matches>
+    AppEdits,  # app-edits/<app>
+    AppOrigin,  # app-origin/<app>
     AppVersion,  # app-version/<app>/<number>
     ComposeFiles,  # compose-files/app/<app>, compose-files/service/<id>
     AccessSettings,  # access/settings

@@ -20,9 +20,11 @@ from typing import Any
 
 from msgspec import field
 
+from shoal.model.app_records import ProjectOrigin
 from shoal.model.compose_files import WrittenProject
 from shoal.model.json_names import SwarmJSON
 from shoal.model.registry_auth import RegistryAuth
+from shoal.model.risks import RiskyChange
 
 API_VERSION = "v1"
 VERSIONS_PATH = "/shoal/versions"
@@ -55,6 +57,9 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         remove_orphans: remove the app's services that the document does not have.
         force_recreate: replace the tasks of the chosen services even if nothing has changed.
         timeout: seconds that a service may go without progress; 0 for the default.
+        origin: where the project is, to tell it from another one with the same name.
+        confirmed: the messages of the risky changes that the user has accepted. Any other one
+            stops the deploy before it begins. Without this field, they are only warnings.
     """
 
     document: Mapping[str, Any]
@@ -69,14 +74,20 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     remove_orphans: bool = False
     force_recreate: bool = False
     timeout: int = 0
+    origin: ProjectOrigin | None = None
+    confirmed: tuple[str, ...] | None = None
 
 
 class RollbackRequest(SwarmJSON, frozen=True, kw_only=True):
-    """Return to `version`; 0 is the last one that worked before the newest."""
+    """Return to `version`; 0 is the last one that worked before the newest.
+
+    `confirmed` is as in `DeployRequest`.
+    """
 
     version: int = 0
     timeout: int = 0
     credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)
+    confirmed: tuple[str, ...] | None = None
 
 
 class PlannedChange(SwarmJSON, frozen=True, kw_only=True):
@@ -104,6 +115,7 @@ class Plan(SwarmJSON, frozen=True, kw_only=True):
 
     changes: tuple[PlannedChange, ...] = ()
     notices: tuple[str, ...] = ()
+    risks: tuple[RiskyChange, ...] = ()
 
 
 class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
@@ -185,11 +197,14 @@ class DeployEvent(SwarmJSON, frozen=True, kw_only=True):
     """One line of the answer, with at most one field. The last line has the verdict.
 
     If the answer ends without one, the manager was lost, and the same request continues.
+    A request with `confirmed` may instead get one line with the `unconfirmed` risky changes;
+    then nothing was changed.
     """
 
     progress: Progress | None = None
     notice: str = ""
     verdict: Verdict | None = None
+    unconfirmed: tuple[RiskyChange, ...] = ()
 
 
 class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from datetime import datetime
 
 from shoal.model.json_names import FullJSON
+from shoal.model.risks import RiskyChange
 
 NODES_PATH = "/shoal/v1/nodes"
 INVENTORY_PATH = "/shoal/v1/inventory"
@@ -54,6 +55,7 @@ class HostForecast(FullJSON, frozen=True, kw_only=True):
     services: tuple[ServiceForecast, ...]
     loses_quorum: bool
     notices: tuple[str, ...]
+    risks: tuple[RiskyChange, ...] = ()
 
 
 class InventoryItem(FullJSON, frozen=True, kw_only=True):

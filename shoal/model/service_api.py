@@ -6,6 +6,7 @@ POST /shoal/v1/services/ID/rollback
 POST /shoal/v1/services/ID/restart
 POST /shoal/v1/services/ID/change      ServiceChange
 POST /shoal/v1/services/ID/secret      SecretChange
+GET  /shoal/v1/services/ID/risks?replicas=N    a list of RiskyChange for scaling it
 GET  /shoal/v1/services/ID/source      Source; `?version=previous` for the spec before
 POST /shoal/v1/services/ID/preview     Source -> Preview; changes nothing
 POST /shoal/v1/services/ID/source      Source; keeps the text, and changes no spec
@@ -29,6 +30,7 @@ from msgspec import field
 from shoal.model.app_api import PlannedChange
 from shoal.model.json_names import FullJSON, SwarmJSON
 from shoal.model.problems import Request
+from shoal.model.risks import RiskyChange
 
 SERVICES_PATH = "/shoal/v1/services"
 
@@ -103,3 +105,4 @@ class Preview(FullJSON, frozen=True, kw_only=True):
     changes: tuple[PlannedChange, ...]
     notices: tuple[str, ...]
     requests: tuple[Request, ...]
+    risks: tuple[RiskyChange, ...] = ()

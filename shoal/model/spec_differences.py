@@ -37,7 +37,21 @@ def _fields(old: msgspec.Struct, new: msgspec.Struct) -> Iterator[str]:
         elif name == "labels" and {**before, IMAGE_LABEL: ""} == {**after, IMAGE_LABEL: ""}:
             yield "image"
         else:
-            yield _WORDS.get(name, name.replace("_", " "))
+            yield _word(name)
+
+
+def named_fields(spec: msgspec.Struct) -> Iterator[tuple[str, object]]:
+    """Yield each field of a spec, with the word that `differing_fields` has for it."""
+    for name in spec.__struct_fields__:
+        value = getattr(spec, name)
+        if name in _NESTED and value is not None:
+            yield from named_fields(value)
+        else:
+            yield _word(name), value
+
+
+def _word(field: str) -> str:
+    return _WORDS.get(field, field.replace("_", " "))
 
 
 def differing_services(

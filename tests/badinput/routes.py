@@ -209,6 +209,9 @@ CLUSTER = (
     _delete(access.DASHBOARD_PATH, access.DASHBOARD_PATH),
     _post(access.TUNNEL_PATH),
     _get("/shoal/v1/services/{id}/source", "/shoal/v1/services/nosuch/source"),
+    _get(
+        "/shoal/v1/services/{id}/risks", "/shoal/v1/services/nosuch/risks", query=("replicas",)
+    ),
     _get("/shoal/v1/services/{id}/versions", "/shoal/v1/services/nosuch/versions"),
     _get(
         "/shoal/v1/services/{id}/versions/{number}/preview",

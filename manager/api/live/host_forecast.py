@@ -6,6 +6,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.apps.drain_risks import drain_risks
 from manager.apps.forecast import Simulation
 from manager.orchestrator.slots import name_of
 from manager.problems.quorum import quorum_of
@@ -28,7 +29,9 @@ def drain_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> H
     notice = "Containers that belong to no service keep running."
     notices = (notice, "It stays a manager.") if node.manager else (notice,)
     services = _services(today, simulation.view, drained)
-    return HostForecast(services=services, loses_quorum=False, notices=notices)
+    return HostForecast(
+        services=services, loses_quorum=False, notices=notices, risks=drain_risks(today, node)
+    )
 
 
 def loss_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> HostForecast:

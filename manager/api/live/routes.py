@@ -30,6 +30,7 @@ _ROUTES = {
         ("POST", "/services/{id}/rollback", "rollback"),
         ("POST", "/services/{id}/restart", "restart"),
         ("POST", "/services/{id}/change", "change"),
+        ("GET", "/services/{id}/risks", "risks"),
         ("POST", "/services/{id}/secret", "secret"),
     ),
     "sources.SourceHandlers": (

@@ -10,8 +10,12 @@ from manager.control.lookup import find_service
 from manager.editing.single_changes import Decide, SingleChanges
 from shoal.common.engine_http.call import Call
 from shoal.model.changes import Group, Update
+from shoal.model.errors import InvalidArgument
 from shoal.model.ids import ServiceID
+from shoal.model.numbers import parse_integer
+from shoal.model.risks import update_risks
 from shoal.model.service_api import SecretChange, ServiceChange
+from shoal.model.spec.service import ServiceSpec
 
 
 class ChangeHandlers:
@@ -38,6 +42,14 @@ class ChangeHandlers:
         change = partial(self._changes.change, await call.body(ServiceChange))
         return await self._write(call, change, "updated")
 
+    async def risks(self, call: Call) -> web.StreamResponse:
+        if (replicas := parse_integer(text := call.text("replicas"))) is None:
+            raise InvalidArgument(f"replicas: give a number, not {text!r}", field="replicas")
+        await self._operations.barrier.wait()
+        service = find_service(self._operations.memory, call.parts["id"])
+        scaled = self._changes.change(ServiceChange(replicas=replicas), service)
+        return call.json(update_risks(service.spec, scaled.spec))
+
     async def secret(self, call: Call) -> web.StreamResponse:
         wanted = await call.body(SecretChange)
         await self._operations.barrier.wait()
@@ -48,16 +60,17 @@ class ChangeHandlers:
     async def _write(self, call: Call, change: Decide, done: str) -> web.StreamResponse:
         view = self._operations.memory
 
-        def decide(identity: ServiceID) -> tuple[Group, None]:
+        def decide(identity: ServiceID) -> tuple[Group, tuple[ServiceSpec, ServiceSpec]]:
             service = find_service(view, identity)
-            return Group(
-                (Update(change(service)),), f"service {service.spec.name} {done}"
-            ), None
+            changed = change(service)
+            group = Group((Update(changed),), f"service {service.spec.name} {done}")
+            return group, (service.spec, changed.spec)
 
         await self._operations.barrier.wait()
         named = (find_service(view, one) for one in (call.parts["id"], *call.texts("also")))
         versions = VersionRecorder(self._operations, self._clock)
         for service in {one.id: one for one in named}.values():
             await versions.before_write(service.spec)
-            await self._operations.writer.write(partial(decide, service.id))
+            before, after = await self._operations.writer.write(partial(decide, service.id))
+            await versions.after_update(before, after)
         return call.empty(204)

@@ -77,7 +77,13 @@ class SourceHandlers:
             path = f"{APPS_PATH}/{quote(editor.app, safe='')}/edit"
             send = Request(path=path, body={**body, "Base": editor.base})
             requests = (send,) if changes or edit.to_keep else ()
-            shown = Preview(difference=(), changes=changes, notices=(), requests=requests)
+            shown = Preview(
+                difference=(),
+                changes=changes,
+                notices=plan.notices,
+                requests=requests,
+                risks=plan.risks,
+            )
         else:
             (service,) = editor.services
             (spec,) = _specs(edit.target) or named(self._view, [service.spec])
@@ -85,7 +91,7 @@ class SourceHandlers:
             if edit.to_keep:
                 keep = Request(path=f"{SERVICES_PATH}/{service.id}/source", body=body)
                 shown = replace(shown, requests=(*shown.requests, keep))
-        notices = (*edit.target.app.notices, *shown.notices)
+        notices = tuple(dict.fromkeys((*edit.target.app.notices, *shown.notices)))
         return call.json(replace(shown, difference=edit.difference, notices=notices))
 
     async def edit(self, call: Call) -> web.StreamResponse:
@@ -125,7 +131,13 @@ class SourceHandlers:
         path = f"{APPS_PATH}/{quote(target.app.name, safe='')}/rollback"
         requests = (Request(path=path, body={"Version": target.restores}),) if changes else ()
         return call.json(
-            Preview(difference=lines, changes=changes, notices=plan.notices, requests=requests)
+            Preview(
+                difference=lines,
+                changes=changes,
+                notices=plan.notices,
+                requests=requests,
+                risks=plan.risks,
+            )
         )
 
     async def _services(self, call: Call) -> Sequence[Service]:

@@ -26,6 +26,7 @@ from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.cli.watch.rules import watch_rules
 from shoal.cli.watch.watcher import Deployment, Running, watch
 from shoal.common.compose.file_reader import STDIN
+from shoal.common.error_text import printable
 from shoal.model.app_api import APPS_PATH, DeployRequest, Plan, Verdict
 from shoal.model.ingress.api import INGRESS_PATH, IngressStatus
 
@@ -98,7 +99,7 @@ async def _main(project: Project, client: Client, arguments: argparse.Namespace)
 
 
 async def _deploy(client: Client, project: Project, arguments: argparse.Namespace) -> int:
-    rollout = Rollout(client, project.name)
+    rollout = Rollout(client, project.name, yes=arguments.yes)
     return await report(rollout, _build_and_apply(rollout, project, arguments))
 
 
@@ -108,7 +109,7 @@ async def _build_and_apply(
     names = services_to_deploy(project, arguments)
     request = await deploy_request(project, arguments, say)
     if request.unbuilt:  # what the manager refuses should not wait for a long build
-        await _plan(rollout.client, project, request)
+        await rollout.confirm_risks((await _plan(rollout.client, project, request)).risks)
     with open_display(f"Deploying {project.name}", arguments.progress) as display:
         built = await build_images(
             rollout.client,
@@ -145,6 +146,8 @@ async def _dry_run(client: Client, project: Project, arguments: argparse.Namespa
     for notice in plan.notices:
         say(notice)
     print_changes(plan.changes)
+    for risk in plan.risks:
+        print(printable(risk.warning))
     has_host = any(HOST_KEY in service for service in project.services.values())
     if has_host and not (await client.get(INGRESS_PATH, IngressStatus)).configured:
         print("The ingress would be switched on, and take ports 80 and 443 of every host.")

@@ -1,6 +1,7 @@
 """Makes the request of a deploy from a project and the command line."""
 
 import argparse
+import asyncio
 import contextlib
 import os
 from collections.abc import Callable, Iterable
@@ -9,6 +10,7 @@ from typing import Any
 from shoal.cli.client.api import Client
 from shoal.cli.client.docker_config import DockerConfig
 from shoal.cli.compose import implied_project
+from shoal.cli.compose.origin import project_origin
 from shoal.cli.compose.project import Project
 from shoal.model.app_api import DeployRequest
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
@@ -46,6 +48,7 @@ async def deploy_request(
         remove_orphans=arguments.remove_orphans,
         force_recreate=arguments.force_recreate,
         timeout=arguments.timeout,
+        origin=await asyncio.to_thread(project_origin, project.directory),
     )
 
 

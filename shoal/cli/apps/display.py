@@ -3,7 +3,7 @@
 import sys
 from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import NamedTuple, Protocol
 
 from rich.console import Console, Group
@@ -30,6 +30,9 @@ class Display(Protocol):
     def note(self, text: str) -> None:
         """Show a sentence that stays."""
 
+    def paused(self) -> AbstractContextManager[None]:
+        """Leave the terminal to a question."""
+
 
 def say(text: str) -> None:
     """Print text from anywhere on standard error, without its control characters."""
@@ -51,7 +54,7 @@ def open_display(title: str, mode: str) -> Iterator[Display]:
         yield PlainDisplay()
         return
     display = TerminalDisplay(title, console, SystemClock())
-    with Live(display, console=console, refresh_per_second=10, redirect_stdout=False):
+    with display.live:
         try:
             yield display
         finally:
@@ -75,6 +78,9 @@ class PlainDisplay:
     def note(self, text: str) -> None:
         say(text)
 
+    def paused(self) -> AbstractContextManager[None]:
+        return nullcontext()
+
 
 class _Row(NamedTuple):
     progress: Progress
@@ -96,6 +102,7 @@ class TerminalDisplay:
         self._clock = clock
         self._rows: dict[tuple[str, str], _Row] = {}
         self._output: deque[str] = deque(maxlen=_OUTPUT_LINES)
+        self.live = Live(self, console=console, refresh_per_second=10, redirect_stdout=False)
 
     def update(self, progress: Progress) -> None:
         key, now = (progress.kind, progress.name), self._clock.monotonic()
@@ -109,6 +116,14 @@ class TerminalDisplay:
 
     def note(self, text: str) -> None:
         self._console.print(Text(_plain(text), style="yellow"), soft_wrap=True)
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        self.live.stop()  # leaves the rows so far on the screen
+        self._rows = {}
+        self.live.update(self)
+        yield
+        self.live.start()
 
     def __rich__(self) -> Group:
         rows = list(self._rows.values())

@@ -39,7 +39,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _main(client: Client, arguments: argparse.Namespace) -> int:
-    rollout = Rollout(client, arguments.app)
+    rollout = Rollout(client, arguments.app, yes=arguments.yes)
     return await report(rollout, _roll_back(rollout, arguments))
 
 

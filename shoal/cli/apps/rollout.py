@@ -3,15 +3,17 @@
 import argparse
 import asyncio
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
 from functools import partial
 
 import msgspec
+from msgspec.structs import replace
 
 from shoal.cli.apps.display import Display
 from shoal.cli.apps.verification import verify
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
+from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.model.app_api import (
     APPS_PATH,
     KEEP_ALIVE_SECONDS,
@@ -22,6 +24,7 @@ from shoal.model.app_api import (
     Verdict,
 )
 from shoal.model.errors import Unavailable
+from shoal.model.risks import RiskyChange
 from shoal.model.units import parse_duration
 
 _RECONNECT_SECONDS = 60
@@ -29,6 +32,7 @@ _SILENCE_SECONDS = 6 * KEEP_ALIVE_SECONDS
 
 
 def add_rollout_arguments(parser: argparse.ArgumentParser) -> None:
+    add_yes_argument(parser)
     parser.add_argument(
         "--timeout",
         type=_seconds,
@@ -58,12 +62,14 @@ class Rollout:
         has_begun: a manager may have changed something.
     """
 
-    def __init__(self, client: Client, app: str) -> None:
+    def __init__(self, client: Client, app: str, *, yes: bool = False) -> None:
         self.client = client
         self.app = app
         self.has_begun = False
+        self._confirmed: tuple[str, ...] | None = None if yes or not has_terminal() else ()
         self._seen: set[Progress] = set()
         self._give_up_at = math.inf
+        self._is_asking = False
 
     async def run(
         self,
@@ -78,6 +84,14 @@ class Rollout:
             return verdict
         step = partial(verify, self.client, verdict, display, request.timeout, names, email)
         return await self._retrying(step, display)
+
+    async def confirm_risks(self, risks: Iterable[RiskyChange]) -> None:
+        """Ask about new risky changes; without a question, the manager sends warnings."""
+        if self._confirmed is None:
+            return
+        if new := [risk for risk in risks if risk.message not in self._confirmed]:
+            await confirm([risk.warning for risk in new])
+            self._confirmed += tuple(risk.message for risk in new)
 
     async def _retrying(
         self, step: Callable[[], Awaitable[Verdict]], display: Display
@@ -98,23 +112,38 @@ class Rollout:
                     display.note(f"Trying again: {error}")
                 last_reason = str(error)
             except asyncio.CancelledError:
-                self.has_begun = True
+                self.has_begun = self.has_begun or not self._is_asking
                 raise
             await asyncio.sleep(1)
 
     async def _follow(
         self, request: DeployRequest | RollbackRequest, display: Display
     ) -> Verdict:
+        while True:
+            last = await self._send(replace(request, confirmed=self._confirmed), display)
+            if last.verdict is not None:
+                return last.verdict
+            self._is_asking = True
+            with display.paused():
+                await self.confirm_risks(last.unconfirmed)
+            self._is_asking = False
+
+    async def _send(
+        self, request: DeployRequest | RollbackRequest, display: Display
+    ) -> DeployEvent:
+        """Show the events of one request, and return the last one."""
         action = "deploy" if isinstance(request, DeployRequest) else "rollback"
         path, rest = f"{APPS_PATH}/{self.app}/{action}", b""
         async with self.client.stream("POST", path, body=request) as chunks:
-            self.has_begun = True
             while chunk := await _next_chunk(chunks):
                 *lines, rest = (rest + chunk).split(b"\n")
                 for line in lines:
                     event = msgspec.json.decode(line, type=DeployEvent)
+                    if event.unconfirmed:
+                        return event
+                    self.has_begun = True
                     if event.verdict is not None:
-                        return event.verdict
+                        return event
                     if event.progress is not None:
                         self._note_progress(event.progress)
                         display.update(event.progress)

@@ -155,7 +155,7 @@ TABLE = (
     *_rows(ADMIN, "GET", "/shoal/health-trial/{id}"),
     *_rows(VIEWER, "GET", _V1 + "/inventory/{kind}"),
     *_rows(DEPLOYER, "POST", _V1 + "/services/{id}/pause|resume|rollback|restart|change"),
-    *_rows(DEPLOYER, "GET", _V1 + "/services/{id}/source", _V1 + "/apps/{app}/source"),
+    *_rows(DEPLOYER, "GET", _V1 + "/services/{id}/source|risks", _V1 + "/apps/{app}/source"),
     *_rows(DEPLOYER, "GET", _V1 + "/apps/{app}/versions/{number}/preview"),
     *_rows(DEPLOYER, "POST", _V1 + "/services/{id}/preview", _V1 + "/apps/{app}/preview"),
     *_rows(DEPLOYER, "POST", _V1 + "/services/{id}/source", _V1 + "/apps/{app}/edit"),

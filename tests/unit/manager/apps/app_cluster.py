@@ -10,7 +10,9 @@ import hashlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
-from manager.apps.deployer import Deployer
+import pytest
+
+from manager.apps.deployer import Deployer, UnconfirmedRisks
 from manager.apps.target import Target
 from manager.apps.versions import history
 from manager.store import keys
@@ -27,6 +29,7 @@ from shoal.model.changes import Event
 from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Service, Task, TaskStatus
+from shoal.model.risks import RiskyChange
 from shoal.model.states import TaskState
 from tests.simulation.virtual_time import VirtualClock, run_virtually
 from tests.unit.manager.api.control_loop import control_loop
@@ -79,9 +82,11 @@ class AppCluster:
         self._agents = agents
         self._started: set[TaskID] = set()
 
-    async def deploy(self, document: Mapping[str, Any], **options: Any) -> Verdict:
+    async def deploy(
+        self, document: Mapping[str, Any], app: str = APP, **options: Any
+    ) -> Verdict:
         request = DeployRequest(document=document, **options)
-        return await self.roll_out(await self._deployer.project(APP, request), request.timeout)
+        return await self.roll_out(await self._deployer.project(app, request), request.timeout)
 
     async def rollback(self, version: int = 0, **options: Any) -> Verdict:
         request = RollbackRequest(version=version, **options)
@@ -92,6 +97,18 @@ class AppCluster:
     ) -> dict[str, PlannedChange]:
         target = await self._deployer.project(APP, DeployRequest(document=document, **options))
         return {one.name: one for one in (await self._deployer.dry_run(target)).changes}
+
+    async def risks(self, document: Mapping[str, Any], **options: Any) -> list[str]:
+        """Return the messages of a dry run's risky changes."""
+        target = await self._deployer.project(APP, DeployRequest(document=document, **options))
+        return [risk.message for risk in (await self._deployer.dry_run(target)).risks]
+
+    async def unconfirmed_risks(
+        self, document: Mapping[str, Any], **options: Any
+    ) -> tuple[RiskyChange, ...]:
+        with pytest.raises(UnconfirmedRisks) as raised:
+            await self.deploy(document, **options)
+        return raised.value.risks
 
     async def report_sharing(self, without: str = "") -> None:
         """Let all hosts get images from each other, except one of an earlier version."""

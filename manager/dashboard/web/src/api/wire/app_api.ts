@@ -4,6 +4,7 @@ export interface DeployEvent {
   Progress?: Progress | null;
   Notice?: string;
   Verdict?: Verdict | null;
+  Unconfirmed?: RiskyChange[];
 }
 
 export interface Progress {
@@ -49,6 +50,12 @@ export interface ServiceFailure {
   Node?: string;
   RolledBack?: boolean;
   Outcome?: string;
+}
+
+export interface RiskyChange {
+  Kind: string;
+  Service: string;
+  Message: string;
 }
 
 export interface HistoryEntry {

@@ -4,6 +4,7 @@ export interface HostForecast {
   Services: ServiceForecast[];
   LosesQuorum: boolean;
   Notices: string[];
+  Risks: RiskyChange[];
 }
 
 export interface ServiceForecast {
@@ -14,6 +15,12 @@ export interface ServiceForecast {
   Reason: string;
   Left: number;
   Gap: boolean;
+}
+
+export interface RiskyChange {
+  Kind: string;
+  Service: string;
+  Message: string;
 }
 
 export interface Inventory {

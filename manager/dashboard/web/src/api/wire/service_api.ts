@@ -5,6 +5,7 @@ export interface Preview {
   Changes: PlannedChange[];
   Notices: string[];
   Requests: Request[];
+  Risks: RiskyChange[];
 }
 
 export interface PlannedChange {
@@ -21,6 +22,12 @@ export interface Request {
   Method: string;
   Path: string;
   Body: Record<string, unknown>;
+}
+
+export interface RiskyChange {
+  Kind: string;
+  Service: string;
+  Message: string;
 }
 
 export interface Source {

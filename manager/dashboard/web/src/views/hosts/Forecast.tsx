@@ -7,6 +7,7 @@ import type { NodeRow } from "@/api/wire/live_state";
 import { plural } from "@/format";
 import { link } from "@/router";
 import { Badge, Loaded, Notice, type Tone } from "@/ui";
+import { Risks } from "@/views/spec/Risks";
 
 export function Forecast({ node, event }: { node: NodeRow; event: "drain" | "loss" }) {
   const { nodes, services, revisions } = useLive();
@@ -27,6 +28,7 @@ export function Forecast({ node, event }: { node: NodeRow; event: "drain" | "los
                 <strong>{verdict}</strong> {found.Notices.join(" ")}
               </span>
             </Notice>
+            <Risks risks={found.Risks ?? []} />
             {found.Services.map((service) => (
               <Outcome key={service.Name} service={service} />
             ))}

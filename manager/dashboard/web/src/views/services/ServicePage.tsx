@@ -4,12 +4,13 @@ import { useLive } from "@/api/live";
 import type { ServiceRow } from "@/api/wire/live_state";
 import { imageName, plural } from "@/format";
 import { link, navigate } from "@/router";
-import { ActionButton, Ago, Card, Facts, Field, Notice, Page, Tabs } from "@/ui";
+import { ActionButton, Ago, Card, Facts, Notice, Page, Tabs } from "@/ui";
 import { ProblemList } from "@/views/overview/ProblemList";
 import { SpecEditor } from "@/views/spec/SpecEditor";
 import { ServiceVersions } from "@/views/spec/Versions";
 import { Charts, Logs, tabsAfter, Timeline } from "./embedded";
 import { Rollout } from "./Rollout";
+import { Scale } from "./Scale";
 import { Addresses } from "./ServiceTable";
 import { ServiceState } from "./states";
 import { TaskMap } from "./TaskMap";
@@ -82,32 +83,12 @@ function Standing({ service }: { service: ServiceRow }) {
   );
 }
 
-function Actions({ service: { ID, Name, Mode, Desired } }: { service: ServiceRow }) {
+function Actions({ service }: { service: ServiceRow }) {
+  const { ID, Name, Mode, Desired } = service;
   const route = path`/shoal/v1/services/${ID}`;
   return (
     <>
-      {Mode === "replicated" && (
-        <ActionButton
-          label="Scale"
-          title={`Scale ${Name}`}
-          needs="deployer"
-          shortcut="s"
-          done={`Scaling ${Name}`}
-          confirm={
-            <Field label="Replicas" hint="With 0 the service stops and keeps its spec.">
-              <input
-                name="replicas"
-                type="number"
-                min={0}
-                defaultValue={`${Desired}`}
-                required
-                onFocus={(event) => event.currentTarget.select()}
-              />
-            </Field>
-          }
-          run={(fields) => post(`${route}/change`, { Replicas: Number(fields.get("replicas")) })}
-        />
-      )}
+      {Mode === "replicated" && <Scale service={service} />}
       <ActionButton
         label="Restart"
         title={`Restart ${Name}`}

@@ -5,6 +5,7 @@ import type { DeployEvent, Progress, Verdict } from "@/api/wire/app_api";
 import type { PlannedChange, Preview, Request } from "@/api/wire/service_api";
 import { messageOf, plural } from "@/format";
 import { Badge, FormDialog, Notice, toast } from "@/ui";
+import { Risks } from "./Risks";
 import "./spec.css";
 
 interface Props {
@@ -18,7 +19,7 @@ interface Props {
 const LINE_TONES: Record<string, string> = { "+": "good", "-": "bad", "@": "muted" };
 
 export function Review({ title, submit, preview, onDone, onClose }: Props) {
-  const { Changes, Notices, Difference, Requests } = preview;
+  const { Changes, Notices, Difference, Requests, Risks: risks = [] } = preview;
   const [steps, setSteps] = useState<Record<string, Progress>>({});
   const sent = useRef(0); // another try continues with the request that failed
   const shown = useRef<HTMLUListElement>(null);
@@ -45,13 +46,14 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
       wide
       title={title}
       submit={submit}
-      danger={Changes.some(({ Action }) => Action === "remove")}
+      danger={risks.length > 0 || Changes.some(({ Action }) => Action === "remove")}
       disabled={!Requests.length}
       onSubmit={apply}
       onClose={onClose}
     >
       {!Requests.length && <Notice>Nothing would change.</Notice>}
       {Requests.length > 0 && !Changes.length && <Notice>Only the text changes. Nothing restarts.</Notice>}
+      <Risks risks={risks} />
       <ul ref={shown} class="effects" aria-label="Effects">
         {Changes.filter(({ Action }) => Action !== "keep").map((change) => (
           <Effect {...change} />

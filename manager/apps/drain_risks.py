@@ -1,0 +1,52 @@
+"""Finds the services whose data a drain of a node takes out of use. Pure."""
+
+from collections.abc import Iterator
+from shlex import quote
+
+from manager.orchestrator.slots import name_of
+from manager.view import View
+from shoal.model.data_mounts import data_mounts
+from shoal.model.defaults import Mode, mode_of
+from shoal.model.local_volumes import volumes_of_task
+from shoal.model.objects import Node, Service, Task
+from shoal.model.risks import RiskKind, RiskyChange
+from shoal.model.shoal_labels import abandoned_hosts
+
+
+def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
+    """Return a risk for each replicated service that writes to the node's disk."""
+    risks = {
+        RiskyChange(
+            kind=RiskKind.DRAIN,
+            service=service.spec.name,
+            message=f"service {service.spec.name}: {text}",
+        )
+        for task in view.tasks_of_node(node.id)
+        if task.wanted and not task.ended
+        if (service := view.service(task.service_id)) is not None
+        if mode_of(service.spec) is Mode.REPLICATED
+        for text in _effects(service, task, node)
+    }
+    return tuple(sorted(risks, key=lambda risk: risk.message))
+
+
+def _effects(service: Service, task: Task, node: Node) -> Iterator[str]:
+    host, mounts = name_of(node), data_mounts(service.spec)
+    volumes = volumes_of_task(task, service.spec) if mounts else ()
+    if volumes and not {host.lower(), node.id} & set(abandoned_hosts(service.spec.labels)):
+        yield (
+            f"it stops until {host} is active again, because its volume {volumes[0]} is there."
+            f" To keep it running, first run: shoal volume move {quote(volumes[0])} --to NODE"
+        )
+        return
+    left = [f"volume {volume}" for volume in volumes]
+    for path, storage in mounts.items():
+        if storage.type == "bind":
+            left.append(storage.description)
+        elif not storage.source:
+            left.append(f"its anonymous volume at {path}")
+    if left:
+        yield (
+            f"it stops on {host}, and on another node it starts without the data in"
+            f" {' and '.join(left)}"
+        )

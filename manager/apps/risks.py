@@ -1,0 +1,139 @@
+"""Finds the risky changes of a planned deploy, edit or rollback. Pure."""
+
+from collections.abc import Iterator, Sequence
+
+from manager.apps.manual_edits import edits_of, undone_edits
+from manager.apps.planner import Action, ServiceStep
+from manager.apps.target import Target
+from manager.view import View
+from shoal.model.apps import app_of, short_name
+from shoal.model.data_mounts import Storage, data_mounts
+from shoal.model.defaults import image_of, is_job
+from shoal.model.risks import RiskKind, RiskyChange, service_risk, update_risks
+from shoal.model.spec.service import ServiceSpec
+
+
+def deploy_risks(
+    view: View, target: Target, steps: Sequence[ServiceStep]
+) -> tuple[RiskyChange, ...]:
+    """Return the risks of the steps; `view` is the cluster before them."""
+    changing = [step for step in steps if step.action is not Action.KEEP]
+    risks = list(_other_project(target)) if changing or target.is_unbuilt else []
+    writers = _writers_outside(view, target.app.name)
+    for step in changing:
+        risks += _undone_edits(view, target, step)
+        if step.action is Action.REMOVE:
+            risks += _removal(step.spec, steps)
+            continue
+        risks += _shared_with_others(step, writers)
+        if step.before is not None:
+            risks += update_risks(step.before.spec, step.spec)
+            risks += _image_change(target, step.before.spec, step.spec)
+    return tuple(risks)
+
+
+def _other_project(target: Target) -> Iterator[RiskyChange]:
+    new, old = target.origin, target.previous_origin
+    if new is not None and old is not None and not new.is_same_project(old):
+        yield RiskyChange(
+            kind=RiskKind.OTHER_PROJECT,
+            service="",
+            message=(
+                f"app {target.app.name} was last deployed from {old.description}, and this"
+                f" project is in {new.description}. It replaces that app's services and takes"
+                " over its volumes. If it is a different project, give it its own name with"
+                " --name"
+            ),
+        )
+
+
+def _undone_edits(view: View, target: Target, step: ServiceStep) -> Iterator[RiskyChange]:
+    if target.is_edit:
+        return
+    action = "rollback" if target.restores else "deploy"
+    advice = "" if target.restores else ". To keep it, make the same change in the project"
+    for edit in undone_edits(edits_of(view, target.app.name), step.spec_change):
+        text = f"this {action} undoes an edit: {edit}{advice}"
+        yield service_risk(RiskKind.EDIT_UNDONE, step.spec, text)
+
+
+def _image_change(
+    target: Target, before: ServiceSpec, after: ServiceSpec
+) -> Iterator[RiskyChange]:
+    """An image that the user did not choose, or an older one, opens existing data."""
+    storage = next(iter(data_mounts(before).values()), None)
+    old, new = image_of(before), image_of(after)
+    if storage is None or old == new:
+        return
+    (old_tag, _, old_digest), (new_tag, _, new_digest) = old.partition("@"), new.partition("@")
+    if target.restores:
+        is_built = old_tag == new_tag == f"{target.app.name}-{short_name(after)}:latest"
+        if not is_built:
+            text = (
+                f"it goes back from image {_short(old)} to {_short(new)}, which may not be able"
+                f" to read the current data in {storage.description}. Back up the data first"
+            )
+            yield service_risk(RiskKind.IMAGE_CHANGED, after, text)
+    elif (
+        after.name in target.resolved_tags and old_tag == new_tag and old_digest and new_digest
+    ):
+        hold = "set pull_policy: missing"
+        if target.app.services[after.name].pull_policy in ("missing", "never"):
+            hold = f"set image: {old}"
+        text = (
+            f"the tag {new_tag} now points to a different image, which may upgrade the data in"
+            f" {storage.description} for good. To keep the running image, {hold}"
+        )
+        yield service_risk(RiskKind.IMAGE_CHANGED, after, text)
+
+
+def _short(image: str) -> str:
+    name, separator, digest = image.partition("sha256:")
+    return name + separator + digest[:12]
+
+
+def _removal(spec: ServiceSpec, steps: Sequence[ServiceStep]) -> Iterator[RiskyChange]:
+    """A renamed service is no risk if it mounts the same storage at the same path."""
+    if is_job(spec) or not (mounts := data_mounts(spec)):
+        return
+    staying = {
+        mount
+        for step in steps
+        if step.action is not Action.REMOVE
+        for mount in data_mounts(step.spec).items()
+    }
+    for path, storage in mounts.items():
+        if not storage.source:
+            text = f"it is removed, with the data of its anonymous volume at {path}"
+        elif (path, storage) not in staying:
+            text = (
+                f"it is removed. Its data stays in {storage.description}, which no service of"
+                f" this deploy mounts at {path}"
+            )
+        else:
+            continue
+        yield service_risk(RiskKind.VOLUME_DETACHED, spec, text)
+
+
+def _writers_outside(view: View, app: str) -> dict[Storage, str]:
+    """Return the named volumes that services of other apps, or of none, write to."""
+    return {
+        storage: service.spec.name
+        for service in view.services()
+        if app_of(service.spec.labels) != app
+        for storage in data_mounts(service.spec).values()
+        if storage.type == "volume" and storage.source and "{{" not in storage.source
+    }
+
+
+def _shared_with_others(
+    step: ServiceStep, writers: dict[Storage, str]
+) -> Iterator[RiskyChange]:
+    for storage in step.new_storage:
+        if storage in writers:
+            text = (
+                f"it will write to {storage.description}, which service {writers[storage]}"
+                " outside this app writes to as well. That corrupts a database: use another"
+                " volume, or mount it read-only"
+            )
+            yield service_risk(RiskKind.VOLUME_SHARED, step.spec, text)

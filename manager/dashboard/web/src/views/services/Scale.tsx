@@ -1,0 +1,54 @@
+import { useState } from "preact/hooks";
+import { get, path, post } from "@/api/client";
+import type { ServiceRow } from "@/api/wire/live_state";
+import type { RiskyChange } from "@/api/wire/service_api";
+import { useGet } from "@/api/useGet";
+import { ActionButton, Field } from "@/ui";
+import { Risks } from "@/views/spec/Risks";
+
+const risksPath = (id: string, replicas: number) =>
+  path`/shoal/v1/services/${id}/risks?replicas=${`${replicas}`}`;
+
+export function Scale({ service }: { service: ServiceRow }) {
+  const { ID, Name } = service;
+  const scale = async (fields: FormData) => {
+    const Replicas = Number(fields.get("replicas"));
+    // Enter can come before the warning does.
+    if (!fields.get("warned") && (await get<RiskyChange[]>(risksPath(ID, Replicas))).length)
+      throw new Error("Nothing was changed. Read the warning, then press Scale again.");
+    await post(path`/shoal/v1/services/${ID}/change`, { Replicas });
+  };
+  return (
+    <ActionButton
+      label="Scale"
+      title={`Scale ${Name}`}
+      needs="deployer"
+      shortcut="s"
+      done={`Scaling ${Name}`}
+      confirm={<Fields service={service} />}
+      run={scale}
+    />
+  );
+}
+
+function Fields({ service: { ID, Desired } }: { service: ServiceRow }) {
+  const [replicas, setReplicas] = useState(Desired);
+  const risks = useGet<RiskyChange[]>(replicas > Desired ? risksPath(ID, replicas) : null).data ?? [];
+  return (
+    <>
+      <Field label="Replicas" hint="With 0 the service stops and keeps its spec.">
+        <input
+          name="replicas"
+          type="number"
+          min={0}
+          defaultValue={`${Desired}`}
+          required
+          onFocus={(event) => event.currentTarget.select()}
+          onInput={(event) => setReplicas(Number(event.currentTarget.value))}
+        />
+      </Field>
+      <Risks risks={risks} />
+      {risks.length > 0 && <input type="hidden" name="warned" value="yes" />}
+    </>
+  );
+}

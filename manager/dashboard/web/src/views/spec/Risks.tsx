@@ -1,0 +1,17 @@
+// The risky changes that the manager has found in a preview or forecast.
+import type { RiskyChange } from "@/api/wire/service_api";
+import { Notice } from "@/ui";
+
+export function Risks({ risks }: { risks: RiskyChange[] }) {
+  return (
+    <>
+      {risks.map(({ Message }) => (
+        <Notice key={Message} tone="bad">
+          <span>
+            <strong>Risky change:</strong> {Message}.
+          </span>
+        </Notice>
+      ))}
+    </>
+  );
+}

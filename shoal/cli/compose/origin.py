@@ -1,0 +1,51 @@
+"""Identifies a project across clones, so that a manager can tell it from a namesake."""
+
+import os
+import re
+import subprocess
+from pathlib import Path
+
+from shoal.model.app_records import ProjectOrigin
+
+_GIT_SECONDS = 5
+
+
+def project_origin(directory: Path) -> ProjectOrigin:
+    """Return where the project is. This blocks while it runs git."""
+    repository = ""
+    if remote := _git(directory, "remote", "get-url", "origin"):
+        prefix = _git(directory, "rev-parse", "--show-prefix")
+        repository = f"{repository_name(remote)}/{prefix}".rstrip("/")
+    text = str(directory).encode(errors="replace").decode()
+    return ProjectOrigin(directory=text, repository=repository)
+
+
+def repository_name(remote: str) -> str:
+    """Return host and path of a remote: the same for SSH and HTTPS, and without credentials.
+
+    >>> repository_name("https://ci:token@GitHub.com/acme/shop.git")
+    'github.com/acme/shop'
+    >>> repository_name("git@github.com:acme/shop"), repository_name("ssh://git@lab:22/a/b/")
+    ('github.com/acme/shop', 'lab/a/b')
+    """
+    _, has_scheme, address = remote.rpartition("://")
+    address = address.rpartition("@")[2].partition("?")[0]
+    address = re.sub(r":\d+/" if has_scheme else r":/?", "/", address, count=1)
+    return address.rstrip("/").removesuffix(".git").lower()
+
+
+def _git(directory: Path, *words: str) -> str:
+    """Return the output; empty without git or a remote, and then the directory decides."""
+    if not any(os.path.lexists(folder / ".git") for folder in (directory, *directory.parents)):
+        return ""  # on a Mac without git, the command would open an installer
+    try:
+        done = subprocess.run(
+            ["git", "-C", directory, *words],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            check=True,
+            timeout=_GIT_SECONDS,
+        )
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    return done.stdout.decode(errors="replace").strip()

@@ -1,0 +1,37 @@
+"""Asks the user before a risky or destructive change."""
+
+import argparse
+import asyncio
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+
+from shoal.common.error_text import printable
+from shoal.model.errors import FailedPrecondition
+
+
+def add_yes_argument(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
+
+
+def has_terminal() -> bool:
+    return sys.stdin is not None and sys.stdin.isatty()
+
+
+async def confirm(lines: Sequence[str], question: str = "Continue?") -> None:
+    """Show the lines and ask on the terminal. Raise unless the answer is yes."""
+    text = "".join(f"{printable(line)}\n" for line in lines) + f"{question} [y/N] "
+    print(text, end="", file=sys.stderr, flush=True)
+    terminal = sys.stdin.fileno()
+    if not sys.stderr.isatty():  # or the command would wait on a question that nobody sees
+        with suppress(OSError):  # the terminal may be open for reading only
+            os.write(terminal, text.encode(errors="replace"))
+    loop, typed = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(terminal, typed.set)  # a blocking read would ignore Ctrl-C
+    try:
+        await typed.wait()
+    finally:
+        loop.remove_reader(terminal)
+    if os.read(terminal, 4096).strip().lower() not in (b"y", b"yes"):
+        raise FailedPrecondition("cancelled")

@@ -1,0 +1,71 @@
+"""`shoal node`: drains a node after a look at the risks, and activates it again."""
+
+import argparse
+import sys
+from urllib.parse import quote
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.tables import print_table
+from shoal.common.error_text import printable
+from shoal.model.host_api import NODES_PATH, AvailabilityChange, HostForecast, ServiceForecast
+from shoal.model.states import Availability
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    commands = parser.add_subparsers(dest="action", metavar="COMMAND", required=True)
+    drain = commands.add_parser("drain", help="move a node's tasks to other nodes")
+    drain.add_argument("--dry-run", action="store_true", help="only say what would happen")
+    add_yes_argument(drain)
+    activate = commands.add_parser("activate", help="let a node take tasks again")
+    for command in (drain, activate):
+        command.add_argument("node", metavar="NODE", help="its name or ID")
+    for command in (parser, drain, activate):
+        add_connection_arguments(command)
+
+
+def run(arguments: argparse.Namespace) -> int:
+    return run_with_client(arguments, _drain if arguments.action == "drain" else _activate)
+
+
+async def _drain(client: Client, arguments: argparse.Namespace) -> int:
+    path = f"{_path(arguments.node)}/forecast"
+    forecast = await client.get(path, HostForecast, query={"event": "drain"})
+    if forecast.services:
+        print_table(("SERVICE", "TASKS", "EFFECT"), map(_row, forecast.services))
+        sys.stdout.flush()
+    warnings = [risk.warning for risk in forecast.risks]
+    if warnings and has_terminal() and not (arguments.yes or arguments.dry_run):
+        await confirm(warnings)
+    else:
+        for warning in warnings:
+            print(printable(warning), file=sys.stderr)
+    if arguments.dry_run:
+        print("This was a dry run: nothing was changed.")
+        return 0
+    await _set_availability(client, arguments.node, Availability.DRAIN)
+    print(f"Draining {arguments.node}.")
+    return 0
+
+
+async def _activate(client: Client, arguments: argparse.Namespace) -> int:
+    await _set_availability(client, arguments.node, Availability.ACTIVE)
+    print(f"{arguments.node} takes tasks again.")
+    return 0
+
+
+async def _set_availability(client: Client, node: str, availability: Availability) -> None:
+    body = AvailabilityChange(availability=availability.value)
+    await client.send("POST", f"{_path(node)}/availability", body=body)
+
+
+def _path(node: str) -> str:
+    return f"{NODES_PATH}/{quote(node, safe='')}"
+
+
+def _row(service: ServiceForecast) -> tuple[str, str, str]:
+    effects = [f"{count} to {node}" for node, count in service.moves.items()]
+    if service.unplaced:
+        effects.append(f"{service.unplaced} cannot move: {service.reason}")
+    return service.name, str(service.tasks), "; ".join(effects) or "not replaced"

@@ -1,0 +1,64 @@
+"""The mounts in which a service keeps data: writable volumes and host directories. Pure."""
+
+import posixpath
+from typing import NamedTuple
+
+from shoal.model.container import Mount
+from shoal.model.shoal_labels import PIN_VOLUMES, is_on
+from shoal.model.spec.service import ServiceSpec
+
+_SYSTEM_PATHS = ("/dev/", "/etc/", "/lib/", "/proc/", "/run/", "/sys/", "/var/run/")
+_IN_MEMORY = ("ramfs", "tmpfs")
+_PER_TASK = (".Task.ID", ".Task.Name")
+
+
+class Storage(NamedTuple):
+    """Identifies the files behind a mount. An anonymous volume has no `source`."""
+
+    type: str
+    source: str
+    subpath: str = ""
+
+    @property
+    def is_shared_by_replicas(self) -> bool:
+        return bool(self.source) and ".Task.Slot" not in self.source
+
+    @property
+    def description(self) -> str:
+        if self.type == "bind":
+            return f"host path {self.source}"
+        if not self.source:
+            return "an anonymous volume"
+        return f"volume {self.source}" + (f" (subpath {self.subpath})" if self.subpath else "")
+
+
+def is_data_path(path: str) -> bool:
+    """Whether a host path may hold data, unlike the system directories that every host has."""
+    return path.startswith("/") and not f"{path}/".startswith(_SYSTEM_PATHS)
+
+
+def data_mounts(spec: ServiceSpec, *, read_only: bool = False) -> dict[str, Storage]:
+    """Return the writable storage of a service by container path; with `read_only`, all of it.
+
+    There is none if `shoal.volumes.pin=false` declares the data expendable.
+    """
+    container = spec.task_template.container_spec
+    if container is None or not is_on(spec.labels, PIN_VOLUMES, default=True):
+        return {}
+    return {
+        posixpath.normpath(mount.target): storage
+        for mount in container.mounts
+        if (read_only or not mount.read_only) and (storage := _storage(mount)) is not None
+    }
+
+
+def _storage(mount: Mount) -> Storage | None:
+    if mount.type == "bind" and is_data_path(mount.source):
+        return Storage("bind", posixpath.normpath(mount.source))
+    if mount.type != "volume" or any(word in mount.source for word in _PER_TASK):
+        return None
+    options = mount.volume_options
+    driver = options.driver_config if options is not None else None
+    if driver is not None and driver.options.get("type") in _IN_MEMORY:
+        return None
+    return Storage("volume", mount.source, options.subpath if options is not None else "")

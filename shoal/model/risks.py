@@ -1,0 +1,111 @@
+"""Risky changes: accepted changes that may lose, share or swap data, or undo an edit. Pure.
+
+Managers compute them. Plans, previews and forecasts list them, and clients ask their users.
+"""
+
+from collections.abc import Iterator
+from enum import StrEnum
+
+from shoal.model.apps import short_name
+from shoal.model.data_mounts import data_mounts
+from shoal.model.defaults import Mode, mode_of, replicas_of
+from shoal.model.json_names import FullJSON
+from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
+from shoal.model.spec.service import ServiceSpec
+
+
+class RiskKind(StrEnum):
+    """The kinds of risky changes. Clients must accept further ones."""
+
+    OTHER_PROJECT = "other-project"
+    IMAGE_CHANGED = "image-changed"
+    EDIT_UNDONE = "edit-undone"
+    VOLUME_SHARED = "volume-shared"
+    VOLUME_DETACHED = "volume-detached"
+    DRAIN = "drain"
+
+
+class RiskyChange(FullJSON, frozen=True, kw_only=True):
+    """One risky change.
+
+    Attributes:
+        kind: a `RiskKind`.
+        service: its name in the project; empty if the risk concerns the whole app.
+        message: what would happen, and how to avoid it. It has no value that may be secret.
+    """
+
+    kind: str
+    service: str
+    message: str
+
+    @property
+    def warning(self) -> str:
+        return f"warning: {self.message}"
+
+
+def service_risk(kind: RiskKind, spec: ServiceSpec, text: str) -> RiskyChange:
+    name = short_name(spec)
+    return RiskyChange(kind=kind, service=name, message=f"service {name}: {text}")
+
+
+def update_risks(before: ServiceSpec, after: ServiceSpec) -> list[RiskyChange]:
+    """Return the risks that follow from the two specs of an update alone."""
+    return [
+        *(
+            service_risk(RiskKind.VOLUME_SHARED, after, text)
+            for text in _scaling(before, after)
+        ),
+        *(
+            service_risk(RiskKind.VOLUME_DETACHED, after, text)
+            for text in _mounts(before, after)
+        ),
+    ]
+
+
+def _scaling(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
+    if mode_of(before) is not Mode.REPLICATED or mode_of(after) is not Mode.REPLICATED:
+        return
+    if not replicas_of(before) <= 1 < replicas_of(after):
+        return
+    shared = [
+        storage for storage in data_mounts(after).values() if storage.is_shared_by_replicas
+    ]
+    if not shared:
+        return
+    effect = "they share the same files, which corrupts a database"
+    if not is_on(after.labels, SHARE_VOLUMES) or any(
+        storage.type == "bind" for storage in shared
+    ):
+        effect = (
+            "replicas on one node share the same files, which corrupts a database, and other"
+            " nodes may have different data"
+        )
+    names = " and ".join(dict.fromkeys(storage.description for storage in shared))
+    yield (
+        f"{replicas_of(after)} replicas will write to {names}: {effect}. Keep 1 replica unless"
+        " the program supports shared files"
+    )
+
+
+def _mounts(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
+    # The label that declares data expendable counts only in the spec that wrote the data.
+    mounted = data_mounts(ServiceSpec(task_template=after.task_template), read_only=True)
+    for path, storage in data_mounts(before).items():
+        if mounted.get(path) == storage:
+            continue
+        old = storage.description
+        moved = [
+            target for target, other in mounted.items() if other == storage and other.source
+        ]
+        if moved:
+            yield (
+                f"{old} moves from {path} to {moved[0]}. A program that looks in {path} starts"
+                " without its data"
+            )
+        elif path in mounted:
+            yield (
+                f"{path} changes from {old} to {mounted[path].description}. The data is not"
+                " copied, so the service starts without it"
+            )
+        else:
+            yield f"{old} is no longer mounted at {path}, so the service runs without it"

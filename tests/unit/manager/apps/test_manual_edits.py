@@ -1,0 +1,130 @@
+"""Deploys that would undo an edit, and the risks that the dashboard and the Engine API show."""
+
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from shoal.common.engine_http.callers import CALLER, encode_caller
+from shoal.model.audit import Caller, CallerKind
+from tests.unit.manager.api.control_loop import assigned, control_loop
+from tests.unit.manager.api.manager_api import Client, Manager, manager_api
+
+APP, WEB = "/shoal/v1/apps/shop", "/shoal/v1/services/shop_web"
+ALICE = Caller(kind=CallerKind.PERSON, name="alice", via="dashboard", role="admin")
+IMAGE = "app:1@sha256:" + "a" * 64
+Api = tuple[Manager, Client]
+
+
+@pytest.fixture
+async def api(tmp_path: Path) -> AsyncIterator[Api]:
+    async with manager_api(tmp_path) as made:
+        yield made
+
+
+def request(replicas: int | None = 0, **web: Any) -> dict[str, Any]:
+    """Without replicas, a deploy ends although no agent runs."""
+    deploy = {"replicas": replicas} if replicas is not None else {}
+    service = {"image": IMAGE, "deploy": deploy, "environment": {"MODE": "a"}, **web}
+    secrets = {"key": {"content": "hush"}}
+    return {
+        "Document": {"services": {"web": service}, "secrets": secrets, "volumes": {"data": {}}}
+    }
+
+
+async def post(client: Client, path: str, body: Any) -> Any:
+    """Send a request as Alice in the dashboard, and return the last line of the answer."""
+    headers = {CALLER: encode_caller(ALICE)}
+    async with client.session.post(
+        f"http://docker{path}", json=body, headers=headers
+    ) as answer:
+        text = await answer.text()
+    assert answer.status < 300, text
+    return json.loads(text.splitlines()[-1]) if text else None
+
+
+async def risks(client: Client, body: Any) -> list[str]:
+    return [
+        risk["Message"] for risk in (await post(client, f"{APP}/plan", body)).get("Risks", ())
+    ]
+
+
+async def edited(client: Client, old: str, new: str) -> Any:
+    source = await client.get(f"{APP}/source")
+    assert old in source["Text"]
+    return source | {"Text": source["Text"].replace(old, new)}
+
+
+async def update(client: Client, **changes: Any) -> Any:
+    service = await client.get("/services/shop_web")
+    path = f"/services/shop_web/update?version={service['Version']['Index']}"
+    return await post(client, path, service["Spec"] | changes)
+
+
+async def test_deploy_names_undone_edits_and_their_author(api: Api) -> None:
+    _, client = api
+    project = request(secrets=[{"source": "key"}])
+    await post(client, f"{APP}/deploy", project)
+    labels = (await client.get("/services/shop_web"))["Spec"]["Labels"]
+    await post(client, f"{APP}/edit", await edited(client, "MODE: a", "MODE: swordfish"))
+    await update(client, Labels=labels | {"shoal.ingress.host": "shop.example.com"})
+    await post(client, f"{WEB}/secret", {"Name": "shop_key", "Value": "rotated"})
+    await post(client, f"{WEB}/change", {"Replicas": 3})
+    await post(client, f"{WEB}/restart", None)
+    found = await risks(client, project)
+    assert [risk.split("an edit: ")[1].partition(" on 2")[0] for risk in found] == [
+        "variable MODE, set by alice in the dashboard",
+        "domain shop.example.com, set by alice in the dashboard",
+        "secret key, set by alice in the dashboard",
+        "replicas, scaled to 3 by alice in the dashboard",
+    ]
+    assert "swordfish" not in str(found)
+    assert len((await client.get(f"{APP}/versions/1/preview"))["Risks"]) == 4
+    answer = await post(client, f"{APP}/deploy", project | {"Confirmed": found[:3]})
+    assert [risk["Kind"] for risk in answer["Unconfirmed"]] == ["edit-undone"]
+    assert (await post(client, f"{APP}/deploy", project))["Verdict"]["Succeeded"]
+    assert not await risks(client, request(environment={"MODE": "b"}))
+
+
+async def test_edit_copied_into_the_project_is_forgotten(api: Api) -> None:
+    _, client = api
+    await post(client, f"{APP}/deploy", request())
+    await post(client, f"{APP}/edit", await edited(client, "MODE: a", "MODE: b"))
+    assert not await risks(client, request(environment={"MODE": "b"}))
+    await post(client, f"{APP}/deploy", request(environment={"MODE": "b"}))
+    assert not await risks(client, request(environment={"MODE": "c"}))
+
+
+async def test_reverted_edit_and_kept_scale_are_not_risky(api: Api) -> None:
+    _, client = api
+    await post(client, f"{APP}/deploy", request())
+    await post(client, f"{APP}/edit", await edited(client, "MODE: a", "MODE: b"))
+    await post(client, f"{APP}/edit", await edited(client, "MODE: b", "MODE: a"))
+    await post(client, f"{WEB}/change", {"Replicas": 3})
+    assert not await risks(client, request(None, environment={"MODE": "c"}))
+
+
+async def test_scaling_and_draining_a_database_are_risky(api: Api) -> None:
+    manager, client = api
+    volumes = [{"type": "volume", "source": "data", "target": "/data"}]
+    await post(client, f"{APP}/deploy", request(volumes=volumes))
+    assert await client.get(f"{WEB}/risks?replicas=1") == []
+    (risk,) = await client.get(f"{WEB}/risks?replicas=2")
+    assert "2 replicas will write to volume shop_data" in risk["Message"]
+    source = await edited(client, "replicas: 0", "replicas: 2")
+    assert (await post(client, f"{APP}/preview", source))["Risks"] == [risk]
+    answer = await update(client, Mode={"Replicated": {"Replicas": 2}})
+    assert answer["Warnings"] == [risk["Message"]]
+
+    async with control_loop(manager):
+        task, _ = await assigned(manager, "shop_web", 2)
+    (risk,) = (await client.get(f"/shoal/v1/nodes/{task.node_id}/forecast?event=drain"))[
+        "Risks"
+    ]
+    assert "shoal volume move shop_data --to" in risk["Message"]
+    node = await client.get(f"/nodes/{task.node_id}")
+    path = f"/nodes/{task.node_id}/update?version={node['Version']['Index']}"
+    answer = await post(client, path, node["Spec"] | {"Availability": "drain"})
+    assert answer == {"Warnings": [risk["Message"]]}
