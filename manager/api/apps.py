@@ -9,8 +9,9 @@ from aiohttp import web
 from manager.api import agent_http
 from manager.api.backend import Backend
 from manager.apps.kept_files import KeptFiles
+from manager.apps.removal import AppRemover
 from manager.apps.status import app_status
-from manager.apps.versions import history
+from manager.apps.versions import history, missing_app
 from shoal import __version__
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
@@ -25,9 +26,9 @@ from shoal.model.app_api import (
     DeployRequest,
     RollbackRequest,
 )
-from shoal.model.apps import app_of
+from shoal.model.apps import AppVersion, app_of
 from shoal.model.compose_files import app_owner
-from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+from shoal.model.errors import ClusterError, InvalidArgument
 
 if TYPE_CHECKING:
     from manager.apps.deployer import Deployer
@@ -62,6 +63,8 @@ class AppHandlers:
         router.add("POST", APPS_PATH + "/{app}/deploy", self.deploy, stream=True)
         router.add("POST", APPS_PATH + "/{app}/rollback", self.rollback, stream=True)
         router.add("POST", APPS_PATH + "/{app}/versions/{number}/fail", self.mark_failed)
+        router.add("GET", APPS_PATH + "/{app}/removal", self.plan_removal, stream=True)
+        router.add("DELETE", APPS_PATH + "/{app}", self.remove)
 
     async def versions(self, call: Call) -> web.StreamResponse:
         return call.json(ApiVersions(versions=(API_VERSION,), release=__version__))
@@ -70,6 +73,8 @@ class AppHandlers:
         operations = await self._backend.read(call)
         view = operations.memory
         apps = {app_of(service.spec.labels) for service in view.services()} - {""}
+        if call.flag("all"):
+            apps |= {version.app for version in view.all_keyed(AppVersion)}
         return call.json(
             [app_status(view, app, operations.me) async for app in paced(sorted(apps))]
         )
@@ -78,7 +83,7 @@ class AppHandlers:
         operations = await self._backend.read(call)
         status = app_status(operations.memory, call.parts["app"], operations.me)
         if not status.services:
-            raise NotFound(f"app {status.name} not found")
+            raise missing_app(operations.memory, status.name)
         return call.json(status)
 
     async def history(self, call: Call) -> web.StreamResponse:
@@ -120,6 +125,15 @@ class AppHandlers:
         deployer = await self._deployer()
         await deployer.mark_failed(call.parts["app"], call.parts["number"])
         return call.empty(204)
+
+    async def plan_removal(self, call: Call) -> web.StreamResponse:
+        return call.json(await self._remover(call).plan())
+
+    async def remove(self, call: Call) -> web.StreamResponse:
+        return call.json(await self._remover(call).remove())
+
+    def _remover(self, call: Call) -> AppRemover:
+        return AppRemover(self._backend.operations, self._backend.clock, call.parts["app"])
 
 
 async def _begin(

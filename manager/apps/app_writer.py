@@ -5,10 +5,12 @@ finished even if the client leaves, because other users' writes may share its tr
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from msgspec.structs import replace
 
 from manager.apps.planner import ServiceStep, service_change
+from manager.apps.readiness import update_state
 from manager.apps.versions import stored_versions
 from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
@@ -18,8 +20,9 @@ from shoal.common.uninterrupted import uninterrupted
 from shoal.model.apps import ENGINE_API, AppVersion, VersionState
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
-from shoal.model.errors import Conflict
+from shoal.model.errors import Conflict, PermissionDenied
 from shoal.model.objects import Service
+from shoal.model.states import UpdateState
 
 
 class AppWriter:
@@ -33,6 +36,8 @@ class AppWriter:
 
     def check_newest(self) -> None:
         """Raise `Conflict` if another deploy or rollback has begun since this one."""
+        if not stored_versions(self._memory, self._version.app):
+            raise Conflict(f"app {self._version.app} was removed")
         for other in stored_versions(self._memory, self._version.app):
             if other.number > self._version.number and other.source != ENGINE_API:
                 raise Conflict(f"version {other.number} ({other.source}) has taken over")
@@ -98,6 +103,18 @@ class AppWriter:
             return Update(changed_service(self._memory, present, request, self._clock.now()))
 
         await self._write(decide)
+
+    async def clear_rollback(self, step: ServiceStep) -> None:
+        """Forget that an unchanged service was rolled back: it is what the app wants now."""
+
+        def decide() -> Change | None:
+            present = self._memory.service_named(step.spec.name)
+            if present is None or update_state(present) is not UpdateState.ROLLBACK_COMPLETED:
+                return None
+            return Update(replace(present, update_status=None, updated_at=self._clock.now()))
+
+        with suppress(PermissionDenied):  # a deployer leaves a privileged service as it is
+            await self._write(decide)
 
     async def finish(self, state: VersionState) -> None:
         """Store how the deploy ended. A version that has worked once stays a good one."""

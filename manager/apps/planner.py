@@ -304,14 +304,10 @@ class Planner:
 
     def _closed(self, version: AppVersion) -> AppVersion:
         """End an unfinished version. It may have come to run after its client had left."""
-        view = self._view
-        runs = version.services == versions.current_specs(view, version.app) and all(
-            job_schedule(one.spec) or readiness_of(view, one).is_ready
-            for one in view.services_of_app(version.app)
-        )
-        return replace(
-            version, state=VersionState.DEPLOYED if runs else VersionState.SUPERSEDED
-        )
+        version = versions.settled(self._view, version)
+        if version.state is VersionState.UNFINISHED:
+            return replace(version, state=VersionState.SUPERSEDED)
+        return version
 
     def _new_version(self) -> AppVersion:
         restores = self._target.restores

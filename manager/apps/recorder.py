@@ -12,13 +12,13 @@ import msgspec
 import structlog
 
 from manager.apps.app_records import AppRecords
-from manager.apps.versions import adding, stored_versions, unstored_version
+from manager.apps.versions import adding, settled, stored_versions, unstored_version
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.apps import app_of
-from shoal.model.changes import Group
+from shoal.model.changes import Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
@@ -107,6 +107,10 @@ class VersionRecorder:
         def decide() -> tuple[Group, None]:
             version = unstored_version(self._memory, app)
             changes = adding(self._memory, version) if version is not None else ()
+            for last in stored_versions(self._memory, app)[-1:]:
+                # The change would hide how a deploy ended whose client has left.
+                if version is None and (ended := settled(self._memory, last)) != last:
+                    changes = (Update(ended),)
             return Group(changes, f"version of app {app} stored"), None
 
         await self._operations.barrier.wait()  # without a quorum the request fails here, once

@@ -170,6 +170,8 @@ class ServiceRollout:
             if watch.is_settled or watch.trouble is not None:
                 self.fail(self._rolls_back_for)
         elif watch.trouble is None:
+            if watch.is_settled and update_state(service) is UpdateState.ROLLBACK_COMPLETED:
+                await self._writer.clear_rollback(self._step)
             self.phase = Phase.SUCCEEDED if watch.is_settled else Phase.WATCHING
             self._show(self._word(watch), _detail(watch.tasks, service))
         elif _may_roll_back(service):

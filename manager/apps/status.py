@@ -10,13 +10,13 @@ from manager.apps.readiness import (
     trouble_of,
     update_state,
 )
-from manager.apps.versions import current_number
+from manager.apps.versions import current_number, stored_versions
 from manager.control.list_filters import count_tasks
 from manager.ingress.proxy_service import active_settings
 from manager.orchestrator.slots import creation_order, name_of
 from manager.view import View
 from shoal.model.app_api import AppStatus, ServiceStatus
-from shoal.model.apps import short_name
+from shoal.model.apps import VersionState, app_of, short_name
 from shoal.model.defaults import image_of, ingress_ports, is_job, job_schedule, protocol_of
 from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import urls_of
@@ -47,7 +47,7 @@ def service_status(
     view: View, service: Service, tasks: Readiness, host: NodeID
 ) -> ServiceStatus:
     """Return the status of one service, of an app or not."""
-    state, message = _state(service, tasks)
+    state, message = _state(view, service, tasks)
     of_any_spec = 0 if is_job(service.spec) else count_tasks(view, service).running
     return ServiceStatus(
         name=short_name(service.spec),
@@ -62,14 +62,14 @@ def service_status(
     )
 
 
-def _state(service: Service, tasks: Readiness) -> tuple[str, str]:
+def _state(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
     if schedule := job_schedule(service.spec):
         return "scheduled", schedule
     update = service.update_status
     if update is not None and update_state(service) in _UPDATE_WORDS:
         return _UPDATE_WORDS[update.state], update.message
     if tasks.is_ready:
-        if update_state(service) is UpdateState.ROLLBACK_COMPLETED:
+        if _has_failed_update(view, service):
             return "running", "its last update was rolled back"
         return "completed" if tasks.completed and not tasks.running else "running", ""
     if tasks.lacks_nodes:
@@ -79,6 +79,18 @@ def _state(service: Service, tasks: Readiness) -> tuple[str, str]:
     if tasks.crashed:
         return "failing", trouble_of(max(tasks.crashed, key=creation_order))
     return "starting", ""
+
+
+def _has_failed_update(view: View, service: Service) -> bool:
+    """Whether the updater or a deploy has rolled it back, and not a user who wanted that."""
+    if update_state(service) is not UpdateState.ROLLBACK_COMPLETED:
+        return False
+    app = app_of(service.spec.labels)
+    return service.previous_spec is None or any(
+        version.state is not VersionState.DEPLOYED
+        and version.services.get(service.spec.name) == service.previous_spec
+        for version in (stored_versions(view, app)[-1:] if app else ())
+    )
 
 
 def _ports(view: View, service: Service, tasks: Readiness, host: NodeID) -> Iterator[str]:

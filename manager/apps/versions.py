@@ -9,16 +9,19 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.apps.readiness import IN_PROGRESS, PAUSED, readiness_of, update_state
 from manager.store.codec import encode_object
 from manager.view import View
 from shoal.model.app_api import HistoryEntry
 from shoal.model.apps import ENGINE_API, AppVersion, VersionState, short_name
 from shoal.model.changes import Change, Create, Delete
-from shoal.model.defaults import image_of
+from shoal.model.defaults import image_of, job_schedule
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.ids import NetworkID
+from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec_differences import differing_fields, differing_services
+from shoal.model.states import UpdateState
 
 KEPT_VERSIONS = 10
 VERSION_BYTES = 1 << 20
@@ -111,9 +114,45 @@ def current_number(view: View, app: str) -> int:
     return max(same, default=0)
 
 
+def settled(view: View, version: AppVersion) -> AppVersion:
+    """Give an unfinished version the outcome that its services show, if they show one.
+
+    Their updates go on after the client has left, but then nobody stores a verdict.
+    """
+    if version.state is not VersionState.UNFINISHED:
+        return version
+    services = view.services_of_app(version.app)
+    if any(_has_failed(view, service, version) for service in services):
+        return replace(version, state=VersionState.FAILED)
+    runs = version.services == current_specs(view, version.app) and all(
+        job_schedule(service.spec)
+        or (
+            readiness_of(view, service).is_ready
+            and update_state(service) not in (*IN_PROGRESS, *PAUSED)
+        )
+        for service in services
+    )
+    return replace(version, state=VersionState.DEPLOYED) if runs else version
+
+
+def _has_failed(view: View, service: Service, version: AppVersion) -> bool:
+    """Failures from before the deploy do not count."""
+    if service.spec != version.services.get(service.spec.name):
+        status = service.update_status
+        return (
+            status is not None
+            and status.state is UpdateState.ROLLBACK_COMPLETED
+            and service.previous_spec is None
+            and (status.completed_at or version.updated_at) > version.updated_at
+        )
+    has_stopped = update_state(service) in PAUSED or bool(readiness_of(view, service).given_up)
+    return has_stopped and service.updated_at > version.updated_at
+
+
 def history(view: View, app: str) -> list[HistoryEntry]:
     """Return the versions as the API shows them."""
-    versions, current = _existing(view, app), current_number(view, app)
+    versions = [settled(view, version) for version in _existing(view, app)]
+    current = current_number(view, app)
     return [
         HistoryEntry(
             version=version.number,
@@ -160,6 +199,16 @@ def _differs(version: AppVersion, specs: Mapping[str, ServiceSpec]) -> bool:
     return version.services.keys() != specs.keys() or any(
         differing_fields(spec, specs[name]) not in ((), ("restart",))
         for name, spec in version.services.items()
+    )
+
+
+def missing_app(view: View, app: str) -> NotFound:
+    """Return the error for a request that needs the services of an app without any."""
+    if not stored_versions(view, app):
+        return NotFound(f"app {app} not found")
+    return NotFound(
+        f"app {app} not found: its services were removed. `shoal rollback {app}` restores them,"
+        f" and `shoal app rm {app}` deletes its history"
     )
 
 

@@ -21,7 +21,7 @@ from manager.api.backend import AgentConnector
 from manager.view import View, nodes_without_image_sharing
 from shoal.common.image_tickets import Instant
 from shoal.common.pacing import paced
-from shoal.model.apps import AppVersion
+from shoal.model.apps import AppVersion, app_of
 from shoal.model.built_steps import STEPS_PATH, BuiltStep
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError
@@ -172,13 +172,20 @@ class ImageHosts:
         return await self._ask(node, reference, reader, soon=True) if node is not None else None
 
     def services_with(self, digest: str) -> list[str]:
-        """Return the names of the services that need an image, now or after a rollback."""
+        """Return the names of the services that need an image, now or after a rollback.
+
+        The history of an app without services does not keep users from removing its images.
+        """
         names = [
             service.spec.name
             for service in self._view.services()
             if digest in self.digests_of(service)
         ]
-        names += [spec.name for spec in self._specs_of_apps() if digest in _digests([spec])]
+        names += [
+            spec.name
+            for spec in self._specs_of_apps()
+            if digest in _digests([spec]) and self._view.services_of_app(app_of(spec.labels))
+        ]
         return list(dict.fromkeys(names))
 
     async def needed(self, digests: Iterable[str]) -> list[str]:

@@ -44,6 +44,7 @@ from manager.scheduler import (
     volume_holds,
 )
 from manager.view import View
+from shoal.model.app_records import AppEdits, AppOrigin
 from shoal.model.apps import AppVersion, app_of
 from shoal.model.changes import Event
 from shoal.model.compose_files import ComposeFiles
@@ -393,7 +394,9 @@ def _payloads(event: Event, view: View) -> Iterable[str]:
 
 
 def _apps(view: View) -> Iterable[str]:
-    return dict.fromkeys(version.app for version in view.all_keyed(AppVersion))
+    records = (*view.all_keyed(AppOrigin), *view.all_keyed(AppEdits))
+    apps = [version.app for version in view.all_keyed(AppVersion)]
+    return dict.fromkeys((*apps, *(record.id.partition("/")[2] for record in records)))
 
 
 @on_change_of(Service, AppVersion)
@@ -402,7 +405,7 @@ def _app(event: Event, view: View) -> Iterable[str]:
     del view
     if isinstance(event.before, Service) and (app := app_of(event.before.spec.labels)):
         return (app,)
-    return (event.after.app,) if isinstance(event.after, AppVersion) else ()
+    return (event.object.app,) if isinstance(event.object, AppVersion) else ()
 
 
 def _file_owners(view: View) -> Iterable[str]:

@@ -14,7 +14,8 @@ import msgspec
 
 from manager.orchestrator.slots import by_slot, ended_by_itself
 from manager.view import View
-from shoal.model.apps import AppVersion, VersionState
+from shoal.model.app_records import AppEdits, AppOrigin
+from shoal.model.apps import ENGINE_API, AppVersion
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.compose_files import ComposeFiles
 from shoal.model.defaults import history_limit, restart_rule, secret_and_config_ids
@@ -25,8 +26,8 @@ from shoal.model.states import NodeState, TaskState
 KEPT_SPECS = 10
 """A service's last specs stay without tasks, so that users can go back to them."""
 ORPHANED_AFTER = timedelta(hours=24)
-ABANDONED_AFTER = timedelta(hours=1)
-"""How long an unfinished deploy keeps the versions of an app that has no service."""
+KEPT_STACKS = 50
+"""So many removed apps that only the Engine API has deployed keep their history."""
 CHECK_INTERVAL = timedelta(seconds=10)
 """How often to look at a replaced secret or config that only tasks of an older spec still use:
 their end does not call the decider."""
@@ -128,15 +129,33 @@ def replaced_secret_or_config(view: View, key: str, now: datetime, ids: IdSource
 
 
 def removed_app(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Delete the versions of an app that has no service any more, and is not being deployed."""
-    del ids
-    versions = view.all_keyed(AppVersion, key)
-    if not versions or view.services_of_app(key):
+    """Delete records of apps that are gone, and the history of the oldest removed stacks.
+
+    An app without services keeps its history until `shoal app rm`. Users of `docker stack`
+    never run that, so only the newest of their stacks keep theirs.
+    """
+    del now, ids
+    if view.services_of_app(key):
         return NOTHING
-    last = max(versions, key=lambda version: version.number)
-    if last.state is VersionState.UNFINISHED and now < last.updated_at + ABANDONED_AFTER:
-        return Decision(wake_at=last.updated_at + ABANDONED_AFTER)
-    return Decision(groups=(Group(tuple(map(Delete, versions)), "the app was removed"),))
+    if not view.all_keyed(AppVersion, key):
+        records = (view.keyed(AppOrigin, key), view.keyed(AppEdits, key))
+        changes = tuple(Delete(record) for record in records if record is not None)
+        return Decision(groups=(Group(changes, "the app was removed"),)) if changes else NOTHING
+    histories: dict[str, list[AppVersion]] = {}
+    for version in view.all_keyed(AppVersion):
+        if not view.services_of_app(version.app):
+            histories.setdefault(version.app, []).append(version)
+    stacks = [
+        versions
+        for versions in histories.values()
+        if all(version.source == ENGINE_API for version in versions)
+    ]
+    stacks.sort(key=lambda old: (old[0].app == key, max(version.updated_at for version in old)))
+    groups = tuple(
+        Group(tuple(map(Delete, versions)), "too many removed stacks")
+        for versions in stacks[:-KEPT_STACKS]
+    )
+    return Decision(groups=groups) if groups else NOTHING
 
 
 def unowned_files(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

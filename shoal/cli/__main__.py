@@ -35,6 +35,7 @@ VERBS = (
     Verb("exec", "shoal.cli.apps.execute", "run a command in a task of a service"),
     Verb("history", "shoal.cli.apps.history", "list the last versions of an app"),
     Verb("rollback", "shoal.cli.apps.rollback", "return an app to an earlier version"),
+    Verb("app", "shoal.cli.apps.app", "remove an app with its history"),
     Verb("node", "shoal.cli.node", "drain a node, or activate it again"),
     Verb("dashboard", "shoal.cli.access.dashboard", "switch the dashboard on, and open it"),
     Verb("alerts", "shoal.cli.alerts.command", "be told when something breaks; silence it"),

@@ -1,13 +1,15 @@
 """The requests and answers of `/shoal/v1/apps`, shared by managers and the `shoal` command.
 
     GET  /shoal/versions                ApiVersions
-    GET  /shoal/v1/apps                 a list of AppStatus
+    GET  /shoal/v1/apps                 a list of AppStatus; `?all=1` adds apps without services
     GET  /shoal/v1/apps/APP             AppStatus
     GET  /shoal/v1/apps/APP/history     a list of HistoryEntry, the oldest first
     POST /shoal/v1/apps/APP/plan        DeployRequest -> Plan; changes nothing
     POST /shoal/v1/apps/APP/deploy      DeployRequest -> lines of DeployEvent
     POST /shoal/v1/apps/APP/rollback    RollbackRequest -> lines of DeployEvent
     POST /shoal/v1/apps/APP/versions/N/fail    marks a version that runs but does not answer
+    GET  /shoal/v1/apps/APP/removal     AppRemoval; changes nothing
+    DELETE /shoal/v1/apps/APP           AppRemoval
 
 A request that is refused gets an error status, and nothing was changed. Within `v1` fields and
 words are only added, so states and actions are strings that a client can show without knowing
@@ -147,6 +149,24 @@ class AppStatus(SwarmJSON, frozen=True, kw_only=True):
     name: str
     version: int = 0
     services: tuple[ServiceStatus, ...] = ()
+
+
+class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
+    """What the removal of an app removes, and what it keeps.
+
+    Attributes:
+        objects: networks, secrets and configs, such as `network shop_default`.
+        versions: the length of its history.
+        kept_objects: those that are in use outside the app.
+        is_stopping: some tasks had not ended when the answer was sent.
+    """
+
+    services: tuple[str, ...] = ()
+    objects: tuple[str, ...] = ()
+    versions: int = 0
+    kept_objects: tuple[str, ...] = ()
+    kept_volumes: tuple[str, ...] = ()
+    is_stopping: bool = False
 
 
 class Progress(SwarmJSON, frozen=True, kw_only=True):

@@ -137,10 +137,12 @@ CONTAINER: dict[str, Any] = {
 
 CLUSTER = (
     _get("/shoal/versions"),
-    _get("/shoal/v1/apps"),
+    _get("/shoal/v1/apps", query=("all",)),
     _post("/shoal/v1/apps/{app}/versions/{number}/fail", "/shoal/v1/apps/a/versions/1/fail"),
     _post("/shoal/v1/services/{id}/probe", "/shoal/v1/services/nosuch/probe"),
     _get("/shoal/v1/apps/{app}", "/shoal/v1/apps/nosuch"),
+    _get("/shoal/v1/apps/{app}/removal", "/shoal/v1/apps/nosuch/removal"),
+    _delete("/shoal/v1/apps/{app}", "/shoal/v1/apps/nosuch"),
     _get("/shoal/v1/apps/{app}/history", "/shoal/v1/apps/nosuch/history"),
     *(
         _post(

@@ -18,6 +18,7 @@ from manager.apps.deployer import Deployer
 from manager.apps.images import ImagePinner
 from manager.apps.kept_files import KeptFiles
 from manager.apps.target import Target
+from manager.apps.versions import missing_app, stored_versions
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import find_service
 from manager.editing.editor import Edit, Editor, base_of
@@ -65,7 +66,30 @@ class SourceHandlers:
     async def app(self, call: Call) -> web.StreamResponse:
         if number := call.text("version"):
             return await self._earlier_source(call, _specs(await self._version(call, number)))
+        await self._backend.read(call)
+        if not self._view.services_of_app(app := call.parts["app"]):
+            return call.json(await self._source_of_removed(app))
         return await self._source(call)
+
+    async def _source_of_removed(self, app: str) -> Source:
+        """Return the files of an app without services, or its last version as a file."""
+        if not (versions := stored_versions(self._view, app)):
+            raise missing_app(self._view, app)
+        notices = (
+            "The app has no services. Roll back to a version, or deploy it, to edit this.",
+        )
+        kept = self._files.read(app_owner(app))
+        if kept is None or _is_hidden(kept):
+            specs = named(self._view, map(_visible, versions[-1].services.values()))
+            return Source(text=await asyncio.to_thread(compose_text, specs), notices=notices)
+        first, others = kept.merged[0], dict(kept.texts)
+        return Source(
+            text=others.pop(first, ""),
+            name=first,
+            others=others,
+            variables=kept.variables,
+            notices=notices,
+        )
 
     async def preview(self, call: Call) -> web.StreamResponse:
         source = await call.body(Source)
@@ -121,8 +145,9 @@ class SourceHandlers:
         return call.json(await self._preview_spec(service, spec))
 
     async def preview_rollback(self, call: Call) -> web.StreamResponse:
-        today = named(self._view, [one.spec for one in await self._services(call)])
         target = await self._version(call, call.parts["number"])
+        running = self._view.services_of_app(target.app.name)
+        today = named(self._view, [_visible(service.spec) for service in running])
         plan = await self._deployer.dry_run(target)
         lines = await asyncio.to_thread(
             difference, today, named(self._view, map(_visible, _specs(target)))
@@ -146,7 +171,7 @@ class SourceHandlers:
             return _visible_services([find_service(self._view, call.parts["id"])])
         if services := self._view.services_of_app(call.parts["app"]):
             return _visible_services(services)
-        raise NotFound(f"app {call.parts['app']} not found")
+        raise missing_app(self._view, call.parts["app"])
 
     async def _version(self, call: Call, text: str) -> Target:
         if (number := parse_integer(text)) is None:
@@ -175,7 +200,8 @@ class SourceHandlers:
     async def _earlier_source(
         self, call: Call, specs: Sequence[ServiceSpec]
     ) -> web.StreamResponse:
-        base = base_of(await self._services(call), None)
+        is_removed = "app" in call.parts and not self._view.services_of_app(call.parts["app"])
+        base = base_of([] if is_removed else await self._services(call), None)
         text = await asyncio.to_thread(compose_text, named(self._view, map(_visible, specs)))
         return call.json(Source(text=text, base=base))
 

@@ -16,7 +16,9 @@ from shoal.model.app_api import APPS_PATH, AppStatus
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("target", nargs="?", type=target_name, metavar="APP[/SERVICE]")
-    parser.add_argument("-a", "--all", action="store_true", help="also tasks that have ended")
+    parser.add_argument(
+        "-a", "--all", action="store_true", help="also ended tasks, and apps without services"
+    )
     parser.add_argument("--json", action="store_true", help="the apps or services as JSON")
     add_connection_arguments(parser)
 
@@ -26,7 +28,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _list_apps(client: Client, arguments: argparse.Namespace) -> int:
-    apps = await client.get(APPS_PATH, list[AppStatus])
+    apps = await client.get(APPS_PATH, list[AppStatus], query={"all": str(int(arguments.all))})
     if arguments.json:
         print(msgspec.json.encode(apps).decode())
     else:
@@ -37,7 +39,7 @@ async def _list_apps(client: Client, arguments: argparse.Namespace) -> int:
 def _app_row(app: AppStatus) -> tuple[str, ...]:
     running = sum(service.running for service in app.services)
     desired = sum(service.desired for service in app.services)
-    states = ", ".join(sorted({service.state for service in app.services}))
+    states = ", ".join(sorted({service.state for service in app.services})) or "no services"
     return app.name, str(app.version), f"{running}/{desired}", states, addresses(app.services)
 
 

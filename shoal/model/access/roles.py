@@ -143,6 +143,8 @@ TABLE = (
     *_rows(VIEWER, "GET", _V1 + "/apps", _V1 + "/apps/{app}", _V1 + "/apps/{app}/history"),
     *_rows(DEPLOYER, "POST", _V1 + "/apps/{app}/plan|deploy|rollback"),
     *_rows(DEPLOYER, "POST", _V1 + "/apps/{app}/versions/{number}/fail"),
+    *_rows(DEPLOYER, "GET", _V1 + "/apps/{app}/removal"),
+    *_rows(DEPLOYER, "DELETE", _V1 + "/apps/{app}"),
     # The ingress
     *_rows(VIEWER, "GET", _V1 + "/ingress", _V1 + "/ingress/ca|certificates"),
     *_rows(ADMIN, "POST DELETE", _V1 + "/ingress"),

@@ -189,11 +189,13 @@ async def test_what_needs_the_folder_says_so(cluster: AppCluster) -> None:
 
 
 @simulated
-async def test_the_files_go_with_the_app(cluster: AppCluster) -> None:
+async def test_files_stay_until_the_app_is_removed(cluster: AppCluster) -> None:
     await Shop(cluster).deploy()
     await asyncio.sleep(60)
     assert cluster.memory.all_keyed(ComposeFiles)
     removal = Group(tuple(map(Delete, cluster.memory.services())))
     await cluster.manager.operations.writer.write(lambda: (removal, None))
     await asyncio.sleep(60)
+    assert cluster.memory.all_keyed(ComposeFiles)
+    await cluster.remover.remove()
     assert not cluster.memory.all_keyed(ComposeFiles)

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from manager.apps.deployer import Deployer, UnconfirmedRisks
+from manager.apps.removal import AppRemover
 from manager.apps.target import Target
 from manager.apps.versions import history
 from manager.store import keys
@@ -79,6 +80,7 @@ class AppCluster:
         self.events: list[DeployEvent] = []
         self.registry_headers: list[str] = []
         self._deployer = Deployer(manager.operations, manager.clock, self._answer)
+        self.remover = AppRemover(manager.operations, manager.clock, APP)
         self._agents = agents
         self._started: set[TaskID] = set()
 

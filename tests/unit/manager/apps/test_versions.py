@@ -5,7 +5,9 @@ from typing import Any
 
 import pytest
 
+from manager.apps.status import app_status
 from manager.apps.versions import history
+from manager.control.services import ServiceUpdate
 from manager.dispatcher.image_hosts import ImageHosts
 from manager.store.codec import encode
 from shoal.model.apps import AppVersion
@@ -41,8 +43,11 @@ async def test_ten_versions_keep_their_secrets_and_images(shop: AppCluster) -> N
     assert shop.running("web") == before
     await shop.manager.operations.services.remove("shop_web")
     await asyncio.sleep(20)
+    assert not any(map(hosts.services_with, hosts.digests_of_apps()))
+    await shop.remover.remove()
+    await asyncio.sleep(20)
     assert not shop.memory.all_keyed(AppVersion)
-    assert [one.replaced for one in shop.memory.secrets()] == [False]
+    assert not list(shop.memory.secrets())
 
 
 @simulated
@@ -115,3 +120,49 @@ async def test_a_rollback_says_that_it_cannot_undo_a_restart(shop: AppCluster) -
     await shop.deploy(project(web="web"), force_recreate=True)
     with pytest.raises(NotFound, match="a restart cannot be undone"):
         await shop.rollback()
+
+
+async def abandon(shop: AppCluster, document: dict[str, Any]) -> None:
+    """Begin a deploy, leave before it ends, and let its updates go on."""
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0.5):
+            await shop.deploy(document)
+    assert list(shop.versions().values())[-1] == "unfinished"
+    await asyncio.sleep(60)
+
+
+@simulated
+async def test_history_shows_the_outcome_of_an_abandoned_deploy(shop: AppCluster) -> None:
+    await abandon(shop, project(web="slow"))
+    assert shop.versions() == {1: "deployed"}
+    await abandon(shop, project(web="crash"))
+    assert shop.versions() == {1: "deployed", 2: "failed"}
+    await abandon(shop, project(db="slow", web=after("web", "db")))
+    assert shop.versions() == {1: "deployed", 2: "failed", 3: "unfinished"}
+
+
+@simulated
+async def test_rollback_clears_the_message_of_a_failed_update(shop: AppCluster) -> None:
+    def message() -> str:
+        return app_status(shop.memory, APP, shop.manager.operations.me).services[0].message
+
+    await shop.deploy(project(web="web"))
+    for failing in ("crash", "stuck"):
+        await shop.deploy(project(web=failing), timeout=10)
+        assert message() == "its last update was rolled back"
+        tasks = shop.running("web")
+        assert (await shop.rollback()).succeeded
+        assert not message()
+        assert shop.service("web").update_status is None
+        assert shop.running("web") == tasks
+
+
+@simulated
+async def test_requested_service_rollback_leaves_no_failure_message(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web"))
+    await shop.deploy(project(web="web:2"))
+    web = shop.service("web")
+    request = ServiceUpdate(spec=web.spec, version=web.version, rollback="previous")
+    await shop.manager.operations.services.update(web.id, request)
+    await asyncio.sleep(60)
+    assert not app_status(shop.memory, APP, shop.manager.operations.me).services[0].message

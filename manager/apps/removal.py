@@ -1,0 +1,153 @@
+"""Removes an app with its history. Volumes stay."""
+
+from collections.abc import Iterator
+from functools import partial
+
+from msgspec.structs import replace
+
+from manager.apps.external_volumes import named_volumes
+from manager.apps.versions import kept_versions, stored_versions
+from manager.control.lookup import visible_networks, visible_payloads
+from manager.control.networks import users_of
+from manager.control.operations import Operations
+from manager.control.wait_until import wait_until
+from manager.orchestrator.slots import unreachable
+from manager.view import View
+from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.app_api import AppRemoval
+from shoal.model.app_records import AppEdits, AppOrigin
+from shoal.model.apps import app_of, short_name
+from shoal.model.changes import Change, Create, Delete, Group
+from shoal.model.compose_files import ComposeFiles, app_owner
+from shoal.model.defaults import secret_and_config_ids
+from shoal.model.errors import NotFound
+from shoal.model.ids import ServiceID
+from shoal.model.objects import Config, Network, Secret, Service
+
+STOP_SECONDS = 30.0
+"""How long the answer waits for tasks to stop."""
+_BATCH = 50
+
+_Shared = Network | Secret | Config
+
+
+class AppRemover:
+    """Removes one app. After an interruption, the same request removes the rest."""
+
+    def __init__(self, operations: Operations, clock: Clock, app: str) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._clock = clock
+        self._app = app
+
+    async def plan(self) -> AppRemoval:
+        """Return what would be removed, or raise that the caller may not remove all of it."""
+        await self._operations.barrier.wait()
+        view, app = self._memory, self._app
+        services, versions = list(view.services_of_app(app)), kept_versions(view, app)
+        objects = _objects(view, app)
+        if not (services or versions or objects):
+            raise NotFound(f"app {app} not found")
+        unused = [item for item in objects if not _is_used_outside(view, app, item)]
+        changes: list[Change] = [Delete(item) for item in (*services, *unused)]
+        await self._operations.writer.admit([*changes, *self._recreations()])
+        specs = [spec for version in versions for spec in version.services.values()]
+        specs += [service.spec for service in services]
+        return AppRemoval(
+            services=tuple(sorted(short_name(service.spec) for service in services)),
+            objects=tuple(sorted(map(_description, unused))),
+            versions=len(versions),
+            kept_objects=tuple(
+                sorted(_description(item) for item in objects if item not in unused)
+            ),
+            kept_volumes=tuple(
+                sorted({name for spec in specs for name in named_volumes(spec)})
+            ),
+        )
+
+    def _recreations(self) -> Iterator[Change]:
+        """A deployer may delete the history only of removed services that they could create."""
+        if not caller_is_limited() or self._memory.services_of_app(self._app):
+            return
+        now = self._clock.now()
+        for version in stored_versions(self._memory, self._app)[-1:]:
+            for spec in version.services.values():
+                identity = ServiceID(self._operations.ids.new())
+                yield Create(Service(id=identity, created_at=now, updated_at=now, spec=spec))
+
+    async def remove(self) -> AppRemoval:
+        """Remove the app, and return what was removed and what was kept."""
+        removal, operations = await self.plan(), self._operations
+        await operations.writer.write(self._history_deletion)  # ends a deploy in progress
+        removed: set[ServiceID] = set()
+        while batch := await operations.writer.write(self._service_deletion):
+            removed.update(batch)
+        for item in _objects(self._memory, self._app):
+            if isinstance(item, Network):
+                await operations.networks.remove_if_unused(item.id)
+            else:
+                await operations.writer.write(partial(self._payload_deletion, item))
+        await operations.writer.record("app", "remove", self._app)
+        stopped = partial(_have_stopped, self._memory, removed)
+        has_stopped = await wait_until(self._memory, stopped, STOP_SECONDS)
+        return replace(removal, is_stopping=not has_stopped)
+
+    def _history_deletion(self) -> tuple[Group, None]:
+        view, app = self._memory, self._app
+        records = (
+            *stored_versions(view, app),
+            view.keyed(ComposeFiles, app_owner(app)),
+            view.keyed(AppOrigin, app),
+            view.keyed(AppEdits, app),
+        )
+        return Group(
+            tuple(Delete(item) for item in records if item), f"app {app} removed"
+        ), None
+
+    def _service_deletion(self) -> tuple[Group, list[ServiceID]]:
+        services = self._memory.services_of_app(self._app)[:_BATCH]
+        group = Group(tuple(map(Delete, services)), f"app {self._app} removed")
+        return group, [service.id for service in services]
+
+    def _payload_deletion(self, payload: Secret | Config) -> tuple[Group, None]:
+        present = self._memory.find(payload.id)
+        if present is None or _is_used_outside(self._memory, self._app, payload):
+            return Group(()), None
+        return Group((Delete(present),), f"app {self._app} removed"), None
+
+
+def _objects(view: View, app: str) -> list[_Shared]:
+    payloads: list[Secret | Config] = [
+        *visible_payloads(view.secrets()),
+        *visible_payloads(view.configs()),
+    ]
+    return [
+        *(network for network in visible_networks(view) if app_of(network.spec.labels) == app),
+        *(payload for payload in payloads if app_of(payload.labels) == app),
+    ]
+
+
+def _is_used_outside(view: View, app: str, item: _Shared) -> bool:
+    if not isinstance(item, Network):
+        return any(
+            item.id in secret_and_config_ids(service.spec.task_template)
+            for service in view.services()
+            if app_of(service.spec.labels) != app
+        )
+    services, tasks = users_of(view, item)
+    return any(app_of(service.spec.labels) != app for service in services) or any(
+        task.attached is not None or app_of(task.service_spec.labels) != app for task in tasks
+    )
+
+
+def _description(item: _Shared) -> str:
+    return f"{type(item).__name__.lower()} {item.name}"
+
+
+def _have_stopped(view: View, services: set[ServiceID]) -> bool:
+    return all(
+        task.ended or task.node_id is None or unreachable(view, task)
+        for service in services
+        for task in view.tasks_of_service(service)
+    )

@@ -1,0 +1,84 @@
+"""Apps without services, and the removal of an app."""
+
+import asyncio
+
+import pytest
+
+from manager.apps.recorder import VersionRecorder
+from manager.orchestrator.reaper import KEPT_STACKS
+from shoal.model.app_records import AppOrigin, ProjectOrigin
+from shoal.model.apps import AppVersion
+from shoal.model.errors import NotFound
+from shoal.model.stack_labels import APP_LABEL
+from tests.builders import make_spec
+from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
+
+DB = {
+    "image": "db",
+    "volumes": [{"type": "volume", "source": "data", "target": "/data"}],
+    "secrets": [{"source": "key"}],
+    "networks": {"default": {}, "common": {}},
+}
+SHOP = project(db=DB) | {
+    "volumes": {"data": {}},
+    "secrets": {"key": {"content": "hush"}},
+    "networks": {"common": {}},
+}
+
+
+@simulated
+async def test_history_outlives_the_last_service(shop: AppCluster) -> None:
+    await shop.deploy(SHOP)
+    await shop.manager.operations.services.remove("shop_db")
+    await asyncio.sleep(60)
+    assert shop.versions() == {1: "deployed"}
+    assert (await shop.rollback()).succeeded
+    assert shop.running("db")
+
+
+@simulated
+async def test_removal_keeps_volumes_and_objects_of_other_apps(shop: AppCluster) -> None:
+    await shop.deploy(SHOP, origin=ProjectOrigin(directory="/shop"))
+    guest = project(web={"image": "web", "networks": {"common": {}}})
+    common = {"networks": {"common": {"name": "shop_common", "external": True}}}
+    await shop.deploy(guest | common, app="blog")
+    db, planned = shop.service("db"), await shop.remover.plan()
+    assert planned.services == ("db",)
+    assert planned.objects == ("network shop_default", "secret shop_key")
+    assert planned.kept_objects == ("network shop_common",)
+    assert planned.kept_volumes == ("shop_data",)
+    assert await shop.remover.remove() == planned
+    assert all(task.ended for task in shop.memory.tasks_of_service(db.id))
+    await asyncio.sleep(20)
+    assert {network.name for network in shop.memory.networks()} == {"ingress", "shop_common"}
+    assert {version.app for version in shop.memory.all_keyed(AppVersion)} == {"blog"}
+    assert not list(shop.memory.secrets())
+    assert not shop.memory.all_keyed(AppOrigin)
+
+
+@simulated
+async def test_removal_stops_a_deploy_in_progress(shop: AppCluster) -> None:
+    async with asyncio.TaskGroup() as group:
+        deploy = group.create_task(shop.deploy(project(db="slow", web=after("web", "db"))))
+        await asyncio.sleep(5)
+        await shop.remover.remove()
+    assert "app shop was removed" in (await deploy).summary
+    assert not shop.images()
+    with pytest.raises(NotFound, match="app shop not found"):
+        await shop.remover.remove()
+
+
+@simulated
+async def test_history_of_removed_docker_stacks_is_limited(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web"))
+    operations = shop.manager.operations
+    await operations.services.remove("shop_web")
+    recorder = VersionRecorder(operations, shop.manager.clock)
+    for number in range(KEPT_STACKS + 2):
+        spec = make_spec(name=f"ci{number}_web", replicas=0, labels={APP_LABEL: f"ci{number}"})
+        await operations.services.create(spec)
+        await recorder.before_removal(spec.name)
+        await operations.services.remove(spec.name)
+        await asyncio.sleep(1)
+    stacks = {f"ci{number}" for number in range(2, KEPT_STACKS + 2)}
+    assert {version.app for version in shop.memory.all_keyed(AppVersion)} == {"shop", *stacks}
