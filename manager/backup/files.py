@@ -5,15 +5,19 @@ from collections.abc import AsyncIterator
 from datetime import datetime
 
 import msgspec
+import structlog
 
 from manager.backup.snapshot import take_snapshot
 from manager.store.encryption import Sealer
 from manager.store.kv import KV
 from shoal.common.backup.encryption import encrypt
-from shoal.common.backup.storage import open_storage
+from shoal.common.backup.storage import Storage, open_storage
 from shoal.common.clock import Clock
 from shoal.model.backup import BackupSchedule, Credentials
+from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import ClusterID
+
+_log = structlog.get_logger(__name__)
 
 
 class BackupFiles:
@@ -43,8 +47,16 @@ class BackupFiles:
             others = set(filter(own.fullmatch, await storage.names(self._prefix))) - {name}
             for old in sorted(others, reverse=True)[schedule.spec.keep - 1 :]:
                 if restored_at is None or old >= self._name(restored_at):
-                    await storage.delete(old)
+                    await _delete_if_allowed(storage, old)
         return f"{destination.location.rstrip('/')}/{name}"
 
     def _name(self, taken_at: datetime) -> str:
         return f"{self._prefix}{taken_at:%Y%m%dT%H%M%SZ}.backup"
+
+
+async def _delete_if_allowed(storage: Storage, name: str) -> None:
+    """A locked file must not fail the backup: each retry would add another locked file."""
+    try:
+        await storage.delete(name)
+    except FailedPrecondition as error:
+        _log.warning("old backup not deleted", name=name, reason=str(error))

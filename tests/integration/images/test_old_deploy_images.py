@@ -5,6 +5,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 import pytest
+from typing_extensions import override
 
 from agent.old_deploy_images import OldDeployImages
 from shoal.model.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL
@@ -23,11 +24,13 @@ class Managers(Cluster):
 
     needed: Collection[str] = ()
 
+    @override
     async def needed_digests(self, digests: Collection[str]) -> set[str]:
         if self.is_silent:
             raise Unavailable("no manager answers")
         return set(digests) & set(self.needed)
 
+    @override
     async def last_copies(self, digests: Collection[str]) -> dict[str, tuple[str, ...]]:
         return {}
 

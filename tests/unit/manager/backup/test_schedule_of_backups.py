@@ -147,3 +147,15 @@ async def test_a_restored_schedule_deletes_no_earlier_backup(tmp_path: Path) -> 
         files = BackupFiles(manager.kv, KEY, CLUSTER, manager.clock)
         new = await files.save(memory.all_keyed(BackupSchedule)[0], at(-20))
     assert set(await Directory(tmp_path).names("")) == {before, Path(new).name}
+
+
+async def test_backup_succeeds_if_an_old_one_cannot_be_deleted(tmp_path: Path) -> None:
+    older, locked = (f"shoal-{CLUSTER[:12]}-2020010{day}T000000Z.backup" for day in (1, 2))
+    (tmp_path / older).touch()
+    (tmp_path / locked).mkdir()
+    async with running_manager() as manager:
+        wanted, now = request(str(tmp_path), keep=1), manager.clock.now()
+        await manager.write(*set_schedule(manager.memory, wanted, manager.sealer, now).changes)
+        (schedule,) = manager.memory.all_keyed(BackupSchedule)
+        new = await BackupFiles(manager.kv, KEY, CLUSTER, manager.clock).save(schedule, None)
+    assert set(await Directory(tmp_path).names("")) == {Path(new).name, locked}
