@@ -1,6 +1,6 @@
 """`/shoal/versions` and `/shoal/v1/apps`: HTTP handlers over `manager.apps`."""
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -25,6 +25,7 @@ from shoal.model.app_api import (
     DeployEvent,
     DeployRequest,
     RollbackRequest,
+    Verdict,
 )
 from shoal.model.apps import AppVersion, app_of
 from shoal.model.compose_files import app_owner
@@ -32,7 +33,7 @@ from shoal.model.errors import ClusterError, InvalidArgument
 
 if TYPE_CHECKING:
     from manager.apps.deployer import Deployer
-    from manager.apps.rollout import Rollout
+    from manager.apps.rollout import Rollout, Send
     from manager.apps.target import Target
 
 
@@ -151,11 +152,24 @@ async def _begin(
 
 
 async def roll_out(
-    call: Call, rollout: "Rollout", notices: Iterable[str]
+    call: Call,
+    rollout: "Rollout",
+    notices: Iterable[str],
+    verify: "Callable[[Send, Verdict], Awaitable[None]] | None" = None,
 ) -> web.StreamResponse:
-    """Answer with the events of a rollout, up to its verdict."""
+    """Answer with the events of a rollout, up to its verdict.
+
+    With `verify`, a rollout that has succeeded is checked by it, and gets its verdict.
+    """
     stream = await call.stream("application/json")
+
+    async def send(event: DeployEvent) -> None:
+        if verify is not None and event.verdict is not None and event.verdict.succeeded:
+            await verify(stream.json, event.verdict)
+        else:
+            await stream.json(event)
+
     for notice in notices:
         await stream.json(DeployEvent(notice=notice))
-    await rollout.run(stream.json)
+    await rollout.run(send)
     return stream.response

@@ -10,6 +10,7 @@ from manager.apps.forecast import service_forecast
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.service_specs import resolved, with_network_names
 from manager.control.services import ServiceUpdate, changed_service
+from manager.ingress.proxy_service import proxy_service
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.apps import short_name
@@ -18,10 +19,12 @@ from shoal.model.compose.compose_text import compose_text
 from shoal.model.defaults import image_registry
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import IdSource
+from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Service
 from shoal.model.problems import Request
 from shoal.model.risks import update_risks
-from shoal.model.service_api import Preview
+from shoal.model.service_api import SERVICES_PATH, Preview
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.spec_errors import plain_sentence
@@ -73,8 +76,22 @@ def preview(
         changes=service_forecast(today, [step], [Update(after)], now, ids),
         notices=tuple(_login_notices(before, after.spec)),
         requests=(Request(path=path, body=msgspec.to_builtins(after.spec)),),
+        verify=Request(path=f"{SERVICES_PATH}/{before.id}/verify"),
         risks=tuple(update_risks(before.spec, after.spec)),
     )
+
+
+def ingress_notices(view: View, specs: Iterable[ServiceSpec]) -> Iterator[str]:
+    """Say what the checks after an edit will do about a domain while the ingress is off."""
+    if proxy_service(view) is not None or all(HOST_LABEL not in spec.labels for spec in specs):
+        return
+    if view.keyed(IngressSettings, SETTINGS) is not None:
+        yield "The ingress was turned off: no domain answers until an admin turns it on."
+    else:
+        yield (
+            "The first domain turns the ingress on, if you are an admin. It takes ports 80 and"
+            " 443 of every node."
+        )
 
 
 def _login_notices(before: Service, spec: ServiceSpec) -> Iterator[str]:

@@ -10,15 +10,18 @@ GET  /shoal/v1/services/ID/risks?replicas=N    a list of RiskyChange for scaling
 GET  /shoal/v1/services/ID/source      Source; `?version=previous` for the spec before
 POST /shoal/v1/services/ID/preview     Source -> Preview; changes nothing
 POST /shoal/v1/services/ID/source      Source; keeps the text, and changes no spec
+POST /shoal/v1/services/ID/verify      lines of DeployEvent: waits until it runs and answers
 GET  /shoal/v1/services/ID/versions    a list of SpecVersion, the oldest first
 GET  /shoal/v1/services/ID/versions/N/preview    the Preview of going back to it
 GET  /shoal/v1/apps/APP/source         Source; `?version=N` for a kept version
 POST /shoal/v1/apps/APP/preview        Source -> Preview; changes nothing
 POST /shoal/v1/apps/APP/edit           Source -> lines of DeployEvent
+POST /shoal/v1/apps/APP/verify         lines of DeployEvent: waits until the app answers
 GET  /shoal/v1/apps/APP/versions/N/preview    the Preview of a rollback
 
 The first six need no version, and do the same to each service that `?also=` names. A source
 is the kept files, for a service those of its app; with `?generated=1` it is made from specs.
+`edit` includes `verify`; both take `?timeout=SECONDS`, as `shoal deploy` does.
 """
 
 import re
@@ -99,10 +102,12 @@ class Preview(FullJSON, frozen=True, kw_only=True):
     Attributes:
         difference: lines of a unified diff, which begin with ` `, `-`, `+` or `@`.
         requests: carry it out, in this order; none if nothing would change.
+        verify: to send after them, for the verdict that they do not give themselves.
     """
 
     difference: tuple[str, ...]
     changes: tuple[PlannedChange, ...]
     notices: tuple[str, ...]
     requests: tuple[Request, ...]
+    verify: Request | None = None
     risks: tuple[RiskyChange, ...] = ()

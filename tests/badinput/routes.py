@@ -244,6 +244,8 @@ CLUSTER = (
     _post("/shoal/v1/nodes/{id}/prune", "/shoal/v1/nodes/nosuch/prune"),
     _delete("/shoal/v1/nodes/{id}/{kind}/{name*}", "/shoal/v1/nodes/nosuch/volumes/nosuch"),
     _get("/shoal/v1/inventory/{kind}", "/shoal/v1/inventory/secrets"),
+    _post("/shoal/v1/services/{id}/verify", "/shoal/v1/services/nosuch/verify"),
+    _post("/shoal/v1/apps/{app}/verify", "/shoal/v1/apps/nosuch/verify"),
     _get("/shoal/v1/problems"),
     _get("/shoal/v1/state", "/shoal/v1/state?follow=0"),
     *(

@@ -44,6 +44,10 @@ _ROUTES = {
         ("POST", "/apps/{app}/preview", "preview"),
         ("GET", "/apps/{app}/versions/{number}/preview", "preview_rollback"),
     ),
+    "verdicts.VerdictHandlers": (
+        ("POST", "/services/{id}/verify", "verify_service"),
+        ("POST", "/apps/{app}/verify", "verify_app"),
+    ),
     "hosts.HostHandlers": (
         ("GET", "/nodes/{id}/forecast", "forecast"),
         ("POST", "/nodes/{id}/availability", "availability"),
@@ -53,6 +57,7 @@ _ROUTES = {
         ("GET", "/inventory/{kind}", "inventory"),
     ),
 }
+_STREAMING = ("edit", "verify_service", "verify_app")
 
 
 class LiveRoutes:
@@ -68,7 +73,10 @@ class LiveRoutes:
             for method, path, name in routes:
                 serve = partial(self._serve, owner, name)
                 router.add(
-                    method, f"/shoal/v1{path}", serve, stream=method == "GET" or name == "edit"
+                    method,
+                    f"/shoal/v1{path}",
+                    serve,
+                    stream=method == "GET" or name in _STREAMING,
                 )
 
     async def _serve(self, owner: str, name: str, call: Call) -> web.StreamResponse:

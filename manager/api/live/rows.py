@@ -18,6 +18,7 @@ from shoal.model.states import NodeState
 
 _STEPS = 200
 """What is used counts in so many steps of the whole, or a row would change all the time."""
+_CPU_STEP = 5
 
 
 def node_row(view: View, node: Node, usage: HostUsage | None) -> NodeRow:
@@ -38,6 +39,7 @@ def node_row(view: View, node: Node, usage: HostUsage | None) -> NodeRow:
         tasks=totals.tasks,
         nano_cpus=described.resources.nano_cpus,
         reserved_nano_cpus=totals.nano_cpus,
+        used_cpu_percent=usage.cpu_percent and round(usage.cpu_percent / _CPU_STEP) * _CPU_STEP,
         memory_bytes=memory,
         reserved_memory_bytes=totals.memory_bytes,
         used_memory_bytes=_rounded(usage.used_memory_bytes, memory),

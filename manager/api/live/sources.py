@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from manager.api import agent_http
 from manager.api.apps import roll_out
 from manager.api.backend import Backend
+from manager.api.live.verdicts import VerdictHandlers, timeout_of
 from manager.apps.deployer import Deployer
 from manager.apps.images import ImagePinner
 from manager.apps.kept_files import KeptFiles
@@ -23,13 +24,13 @@ from manager.control.credentials import registry_auth_of
 from manager.control.lookup import find_service
 from manager.editing.editor import Edit, Editor, base_of
 from manager.editing.masked_specs import has_driver_options, masked_spec
-from manager.editing.preview import difference, named, preview
+from manager.editing.preview import difference, ingress_notices, named, preview
 from manager.editing.service_versions import kept_spec, spec_versions
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.app_api import APPS_PATH, DeployRequest, RollbackRequest
-from shoal.model.apps import app_of
+from shoal.model.apps import app_of, short_name
 from shoal.model.compose.compose_text import compose_text
 from shoal.model.compose_files import WrittenProject, app_owner, service_owner
 from shoal.model.defaults import image_of, image_registry
@@ -51,6 +52,7 @@ class SourceHandlers:
         self._view = backend.operations.memory
         self._files = KeptFiles(backend.operations, backend.clock)
         self._ask_agent = partial(agent_http.get, backend.agents)
+        self._verdicts = VerdictHandlers(backend)
         self._deployer = Deployer(backend.operations, backend.clock, self._ask_agent)
 
     async def service(self, call: Call) -> web.StreamResponse:
@@ -115,15 +117,26 @@ class SourceHandlers:
             if edit.to_keep:
                 keep = Request(path=f"{SERVICES_PATH}/{service.id}/source", body=body)
                 shown = replace(shown, requests=(*shown.requests, keep))
-        notices = tuple(dict.fromkeys((*edit.target.app.notices, *shown.notices)))
+        notices = tuple(
+            dict.fromkeys(
+                (
+                    *edit.target.app.notices,
+                    *shown.notices,
+                    *ingress_notices(self._view, _specs(edit.target)),
+                )
+            )
+        )
         return call.json(replace(shown, difference=edit.difference, notices=notices))
 
     async def edit(self, call: Call) -> web.StreamResponse:
         editor, edit = await self._edited(call, await call.body(Source))
-        rollout = await self._deployer.begin(edit.target, 0)
+        timeout = timeout_of(call)
+        rollout = await self._deployer.begin(edit.target, timeout)
         if edit.to_keep:
             await self._files.keep(app_owner(editor.app), edit.to_keep)
-        return await roll_out(call, rollout, edit.target.app.notices)
+        names = [short_name(spec) for spec in _specs(edit.target)]
+        verify = partial(self._verdicts.send_verified, names=names, timeout=timeout)
+        return await roll_out(call, rollout, edit.target.app.notices, verify if names else None)
 
     async def keep_text(self, call: Call) -> web.StreamResponse:
         editor, edit = await self._edited(call, await call.body(Source))
@@ -153,14 +166,19 @@ class SourceHandlers:
             difference, today, named(self._view, map(_visible, _specs(target)))
         )
         changes = tuple(one for one in plan.changes if one.action != "keep")
-        path = f"{APPS_PATH}/{quote(target.app.name, safe='')}/rollback"
-        requests = (Request(path=path, body={"Version": target.restores}),) if changes else ()
+        path = f"{APPS_PATH}/{quote(target.app.name, safe='')}"
+        requests = (
+            (Request(path=f"{path}/rollback", body={"Version": target.restores}),)
+            if changes
+            else ()
+        )
         return call.json(
             Preview(
                 difference=lines,
                 changes=changes,
                 notices=plan.notices,
                 requests=requests,
+                verify=Request(path=f"{path}/verify") if changes else None,
                 risks=plan.risks,
             )
         )

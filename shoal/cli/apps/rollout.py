@@ -10,10 +10,11 @@ import msgspec
 from msgspec.structs import replace
 
 from shoal.cli.apps.display import Display
-from shoal.cli.apps.verification import verify
+from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.common.deploy_checks.verification import verify
 from shoal.model.app_api import (
     APPS_PATH,
     KEEP_ALIVE_SECONDS,
@@ -82,7 +83,9 @@ class Rollout:
         verdict = await self._retrying(partial(self._follow, request, display), display)
         if not verdict.succeeded:
             return verdict
-        step = partial(verify, self.client, verdict, display, request.timeout, names, email)
+        step = partial(
+            verify, RemoteCluster(self.client), verdict, display, request.timeout, names, email
+        )
         return await self._retrying(step, display)
 
     async def confirm_risks(self, risks: Iterable[RiskyChange]) -> None:

@@ -4,11 +4,12 @@ import argparse
 
 import msgspec
 
+from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.ingress.certificates import add_commands, read_pem_files
-from shoal.cli.ingress.switch import switch_on
 from shoal.cli.tables import print_table
+from shoal.common.deploy_checks.ingress_switch import switch_on
 from shoal.model.ingress.api import INGRESS_PATH, IngressSpec, IngressStatus
 from shoal.model.ingress.traefik_source import AUTO
 
@@ -68,7 +69,9 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
     if file := given.get("acme_ca"):
         given["acme_ca"] = read_pem_files([file])
     before = await client.get(INGRESS_PATH, IngressStatus)
-    _print(await switch_on(client, msgspec.structs.replace(before.spec, **given)))
+    _print(
+        await switch_on(RemoteCluster(client), msgspec.structs.replace(before.spec, **given))
+    )
     return 0
 
 

@@ -161,6 +161,7 @@ TABLE = (
     *_rows(DEPLOYER, "GET", _V1 + "/apps/{app}/versions/{number}/preview"),
     *_rows(DEPLOYER, "POST", _V1 + "/services/{id}/preview", _V1 + "/apps/{app}/preview"),
     *_rows(DEPLOYER, "POST", _V1 + "/services/{id}/source", _V1 + "/apps/{app}/edit"),
+    *_rows(DEPLOYER, "POST", _V1 + "/services/{id}/verify", _V1 + "/apps/{app}/verify"),
     *_rows(VIEWER, "GET", _V1 + "/services/{id}/versions"),
     *_rows(DEPLOYER, "GET", _V1 + "/services/{id}/versions/{number}/preview"),
     *_rows(ADMIN, "POST", _V1 + "/services/{id}/secret"),

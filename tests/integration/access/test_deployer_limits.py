@@ -111,3 +111,15 @@ async def test_deployers_do_not_join_a_network_on_a_host_interface(
         "POST /services/create", await port.certificate("deployer"), spec
     )
     assert (status, f"the {driver} network lan" in answer.get("message", "")) == (403, True)
+
+
+async def test_a_deployers_domain_does_not_turn_the_ingress_on(port: Port) -> None:
+    stopped = {"Mode": {"Replicated": {"Replicas": 0}}}
+    await port.as_root("POST /services/create", named("web", {HOST: "a.test:80"}) | stopped)
+    url, deployer = (
+        f"{port.url}/shoal/v1/services/web/verify",
+        await port.certificate("deployer"),
+    )
+    async with port.http.post(url, ssl=deployer) as answer:
+        assert "an admin must run `shoal ingress on`" in await answer.text()
+    assert not (await port.root.get("/shoal/v1/ingress"))["Configured"]

@@ -7,9 +7,10 @@ import pytest
 from aiohttp import web
 
 from shoal.cli.apps.display import PlainDisplay
-from shoal.cli.apps.https import ensure_ingress
+from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.apps.rollout import Rollout
 from shoal.cli.client.api import Client
+from shoal.common.deploy_checks.https import ensure_ingress
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
@@ -80,7 +81,7 @@ async def test_the_ingress_is_not_switched_on_unasked(client: Client, router: Ro
     )
     labels = {"traefik.enable": "true", "traefik.http.routers.a.rule": "Host(`a.test`)"}
     own_proxy = ServiceSpec(name="a", labels=labels)
-    assert await ensure_ingress(client, [own_proxy], "", PlainDisplay()) is None
+    assert await ensure_ingress(RemoteCluster(client), [own_proxy], "", PlainDisplay()) is None
     named = ServiceSpec(name="a", labels={HOST_LABEL: "a.test"})
     with pytest.raises(FailedPrecondition, match="was switched off"):
-        await ensure_ingress(client, [named], "", PlainDisplay())
+        await ensure_ingress(RemoteCluster(client), [named], "", PlainDisplay())

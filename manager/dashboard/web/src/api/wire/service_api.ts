@@ -5,6 +5,7 @@ export interface Preview {
   Changes: PlannedChange[];
   Notices: string[];
   Requests: Request[];
+  Verify: Request | null;
   Risks: RiskyChange[];
 }
 

@@ -8,7 +8,10 @@ const KINDS: Record<string, [example: string, hint: string]> = {
   webhook: ["https://hooks.example.com/…", "Gets each alert as JSON"],
   slack: ["https://hooks.slack.com/services/…", "The URL of an incoming webhook"],
   discord: ["https://discord.com/api/webhooks/…", "The URL of a channel's webhook"],
-  teams: ["https://….api.powerplatform.com/…", "The URL of a workflow that posts webhook alerts to a channel"],
+  teams: [
+    "https://….api.powerplatform.com/…",
+    "The URL of a workflow that posts webhook alerts to a channel",
+  ],
   "google-chat": ["https://chat.googleapis.com/v1/spaces/…", "The URL of a space's webhook"],
   telegram: ["https://api.telegram.org", "The Bot API server. Enter the bot's token below"],
   ntfy: ["https://ntfy.example.com/ops", "The server and the topic"],

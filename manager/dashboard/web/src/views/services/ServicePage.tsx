@@ -9,6 +9,7 @@ import { ProblemList } from "@/views/overview/ProblemList";
 import { SpecEditor } from "@/views/spec/SpecEditor";
 import { ServiceVersions } from "@/views/spec/Versions";
 import { Charts, Logs, tabsAfter, Timeline } from "./embedded";
+import { LostDomains } from "./LostDomains";
 import { Rollout } from "./Rollout";
 import { Scale } from "./Scale";
 import { Addresses } from "./ServiceTable";
@@ -105,7 +106,12 @@ function Actions({ service }: { service: ServiceRow }) {
         needs="deployer"
         kind="danger"
         done={`Removed ${Name}`}
-        confirm={<p>This stops {plural(Desired, "task")} and deletes the service. Its volumes stay.</p>}
+        confirm={
+          <>
+            <p>This stops {plural(Desired, "task")} and deletes the service. Its volumes stay.</p>
+            <LostDomains service={service} />
+          </>
+        }
         run={() => remove(path`/services/${ID}`).then(() => navigate(link("services")))}
       />
     </>

@@ -21,15 +21,18 @@ const LINE_TONES: Record<string, string> = { "+": "good", "-": "bad", "@": "mute
 export function Review({ title, submit, preview, onDone, onClose }: Props) {
   const { Changes, Notices, Difference, Requests, Risks: risks = [] } = preview;
   const [steps, setSteps] = useState<Record<string, Progress>>({});
+  const [notes, setNotes] = useState<string[]>([]);
   const sent = useRef(0); // another try continues with the request that failed
   const shown = useRef<HTMLUListElement>(null);
   const apply = async () => {
     let summary = "";
+    const show = ({ Progress: step, Notice: note }: DeployEvent) => {
+      if (step) setSteps((all) => ({ ...all, [`${step.Kind} ${step.Name}`]: step }));
+      if (note && !Notices.includes(note)) setNotes((all) => [...new Set([...all, note])]);
+    };
     try {
       for (const each of Requests.slice(sent.current)) {
-        summary = await send(each, (step) =>
-          setSteps((all) => ({ ...all, [`${step.Kind} ${step.Name}`]: step })),
-        );
+        summary = await send(each, show);
         sent.current++;
       }
     } catch (error) {
@@ -38,6 +41,7 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
         `${messageOf(error)}\n${sent.current} of ${Requests.length} changes were made before that.`,
       );
     }
+    if (preview.Verify) summary = await send(preview.Verify, show);
     toast(Changes.length ? summary : "The file was saved");
     if (shown.current) onDone();
   };
@@ -77,6 +81,9 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
           </li>
         ))}
       </ul>
+      {notes.map((note) => (
+        <Notice>{note}</Notice>
+      ))}
     </FormDialog>
   );
 }
@@ -102,20 +109,22 @@ function Effect({ Kind, Name, Action, Fields, Restarts, Unplaced, Reason }: Plan
   );
 }
 
-/** Returns what to tell the user. A stack's deploy has succeeded only if its verdict says so. */
-async function send({ Method, Path, Body }: Request, onStep: (step: Progress) => void): Promise<string> {
-  if (!/^\/shoal\/v1\/apps\/[^/]+\/(edit|rollback)$/.test(Path)) {
+/** Returns what to tell the user. A change has succeeded only if its verdict says so. */
+async function send({ Method, Path, Body }: Request, onEvent: (event: DeployEvent) => void): Promise<string> {
+  if (!/^\/shoal\/v1\/(apps|services)\/[^/]+\/(edit|rollback|verify)$/.test(Path)) {
     await call(Method, Path, Body);
     return "The change was sent";
   }
   let verdict: Verdict | undefined;
   await readLines<DeployEvent>(await request(Method, Path, Body), (event) => {
-    if (event.Progress) onStep(event.Progress);
+    onEvent(event);
     verdict ??= event.Verdict ?? undefined;
   });
   if (!verdict)
     throw new Error("The manager was lost before the end. Another try continues where it stopped.");
   if (verdict.Succeeded) return verdict.Summary;
-  const failures = (verdict.Failures ?? []).map(({ Service, Message }) => `${Service}: ${Message}`);
+  const failures = (verdict.Failures ?? []).map(
+    ({ Service, Message, Outcome }) => `${Service}: ${Message}${Outcome ? `\n${Outcome}` : ""}`,
+  );
   throw new Error([verdict.Summary, ...failures].join("\n"));
 }

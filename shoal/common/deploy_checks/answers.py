@@ -3,11 +3,9 @@
 import asyncio
 from collections.abc import Sequence
 
-from shoal.cli.apps.display import Display
-from shoal.cli.apps.listings import counted
-from shoal.cli.client.api import Client
+from shoal.common.deploy_checks.interfaces import Cluster, Display
 from shoal.model.app_api import Progress, ServiceStatus
-from shoal.model.probe_api import PROBE_PATH, Probe, ProbeOutcome
+from shoal.model.probe_api import Probe, ProbeOutcome
 
 DEFAULT_SECONDS = 120
 _DOUBT_SECONDS = 10
@@ -15,13 +13,13 @@ _DOUBT_SECONDS = 10
 
 
 async def await_answer(
-    client: Client, service: ServiceStatus, seconds: float, display: Display
+    cluster: Cluster, service: ServiceStatus, seconds: float, display: Display
 ) -> str:
     """Return why the service does not answer after `seconds`, or "" as soon as it does."""
     clock = asyncio.get_running_loop().time
     began = last_failure = clock()
     while True:
-        probes = await client.call("POST", PROBE_PATH.format(id=service.id), list[Probe])
+        probes = await cluster.probe(service)
         failed = failed_probes(probes)
         doubts = [each for each in probes if each.outcome is not ProbeOutcome.ANSWERED]
         if failed:
@@ -41,7 +39,7 @@ async def await_answer(
     if doubts:
         display.note(f"{service.name}: {_describe(doubts)}")
     if hosts := {each.host for each in probes if each.outcome is not ProbeOutcome.UNREACHABLE}:
-        detail = f"on {counted(len(hosts), 'host')}"
+        detail = f"on {len(hosts)} host{'' if len(hosts) == 1 else 's'}"
         display.update(
             Progress(
                 kind="address", name=service.name, state="Answers", detail=detail, done=True

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.cli.apps.answers import failed_probes
+from shoal.common.deploy_checks.answers import failed_probes
 from shoal.model.probe_api import Probe, ProbeOutcome
 
 

@@ -3,26 +3,26 @@
 import asyncio
 import shlex
 
-from shoal.cli.client.api import Client
+from shoal.common.deploy_checks.interfaces import Cluster
 from shoal.model.errors import FailedPrecondition
-from shoal.model.ingress.api import INGRESS_PATH, IngressSpec, IngressStatus
+from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 
 _POLL_SECONDS, _WAIT_SECONDS = 0.2, 600.0
 
 
-async def switch_on(client: Client, spec: IngressSpec) -> IngressStatus:
+async def switch_on(cluster: Cluster, spec: IngressSpec) -> IngressStatus:
     """Return the status once Traefik runs wherever it should.
 
     Raises:
         FailedPrecondition: it does not; the ingress stays on.
     """
-    status = await client.call("POST", INGRESS_PATH, IngressStatus, body=spec)
+    status = await cluster.turn_on_ingress(spec)
     now = asyncio.get_running_loop().time
     deadline = now() + _WAIT_SECONDS
     while any(host.state == "starting" for host in status.hosts) and now() < deadline:
         await asyncio.sleep(_POLL_SECONDS)
-        status = await client.get(INGRESS_PATH, IngressStatus)
+        status = await cluster.ingress()
     failed = [host for host in status.hosts if host.state in ("failed", "starting")]
     if not failed and any(host.state == "running" for host in status.hosts):
         return status

@@ -6,14 +6,12 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from shoal.cli.apps.display import Display
-from shoal.cli.client.api import Client
-from shoal.cli.ingress.switch import switch_on
+from shoal.common.deploy_checks.ingress_switch import switch_on
+from shoal.common.deploy_checks.interfaces import Cluster, Display
 from shoal.model.app_api import Progress
 from shoal.model.errors import FailedPrecondition
-from shoal.model.ingress.api import INGRESS_PATH, IngressSpec, IngressStatus
+from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import (
-    CERTIFICATES_ROUTE,
     CertificateState,
     CertificateStatus,
     Source,
@@ -26,7 +24,7 @@ _CERTIFICATE_SECONDS = 60
 
 
 async def ensure_ingress(
-    client: Client, specs: Collection[ServiceSpec], email: str, display: Display
+    cluster: Cluster, specs: Collection[ServiceSpec], email: str, display: Display
 ) -> IngressStatus | None:
     """Switch the ingress on if it was never configured; None if it serves none of `specs`.
 
@@ -36,10 +34,10 @@ async def ensure_ingress(
         if email:
             display.note("--email is not used: no service has a host name (see --host)")
         return None
-    status = await client.get(INGRESS_PATH, IngressStatus)
+    status = await cluster.ingress()
     if status.on:
         if email and not status.spec.email:
-            return await switch_on(client, replace(status.spec, email=email))
+            return await switch_on(cluster, replace(status.spec, email=email))
         if email not in ("", status.spec.email):
             display.note(
                 "The ingress keeps its email. Change it:"
@@ -55,7 +53,7 @@ async def ensure_ingress(
         )
     display.note("Switching the ingress on: it takes ports 80 and 443 of every host.")
     display.update(Progress(kind="ingress", name="", state="Starting"))
-    status = await switch_on(client, IngressSpec(email=email))
+    status = await switch_on(cluster, IngressSpec(email=email))
     display.update(Progress(kind="ingress", name="", state="Running", done=True))
     addresses = ", ".join(host.address for host in status.hosts[:10])
     display.note(f"Let host names lead to any of the hosts ({addresses}) in the DNS.")
@@ -63,7 +61,7 @@ async def ensure_ingress(
 
 
 async def await_certificates(
-    client: Client, specs: Collection[ServiceSpec], display: Display
+    cluster: Cluster, specs: Collection[ServiceSpec], display: Display
 ) -> None:
     """Give the authority a minute, and warn of each certificate that browsers will not trust.
 
@@ -73,7 +71,7 @@ async def await_certificates(
     clock = asyncio.get_running_loop().time
     deadline = clock() + _CERTIFICATE_SECONDS
     while True:
-        known = await client.get(CERTIFICATES_ROUTE, list[CertificateStatus])
+        known = await cluster.certificates()
         certificates = [each for each in known if each.name in names]
         for each in certificates:
             display.update(_certificate_row(each))

@@ -1,0 +1,192 @@
+"""Gives a change in the dashboard the verdict that `shoal deploy` would give it."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
+from datetime import timedelta
+from functools import partial
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from manager.api import agent_http
+from manager.api.backend import Backend
+from manager.api.live.local_cluster import LocalCluster
+from manager.apps.deployer import MAX_TIMEOUT, Deployer
+from manager.apps.readiness import readiness_of, update_state
+from manager.apps.rollout import Send
+from manager.apps.service_watch import ServiceWatch
+from manager.apps.status import service_status
+from manager.control.lookup import find_service
+from shoal.common.deploy_checks.interfaces import Display
+from shoal.common.deploy_checks.verification import unanswered_services, verify
+from shoal.common.engine_http.call import Call
+from shoal.model.app_api import (
+    KEEP_ALIVE_SECONDS,
+    AppStatus,
+    DeployEvent,
+    Progress,
+    ServiceFailure,
+    Verdict,
+)
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+from shoal.model.objects import Service, Task
+from shoal.model.states import UpdateState
+
+_LOOK_SECONDS, _REST_SECONDS = 0.5, 0.05
+_ROLLED_BACK = (
+    UpdateState.ROLLBACK_STARTED,
+    UpdateState.ROLLBACK_PAUSED,
+    UpdateState.ROLLBACK_COMPLETED,
+)
+
+
+def timeout_of(call: Call) -> int:
+    """Return the query's `timeout`, which is that of `shoal deploy`; 0 for the defaults."""
+    if not 0 <= (seconds := call.number("timeout", 0)) <= MAX_TIMEOUT:
+        raise InvalidArgument(
+            f"timeout: give 0 to {MAX_TIMEOUT} seconds, not {seconds}", field="timeout"
+        )
+    return seconds
+
+
+class VerdictHandlers:
+    """The handlers of `/verify`. Each answers with `DeployEvent`s, up to a verdict."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._view = backend.operations.memory
+        ask_agent = partial(agent_http.get, backend.agents)
+        self._cluster = LocalCluster(
+            backend, Deployer(backend.operations, backend.clock, ask_agent)
+        )
+
+    async def verify_app(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        status, timeout = await self._cluster.app_status(call.parts["app"]), timeout_of(call)
+        if not status.services:
+            raise NotFound(f"app {status.name} not found")
+        summary = f"{status.name} runs as version {status.version}"
+        verdict = Verdict(succeeded=True, changed=True, summary=summary, status=status)
+        stream = await call.stream("application/json")
+        await self.send_verified(stream.json, verdict, (), timeout)
+        return stream.response
+
+    async def verify_service(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        service, timeout = find_service(self._view, call.parts["id"]), timeout_of(call)
+        stream = await call.stream("application/json")
+        work = partial(self._check_service, service, timeout)
+        await _send_events(stream.json, self._verdict_of(service), work)
+        return stream.response
+
+    async def send_verified(
+        self, send: Send, verdict: Verdict, names: Collection[str], timeout: int
+    ) -> None:
+        """Check the services `names` of an app that runs, or all; send progress and verdict."""
+        await _send_events(
+            send,
+            verdict,
+            lambda display: verify(self._cluster, verdict, display, timeout, names),
+        )
+
+    def _verdict_of(self, service: Service) -> Verdict:
+        name, tasks = service.spec.name, readiness_of(self._view, service)
+        status = service_status(self._view, service, tasks, self._backend.operations.me)
+        return Verdict(
+            succeeded=True,
+            changed=True,
+            summary=f"{name} is updated",
+            status=AppStatus(name=name, services=(replace(status, name=name),)),
+        )
+
+    async def _check_service(self, service: Service, timeout: int, display: Display) -> Verdict:
+        name = service.spec.name
+        trouble = await self._await_rollout(service, timeout, display)
+        verdict = self._verdict_of(find_service(self._view, service.id))
+        if trouble:
+            display.update(Progress(kind="service", name=name, state="Error", failed=True))
+            failures: tuple[ServiceFailure, ...] = (
+                ServiceFailure(service=name, message=trouble),
+            )
+            summary = f"the update of {name} has failed"
+        else:
+            display.update(Progress(kind="service", name=name, state="Updated", done=True))
+            services = verdict.status.services
+            failures = await unanswered_services(self._cluster, services, display, timeout)
+            summary = f"{name} does not answer, and was not rolled back"
+        if failures:
+            return replace(verdict, succeeded=False, summary=summary, failures=failures)
+        return verdict
+
+    async def _await_rollout(self, wanted: Service, timeout: int, display: Display) -> str:
+        """Return why the service does not come to run with this spec, or "" once it does."""
+        view, clock = self._view, self._backend.clock
+        watch = ServiceWatch(view, wanted, clock.now(), timedelta(seconds=timeout))
+        with view.woken_by(Service, Task) as changed:
+            while True:
+                changed.clear()
+                service = find_service(view, wanted.id)
+                if service.spec_version != wanted.spec_version:
+                    if update_state(service) not in _ROLLED_BACK:
+                        return "somebody changed it meanwhile"
+                    return f"{watch.cause(view, service).message}; it was rolled back"
+                watch.look(view, service, clock.now())
+                if watch.is_settled:
+                    return ""
+                if watch.trouble is not None:
+                    return watch.trouble.message
+                count = f"{watch.tasks.ready}/{watch.tasks.desired}"
+                display.update(
+                    Progress(
+                        kind="service", name=wanted.spec.name, state="Updating", detail=count
+                    )
+                )
+                await asyncio.sleep(_REST_SECONDS)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_LOOK_SECONDS):
+                        await changed.wait()
+
+
+class _Events:
+    """A `Display` that queues its news for the client."""
+
+    def __init__(self) -> None:
+        self.queue = asyncio.Queue[DeployEvent]()
+        self._shown: dict[tuple[str, str], Progress] = {}
+
+    def update(self, progress: Progress) -> None:
+        if self._shown.get((progress.kind, progress.name)) != progress:
+            self._shown[progress.kind, progress.name] = progress
+            self.queue.put_nowait(DeployEvent(progress=progress))
+
+    def note(self, text: str) -> None:
+        self.queue.put_nowait(DeployEvent(notice=text))
+
+
+async def _send_events(
+    send: Send, before: Verdict, check: Callable[[Display], Awaitable[Verdict]]
+) -> None:
+    """Run a check and send its events. An error becomes a failed version of `before`."""
+    events = _Events()
+
+    async def run() -> None:
+        try:
+            verdict = await check(events)
+        except* ClusterError as errors:
+            summary = f"{before.status.name} was changed, but {errors.exceptions[0]}"
+            verdict = replace(before, succeeded=False, summary=summary)
+        events.queue.put_nowait(DeployEvent(verdict=verdict))
+
+    async with asyncio.TaskGroup() as group:
+        checking = group.create_task(run(), name="deploy checks")
+        event = DeployEvent()
+        try:
+            while event.verdict is None:
+                event = DeployEvent()  # an empty one keeps the connection alive
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(KEEP_ALIVE_SECONDS / 2):
+                        event = await events.queue.get()
+                await send(event)
+        except ConnectionError:  # the page was closed
+            checking.cancel()

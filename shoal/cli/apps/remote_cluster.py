@@ -1,0 +1,37 @@
+"""The cluster of `shoal.common.deploy_checks`, reached over its API."""
+
+from shoal.cli.apps.targets import app_status, service_spec
+from shoal.cli.client.api import Client
+from shoal.model.app_api import APPS_PATH, AppStatus, ServiceStatus
+from shoal.model.ingress.api import INGRESS_PATH, IngressSpec, IngressStatus
+from shoal.model.ingress.certificates import CERTIFICATES_ROUTE, CertificateStatus
+from shoal.model.probe_api import PROBE_PATH, Probe
+from shoal.model.spec.service import ServiceSpec
+
+
+class RemoteCluster:
+    """Sends one request for each call."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+
+    async def app_status(self, app: str) -> AppStatus:
+        return await app_status(self._client, app)
+
+    async def mark_failed(self, app: str, version: int) -> None:
+        await self._client.send("POST", f"{APPS_PATH}/{app}/versions/{version}/fail")
+
+    async def service_spec(self, service: ServiceStatus) -> ServiceSpec:
+        return await service_spec(self._client, service)
+
+    async def probe(self, service: ServiceStatus) -> list[Probe]:
+        return await self._client.call("POST", PROBE_PATH.format(id=service.id), list[Probe])
+
+    async def ingress(self) -> IngressStatus:
+        return await self._client.get(INGRESS_PATH, IngressStatus)
+
+    async def turn_on_ingress(self, spec: IngressSpec) -> IngressStatus:
+        return await self._client.call("POST", INGRESS_PATH, IngressStatus, body=spec)
+
+    async def certificates(self) -> list[CertificateStatus]:
+        return await self._client.get(CERTIFICATES_ROUTE, list[CertificateStatus])

@@ -1,0 +1,35 @@
+"""What the checks need from the cluster, and where they report."""
+
+from typing import Protocol
+
+from shoal.model.app_api import AppStatus, Progress, ServiceStatus
+from shoal.model.ingress.api import IngressSpec, IngressStatus
+from shoal.model.ingress.certificates import CertificateStatus
+from shoal.model.probe_api import Probe
+from shoal.model.spec.service import ServiceSpec
+
+
+class Cluster(Protocol):
+    """Each method stands for one route of the API, and raises its errors."""
+
+    async def app_status(self, app: str) -> AppStatus: ...
+
+    async def mark_failed(self, app: str, version: int) -> None: ...
+
+    async def service_spec(self, service: ServiceStatus) -> ServiceSpec: ...
+
+    async def probe(self, service: ServiceStatus) -> list[Probe]: ...
+
+    async def ingress(self) -> IngressStatus: ...
+
+    async def turn_on_ingress(self, spec: IngressSpec) -> IngressStatus: ...
+
+    async def certificates(self) -> list[CertificateStatus]: ...
+
+
+class Display(Protocol):
+    """Rows of progress, and sentences that stay."""
+
+    def update(self, progress: Progress) -> None: ...
+
+    def note(self, text: str) -> None: ...

@@ -1,0 +1,70 @@
+"""The last step of a deploy or rollback: whether the app that runs also answers."""
+
+import asyncio
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, await_answer
+from shoal.common.deploy_checks.https import await_certificates, ensure_ingress
+from shoal.common.deploy_checks.interfaces import Cluster, Display
+from shoal.model.app_api import ServiceFailure, ServiceStatus, Verdict
+
+_ADVICE = "Does it listen on 0.0.0.0, at the port that the project or the image names?"
+
+
+async def verify(
+    cluster: Cluster,
+    verdict: Verdict,
+    display: Display,
+    timeout: int,
+    names: Collection[str],
+    email: str = "",
+) -> Verdict:
+    """Return the verdict after asking the services `names`, or all if there are none."""
+    app, version = verdict.status.name, verdict.status.version
+    wanted = {name.replace(".", "-") for name in names}
+    services = [each for each in verdict.status.services if not wanted or each.name in wanted]
+    failures = await unanswered_services(cluster, services, display, timeout, email)
+    verdict = replace(verdict, status=await cluster.app_status(app))
+    if not failures:
+        return verdict
+    if verdict.changed:  # so that no later rollback lands on it
+        await cluster.mark_failed(app, version)
+    summary = f"{app} does not answer, and was not rolled back"
+    if version > 1:
+        summary += f"; `shoal rollback {app}` does that"
+    return replace(verdict, succeeded=False, summary=summary, failures=failures)
+
+
+async def unanswered_services(
+    cluster: Cluster,
+    services: Collection[ServiceStatus],
+    display: Display,
+    timeout: int,
+    email: str = "",
+) -> tuple[ServiceFailure, ...]:
+    """Prepare the ingress for the services, and wait until each answers at its addresses."""
+    specs = {each.name: await cluster.service_spec(each) for each in services}
+    problems = {}
+    if ingress := await ensure_ingress(cluster, specs.values(), email, display):
+        for name, spec in specs.items():
+            if found := [
+                each.message for each in ingress.problems if each.service == spec.name
+            ]:
+                problems[name] = "; ".join(found)
+                display.note(f"{name}: {problems[name]}")
+        await await_certificates(cluster, specs.values(), display)
+    async with asyncio.TaskGroup() as group:
+        waits = {
+            each.name: group.create_task(
+                await_answer(cluster, each, timeout or DEFAULT_SECONDS, display), name=each.name
+            )
+            for each in services
+            if each.running and each.state not in ("completed", "scheduled")
+        }
+    return tuple(
+        ServiceFailure(service=name, message=wait.result(), outcome=problems.get(name, _ADVICE))
+        for name, wait in waits.items()
+        if wait.result()
+    )
