@@ -7,6 +7,7 @@ from manager.api.json_cache import JSONCache
 from manager.api.wire.envelope import Json
 from manager.api.wire.services import service_json
 from manager.apps.recorder import VersionRecorder
+from manager.apps.service_risks import service_risks
 from manager.control.list_filters import SERVICE_FILTERS, TaskCounts, count_tasks, list_services
 from manager.control.lookup import find_service
 from manager.control.services import ServiceUpdate
@@ -18,7 +19,6 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.local_volumes import volume_warnings
 from shoal.model.numbers import parse_integer
 from shoal.model.objects import Service
-from shoal.model.risks import update_risks
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.task import task_warnings
 
@@ -82,8 +82,9 @@ class ServiceHandlers:
         before, after = await self._backend.operations.services.update(
             call.parts["id"], request
         )
-        await self._versions.after_update(before, after)
-        risks = [risk.message for risk in update_risks(before, after)]
+        await self._versions.after_update(before.spec, after)
+        view = self._backend.operations.memory
+        risks = [risk.message for risk in service_risks(view, before, after)]
         return call.json({"Warnings": [*(_warnings(spec) or ()), *risks] or None})
 
     async def remove(self, call: Call) -> web.StreamResponse:

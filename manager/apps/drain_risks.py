@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from shlex import quote
 
+from manager.apps.service_risks import adopted_paths
 from manager.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.data_mounts import data_mounts
@@ -25,13 +26,13 @@ def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
         if task.wanted and not task.ended
         if (service := view.service(task.service_id)) is not None
         if mode_of(service.spec) is Mode.REPLICATED
-        for text in _effects(service, task, node)
+        for text in _effects(view, service, task, node)
     }
     return tuple(sorted(risks, key=lambda risk: risk.message))
 
 
-def _effects(service: Service, task: Task, node: Node) -> Iterator[str]:
-    host, mounts = name_of(node), data_mounts(service.spec)
+def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[str]:
+    host, mounts = name_of(node), data_mounts(service.spec, adopted_paths(view, service))
     volumes = volumes_of_task(task, service.spec) if mounts else ()
     if volumes and not {host.lower(), node.id} & set(abandoned_hosts(service.spec.labels)):
         yield (

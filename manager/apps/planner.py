@@ -93,7 +93,7 @@ class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
         """The named volumes and host paths that the service begins to write to."""
         old = data_mounts(self.before.spec).values() if self.before is not None else ()
         new = dict.fromkeys(data_mounts(self.spec).values())
-        return [storage for storage in new if storage.source and storage not in old]
+        return [storage for storage in new if storage not in old]
 
 
 class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,15 +1,16 @@
 """Finds the risky changes of a planned deploy, edit or rollback. Pure."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from manager.apps.manual_edits import edits_of, undone_edits
 from manager.apps.planner import Action, ServiceStep
+from manager.apps.service_risks import adopted_paths, service_risks
 from manager.apps.target import Target
 from manager.view import View
 from shoal.model.apps import app_of, short_name
 from shoal.model.data_mounts import Storage, data_mounts
 from shoal.model.defaults import image_of, is_job
-from shoal.model.risks import RiskKind, RiskyChange, service_risk, update_risks
+from shoal.model.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -22,13 +23,15 @@ def deploy_risks(
     writers = _writers_outside(view, target.app.name)
     for step in changing:
         risks += _undone_edits(view, target, step)
+        old = step.before
+        mounts = data_mounts(old.spec, adopted_paths(view, old)) if old is not None else {}
         if step.action is Action.REMOVE:
-            risks += _removal(step.spec, steps)
+            risks += _removal(step.spec, mounts, steps)
             continue
         risks += _shared_with_others(step, writers)
-        if step.before is not None:
-            risks += update_risks(step.before.spec, step.spec)
-            risks += _image_change(target, step.before.spec, step.spec)
+        if old is not None:
+            risks += service_risks(view, old, step.spec)
+            risks += _image_change(target, old.spec, step.spec, mounts)
     return tuple(risks)
 
 
@@ -58,10 +61,10 @@ def _undone_edits(view: View, target: Target, step: ServiceStep) -> Iterator[Ris
 
 
 def _image_change(
-    target: Target, before: ServiceSpec, after: ServiceSpec
+    target: Target, before: ServiceSpec, after: ServiceSpec, mounts: Mapping[str, Storage]
 ) -> Iterator[RiskyChange]:
     """An image that the user did not choose, or an older one, opens existing data."""
-    storage = next(iter(data_mounts(before).values()), None)
+    storage = next(iter(mounts.values()), None)
     old, new = image_of(before), image_of(after)
     if storage is None or old == new:
         return
@@ -92,9 +95,11 @@ def _short(image: str) -> str:
     return name + separator + digest[:12]
 
 
-def _removal(spec: ServiceSpec, steps: Sequence[ServiceStep]) -> Iterator[RiskyChange]:
+def _removal(
+    spec: ServiceSpec, mounts: Mapping[str, Storage], steps: Sequence[ServiceStep]
+) -> Iterator[RiskyChange]:
     """A renamed service is no risk if it mounts the same storage at the same path."""
-    if is_job(spec) or not (mounts := data_mounts(spec)):
+    if is_job(spec) or not mounts:
         return
     staying = {
         mount
@@ -122,7 +127,7 @@ def _writers_outside(view: View, app: str) -> dict[Storage, str]:
         for service in view.services()
         if app_of(service.spec.labels) != app
         for storage in data_mounts(service.spec).values()
-        if storage.type == "volume" and storage.source and "{{" not in storage.source
+        if storage.type == "volume" and "{{" not in storage.source
     }
 
 

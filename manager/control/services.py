@@ -105,8 +105,8 @@ class Services:
 
     async def update(
         self, name_or_id: str, request: ServiceUpdate
-    ) -> tuple[ServiceSpec, ServiceSpec]:
-        """Replace the spec, or go back to the previous one. Return the old and the new spec."""
+    ) -> tuple[Service, ServiceSpec]:
+        """Replace the spec, or roll it back. Return the service as it was, and its new spec."""
         if request.rollback not in ("", "none", "previous"):
             raise invalid("rollback", f"unrecognized rollback option {request.rollback}")
         if request.registry_auth_from not in ("", "spec", "previous-spec"):
@@ -116,7 +116,7 @@ class Services:
             )
         auth = read_header(request.registry_auth)
 
-        def decide() -> tuple[Group, tuple[ServiceSpec, ServiceSpec]]:
+        def decide() -> tuple[Group, tuple[Service, ServiceSpec]]:
             service = find_service(self._memory, name_or_id)
             self._check_version(service, request.version)
             changed = changed_service(self._memory, service, request, self._clock.now())
@@ -126,7 +126,7 @@ class Services:
                 sealed = seal_registry_auth(self._sealer, service.id, text, given_for)
                 changed = msgspec.structs.replace(changed, registry_auth=sealed)
             group = Group((Update(changed),), f"service {service.spec.name} updated")
-            return group, (service.spec, changed.spec)
+            return group, (service, changed.spec)
 
         return await self._writer.write(decide, len(encode(request.spec)))
 

@@ -1,6 +1,7 @@
 """The mounts in which a service keeps data: writable volumes and host directories. Pure."""
 
 import posixpath
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from shoal.model.container import Mount
@@ -32,20 +33,27 @@ class Storage(NamedTuple):
         return f"volume {self.source}" + (f" (subpath {self.subpath})" if self.subpath else "")
 
 
+ANONYMOUS = Storage("volume", "")
+
+
 def is_data_path(path: str) -> bool:
     """Whether a host path may hold data, unlike the system directories that every host has."""
     return path.startswith("/") and not f"{path}/".startswith(_SYSTEM_PATHS)
 
 
-def data_mounts(spec: ServiceSpec, *, read_only: bool = False) -> dict[str, Storage]:
+def data_mounts(
+    spec: ServiceSpec, adopted: Iterable[str] = (), *, read_only: bool = False
+) -> dict[str, Storage]:
     """Return the writable storage of a service by container path; with `read_only`, all of it.
 
+    Anonymous volumes count only at the `adopted` paths, where each task passes them on.
     There is none if `shoal.volumes.pin=false` declares the data expendable.
     """
     container = spec.task_template.container_spec
     if container is None or not is_on(spec.labels, PIN_VOLUMES, default=True):
         return {}
-    return {
+    anonymous = {posixpath.normpath(path): ANONYMOUS for path in adopted}
+    return anonymous | {
         posixpath.normpath(mount.target): storage
         for mount in container.mounts
         if (read_only or not mount.read_only) and (storage := _storage(mount)) is not None
@@ -55,7 +63,11 @@ def data_mounts(spec: ServiceSpec, *, read_only: bool = False) -> dict[str, Stor
 def _storage(mount: Mount) -> Storage | None:
     if mount.type == "bind" and is_data_path(mount.source):
         return Storage("bind", posixpath.normpath(mount.source))
-    if mount.type != "volume" or any(word in mount.source for word in _PER_TASK):
+    if (
+        mount.type != "volume"
+        or not mount.source
+        or any(word in mount.source for word in _PER_TASK)
+    ):
         return None
     options = mount.volume_options
     driver = options.driver_config if options is not None else None

@@ -3,8 +3,11 @@
 Managers compute them. Plans, previews and forecasts list them, and clients ask their users.
 """
 
-from collections.abc import Iterator
+import posixpath
+from collections.abc import Collection, Iterator
 from enum import StrEnum
+
+from msgspec.structs import replace
 
 from shoal.model.apps import short_name
 from shoal.model.data_mounts import data_mounts
@@ -48,29 +51,30 @@ def service_risk(kind: RiskKind, spec: ServiceSpec, text: str) -> RiskyChange:
     return RiskyChange(kind=kind, service=name, message=f"service {name}: {text}")
 
 
-def update_risks(before: ServiceSpec, after: ServiceSpec) -> list[RiskyChange]:
-    """Return the risks that follow from the two specs of an update alone."""
+def update_risks(
+    before: ServiceSpec, after: ServiceSpec, adopted: Collection[str] = ()
+) -> list[RiskyChange]:
+    """Return the risks of an update; the service keeps anonymous volumes at `adopted` paths."""
+    detached = (*_mounts(before, after, adopted), *_lost_adoption(before, after, adopted))
     return [
         *(
             service_risk(RiskKind.VOLUME_SHARED, after, text)
             for text in _scaling(before, after)
         ),
-        *(
-            service_risk(RiskKind.VOLUME_DETACHED, after, text)
-            for text in _mounts(before, after)
-        ),
+        *(service_risk(RiskKind.VOLUME_DETACHED, after, text) for text in detached),
     ]
+
+
+def _scales_out(before: ServiceSpec, after: ServiceSpec) -> bool:
+    is_replicated = mode_of(before) is mode_of(after) is Mode.REPLICATED
+    return is_replicated and replicas_of(before) <= 1 < replicas_of(after)
 
 
 def _scaling(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
-    if mode_of(before) is not Mode.REPLICATED or mode_of(after) is not Mode.REPLICATED:
-        return
-    if not replicas_of(before) <= 1 < replicas_of(after):
-        return
     shared = [
         storage for storage in data_mounts(after).values() if storage.is_shared_by_replicas
     ]
-    if not shared:
+    if not shared or not _scales_out(before, after):
         return
     effect = "they share the same files, which corrupts a database"
     if not is_on(after.labels, SHARE_VOLUMES) or any(
@@ -87,10 +91,22 @@ def _scaling(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
     )
 
 
-def _mounts(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
+def _lost_adoption(
+    before: ServiceSpec, after: ServiceSpec, adopted: Collection[str]
+) -> Iterator[str]:
+    if adopted and (_scales_out(before, after) or mode_of(before) is not mode_of(after)):
+        yield (
+            f"only a service with 1 replica keeps its anonymous volume at {', '.join(adopted)},"
+            " so new tasks start without that data"
+        )
+
+
+def _mounts(before: ServiceSpec, after: ServiceSpec, adopted: Collection[str]) -> Iterator[str]:
+    # A path that the spec does not list is a VOLUME of the image, which stays.
+    staying = [path for path in adopted if path in _paths(after) or path not in _paths(before)]
     # The label that declares data expendable counts only in the spec that wrote the data.
-    mounted = data_mounts(ServiceSpec(task_template=after.task_template), read_only=True)
-    for path, storage in data_mounts(before).items():
+    mounted = data_mounts(replace(after, labels={}), staying, read_only=True)
+    for path, storage in data_mounts(before, adopted).items():
         if mounted.get(path) == storage:
             continue
         old = storage.description
@@ -109,3 +125,10 @@ def _mounts(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
             )
         else:
             yield f"{old} is no longer mounted at {path}, so the service runs without it"
+
+
+def _paths(spec: ServiceSpec) -> set[str]:
+    container = spec.task_template.container_spec
+    return {
+        posixpath.normpath(mount.target) for mount in (container.mounts if container else ())
+    }

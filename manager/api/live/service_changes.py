@@ -6,6 +6,7 @@ from aiohttp import web
 
 from manager.api.backend import Backend
 from manager.apps.recorder import VersionRecorder
+from manager.apps.service_risks import service_risks
 from manager.control.lookup import find_service
 from manager.editing.single_changes import Decide, SingleChanges
 from shoal.common.engine_http.call import Call
@@ -13,7 +14,6 @@ from shoal.model.changes import Group, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import ServiceID
 from shoal.model.numbers import parse_integer
-from shoal.model.risks import update_risks
 from shoal.model.service_api import SecretChange, ServiceChange
 from shoal.model.spec.service import ServiceSpec
 
@@ -48,7 +48,7 @@ class ChangeHandlers:
         await self._operations.barrier.wait()
         service = find_service(self._operations.memory, call.parts["id"])
         scaled = self._changes.change(ServiceChange(replicas=replicas), service)
-        return call.json(update_risks(service.spec, scaled.spec))
+        return call.json(service_risks(self._operations.memory, service, scaled.spec))
 
     async def secret(self, call: Call) -> web.StreamResponse:
         wanted = await call.body(SecretChange)

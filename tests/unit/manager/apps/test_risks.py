@@ -6,6 +6,7 @@ import pytest
 
 from shoal.model.app_records import ProjectOrigin
 from shoal.model.errors import InvalidArgument
+from shoal.model.volume_locations import AnonymousVolumes
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 
 
@@ -158,3 +159,28 @@ async def test_name_clash_on_a_shared_network_gets_a_notice(shop: AppCluster) ->
     assert "db is an alias of shop_db and of blog_db" in shop.notices
     await shop.deploy(project(web=on("common")) | common, app="wiki")
     assert "web is an alias of wiki_web and of shop_web; a lookup there may" in shop.notices
+
+
+@simulated
+async def test_volume_of_the_image_counts_as_data(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web", db="db"))
+    (task,) = shop.memory.tasks_of_service(shop.service("db").id)
+    assert task.node_id is not None
+    identity = AnonymousVolumes.id_for(shop.service("db").id)
+    await shop.manager.create(
+        AnonymousVolumes(id=identity, node_id=task.node_id, hostname="", names={"/data": "f00"})
+    )
+    assert not await shop.risks(project(db={"image": "db", "environment": {"A": "b"}}))
+    for document, expected in (
+        (database(), "/data changes from an anonymous volume to volume shop_data"),
+        (
+            project(db={"image": "db", "deploy": {"replicas": 2}}),
+            "only a service with 1 replica",
+        ),
+        (project(postgres="db"), "removed, with the data of its anonymous volume at /data"),
+    ):
+        (risk,) = await shop.risks(document, remove_orphans=True)
+        assert expected in risk
+    shop.release = 2
+    (risk,) = await shop.risks(project(web="web", db="db"))
+    assert "service db: the tag db:latest now points" in risk

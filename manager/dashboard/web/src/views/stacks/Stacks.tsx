@@ -5,7 +5,7 @@ import { useLive } from "@/api/live";
 import type { ServiceRow } from "@/api/wire/live_state";
 import { sum } from "@/format";
 import { link, type ViewProps } from "@/router";
-import { Ago, type Column, Empty, Page, Search, Table, Tabs, useSearch } from "@/ui";
+import { Ago, type Column, Page, Search, Table, Tabs, useSearch } from "@/ui";
 import { ProblemList } from "@/views/overview/ProblemList";
 import { Charts, Logs, tabsAfter, Timeline } from "@/views/services/embedded";
 import { isRollingOut, Rollout } from "@/views/services/Rollout";
@@ -15,6 +15,7 @@ import { TaskMap } from "@/views/services/TaskMap";
 import { TaskTable } from "@/views/services/TaskTable";
 import { SpecEditor } from "@/views/spec/SpecEditor";
 import { StackVersions } from "@/views/spec/Versions";
+import { RemovedStack, RemovedStacks } from "./RemovedStacks";
 
 interface Stack {
   name: string;
@@ -88,6 +89,7 @@ function StackList({ stacks }: { stacks: Stack[] }) {
         rowKey={({ name }) => name}
         empty={empty}
       />
+      <RemovedStacks />
     </Page>
   );
 }
@@ -103,7 +105,7 @@ function StackPage({ tab, ...stack }: Stack & { tab: string }) {
   if (!services.length)
     return (
       <Page title={name} parents={parents}>
-        <Empty>There is no such stack. It may have been removed.</Empty>
+        <RemovedStack name={name} />
       </Page>
     );
   const home = link("stacks", name);

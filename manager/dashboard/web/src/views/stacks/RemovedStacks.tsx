@@ -1,0 +1,72 @@
+// Apps without services. They keep their history until `shoal app rm`.
+import { path } from "@/api/client";
+import { useLive } from "@/api/live";
+import { may } from "@/api/session";
+import { useGet } from "@/api/useGet";
+import type { AppStatus } from "@/api/wire/app_api";
+import type { Source } from "@/api/wire/service_api";
+import { link } from "@/router";
+import { Card, Empty, Loaded, Notice } from "@/ui";
+import { StackVersions } from "@/views/spec/Versions";
+
+function useApps() {
+  return useGet<AppStatus[]>("/shoal/v1/apps?all=1", new Set(useLive().services.map(({ App }) => App)).size);
+}
+
+export function RemovedStacks() {
+  const removed = (useApps().data ?? []).filter(({ Services }) => !Services?.length);
+  if (!removed.length) return null;
+  return (
+    <p class="row muted">
+      Without services:
+      {removed.map(({ Name }) => (
+        <a key={Name} href={link("stacks", Name)}>
+          {Name}
+        </a>
+      ))}
+    </p>
+  );
+}
+
+export function RemovedStack({ name }: { name: string }) {
+  return (
+    <Loaded from={useApps()}>
+      {(apps) =>
+        apps.some(({ Name }) => Name === name) ? (
+          <>
+            <Notice>
+              <span>
+                This app has no services. Roll back to a version to restore them.{" "}
+                <code>shoal app rm {name}</code> deletes its history.
+              </span>
+            </Notice>
+            <StackVersions stack={name} />
+            {may("deployer") && <Files name={name} />}
+          </>
+        ) : (
+          <Empty>There is no such stack. It may have been removed.</Empty>
+        )
+      }
+    </Loaded>
+  );
+}
+
+function Files({ name }: { name: string }) {
+  return (
+    <Loaded from={useGet<Source>(path`/shoal/v1/apps/${name}/source`)}>
+      {({ Name, Text, Others }) => (
+        <>
+          {Object.entries({ [Name || "Compose file"]: Text, ...Others }).map(([file, text]) => (
+            <Card key={file} title={file}>
+              <figure class="difference mono" tabIndex={0}>
+                {text.split("\n").map((line) => (
+                  <div>{line || " "}</div>
+                ))}
+              </figure>
+            </Card>
+          ))}
+        </>
+      )}
+    </Loaded>
+  );
+}
