@@ -177,9 +177,8 @@ async def _serve(
     )
     nodes = ClusterAgentFactory(config, engine, images, network, files, clock)
     membership = HostCluster(config.host, supervisor, nodes.make, clock, nodes.rng)
-    membership.routes = lambda: network.routes
     endpoints = HostNetworkEndpoints(membership, network.wait_for_network)
-    _connect(engine, images, membership, discovery, endpoints)
+    _connect(engine, images, network, membership, discovery, endpoints)
     await membership.restore()
     await engine.managed_plugins.open(_plugin_settings(config, settings), images, stack)
     await engine.adopt()
@@ -191,11 +190,12 @@ async def _serve(
     builds = await stack.enter_async_context(Builds(config, engine, images, clock))
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
     RestoreHandlers(membership, engine.volumes, config.manager_socket).add_routes(router)
-    server, activity = await _api_server(config, engine, images, router, stack)
+    server, activity = await _api_server(config, engine, images, network, router, stack)
     coroutines = {
         "membership": membership.run(),
         "state files": files.run(),
         "network": network.run(),
+        "peer probe": network.peer_probe.run(),
         "names": discovery.run(),
         "network endpoints": endpoints.run(engine.network_endpoints),
         "API for managers": ManagersApi(membership, server).run(),
@@ -215,12 +215,15 @@ async def _api_server(
     config: AgentConfig,
     engine: Engine,
     images: ImageStore,
+    network: HostNetwork,
     router: Router,
     stack: AsyncExitStack,
 ) -> tuple[EngineServer, RecentActivity]:
     peers = SocketPeers(config.host.hostname, config.manager_socket, engine.registry.name_of)
     audit = HostLog(config.state / "audit")
-    activity = usage.add_usage_route(router, engine, images, audit, str(config.state))
+    activity = usage.add_usage_route(
+        router, engine, images, audit, network.peer_probe, str(config.state)
+    )
     recorder = Recorder(
         audit,
         config.host.hostname,
@@ -239,6 +242,7 @@ async def _api_server(
 def _connect(
     engine: Engine,
     images: ImageStore,
+    network: HostNetwork,
     membership: HostCluster,
     dns: DnsServiceDiscovery,
     endpoints: HostNetworkEndpoints,
@@ -249,6 +253,8 @@ def _connect(
     engine.networks.in_cluster = lambda: membership.identity is not None
     engine.networks.assignments = membership.last_assignments
     membership.detach_all = engine.network_endpoints.leave_cluster
+    membership.routes = lambda: network.routes
+    membership.check_data_path = network.peer_probe.require_path_to
 
 
 def _cluster_images(membership: HostCluster) -> NodeImages | None:

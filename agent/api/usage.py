@@ -12,6 +12,7 @@ from agent.audit.host_log import HostLog
 from agent.engine.engine import Engine
 from agent.images.store import ImageStore
 from agent.metrics.recent_activity import RecentActivity
+from agent.network.peer_probe import PeerProbe
 from shoal import __version__
 from shoal.common.clock import SystemClock
 from shoal.common.disk_space import full_disk_warning
@@ -29,7 +30,12 @@ _TRIAL_SECONDS = _REFRESH_SECONDS = 0.5
 
 
 def add_usage_route(
-    router: Router, engine: Engine, images: ImageStore, audit: HostLog, directory: str
+    router: Router,
+    engine: Engine,
+    images: ImageStore,
+    audit: HostLog,
+    probe: PeerProbe,
+    directory: str,
 ) -> RecentActivity:
     """Add the route for the host with this state directory; the caller runs the result."""
     activity = RecentActivity(lambda: engine.registry, SystemClock())
@@ -43,6 +49,7 @@ def add_usage_route(
             _measure(engine, images, audit, directory),
             cpu_percent=activity.cpu_percent,
             failing_routes=activity.failing_routes,
+            unreachable_nodes=probe.unreachable,
         )
 
     async def serve(call: Call) -> web.StreamResponse:

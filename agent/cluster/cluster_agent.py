@@ -103,6 +103,8 @@ class ClusterAgent:
         self._connect = connect
         self._first_managers = tuple(managers)
         self._managers = KnownManagers(managers)
+        self.direct: Callable[[str], str] = str
+        """Maps a manager's advertised address to the one to connect to."""
         self._describe = describe
         self._rng = rng
         self._on_assignments_applied = on_assignments
@@ -143,7 +145,7 @@ class ClusterAgent:
 
     def manager_addresses(self) -> tuple[str, ...]:
         """Return all managers for other calls, such as certificate renewal; the best first."""
-        return self._managers.addresses()
+        return tuple(map(self.direct, self._managers.addresses()))
 
     def set_managers(self, managers: Sequence[ManagerAddress]) -> None:
         """Use these managers' addresses until the next assignments bring others."""
@@ -262,7 +264,7 @@ class ClusterAgent:
         async with stoppable_group() as group:
             group.start(self._until_renewed(identity, group.stop), name="renewed")
             try:
-                async with self._connect(address, identity, time_limit) as stream:
+                async with self._connect(self.direct(address), identity, time_limit) as stream:
                     await self._exchange_messages(stream, address, time_limit)
             except ClusterError as error:
                 failure = error

@@ -92,7 +92,9 @@ class ClusterAgentFactory:
             Journal(self._config.state, self._files),
             proxies,
             in_memory_secrets,
-            HostClusterNetwork(self._network, host.data_path, current.get().node_id),
+            HostClusterNetwork(
+                self._network, host.direct(host.data_path), current.get().node_id
+            ),
             Reports(),
             self._clock,
             self.rng,
@@ -108,6 +110,7 @@ class ClusterAgentFactory:
             self.rng,
             on_assignments,
         )
+        agent.direct = host.direct
         agent.images = images
         agent.volumes = partial(task_volumes.report, self._engine)
         agent.routes = lambda: self._network.routes

@@ -117,6 +117,8 @@ class HostCluster:
         self.detach_all: Callable[[], Awaitable[None]] | None = None
         """Takes users' containers off the cluster's networks, before this host leaves it."""
         self.routes: Callable[[], Sequence[str]] = tuple  # the host's own routes
+        self.check_data_path: Callable[[Sequence[str]], Awaitable[None]] | None = None
+        """Raises if VXLAN reaches none of these managers, after a join."""
         # One of init, join and leave at a time, since each changes what the others check.
         self._lock = asyncio.Lock()
         self._journal_loading = asyncio.Lock()  # no session opens before the journal is read
@@ -329,6 +331,8 @@ class HostCluster:
         if joined.identity.role is Role.MANAGER:
             await self._manager.wait_until_joined(JOIN_SECONDS)
         await _first_assignments(event)
+        if self.check_data_path is not None and self._agent is not None:
+            await self.check_data_path([m.node_id for m in self._agent.state().managers])
 
     def _take_ports(self, agent_port: int) -> None:
         check_free(advertise.follow_agent_port(self._config, agent_port), (AGENT_PORT,))

@@ -34,6 +34,7 @@ from agent.network.forwarding_filter import ForwardingFilter
 from agent.network.host_routes import HostRoutes
 from agent.network.link_plan import kernel_names
 from agent.network.local_networks import LocalNetwork
+from agent.network.peer_probe import PeerProbe
 from agent.network.proxy_access import Backends
 from agent.network.published_ports.userland_proxy import UserlandProxy
 from agent.network.reconciler import NetworkReconciler
@@ -63,6 +64,7 @@ class HostNetwork:
 
     Attributes:
         report_changed: called when `tunnel_keys`, `taken_ports` or `routes` have changed.
+        peer_probe: tests the VXLAN path to other hosts; the owner runs it.
     """
 
     def __init__(
@@ -93,6 +95,8 @@ class HostNetwork:
         self._network_names: Mapping[str, str] = {}
         self._networks_changed = asyncio.Event()  # replaced after each change
         self._published: frozenset[str] = frozenset()
+        self._gateway_network: GatewayNetwork | None = None
+        self.peer_probe = PeerProbe(lambda: self._gateway_network)
 
     @property
     def network_names(self) -> Mapping[str, str]:
@@ -255,6 +259,7 @@ class HostNetwork:
             FailedPrecondition: another subnet while tasks are attached to the old one.
         """
         await self._call(self._require_started().set_gateway_network, gateway_network)
+        self._gateway_network = gateway_network
 
     async def set_networks(self, networks: ClusterNetworks) -> None:
         """Apply the cluster networks that managers assign; returns when the kernel has them."""

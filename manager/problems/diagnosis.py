@@ -9,6 +9,7 @@ from manager.problems.facts import Facts
 from manager.problems.quorum import is_lost, quorum_of
 from manager.problems.services import Trouble, service_problem, trouble_of_service
 from manager.problems.standing import Standing
+from manager.problems.unreachable_nodes import unreachable_nodes
 from manager.view import View
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
@@ -46,6 +47,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
             hosts.filling_disk(node, usage, by_host[node.id])
             for node, usage in filling.values()
         ),
+        *unreachable_nodes(view, facts),
         *hosts.taken_ports(view),
         *volumes.left_behind(view, facts),
         *(service_problem(view, group, facts) for group in by_id.values()),

@@ -38,6 +38,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     eager: bool = False
     quorum: bool = True
     silent: frozenset[NodeID] = frozenset()
+    long_silent: frozenset[NodeID] = frozenset()
     usages: Mapping[NodeID, HostUsage] = field(default_factory=dict)
     stores: Mapping[NodeID, StoreUsage] = field(default_factory=dict)
     outputs: Mapping[TaskID, TaskOutput] = field(default_factory=dict)

@@ -31,7 +31,7 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
 
     `failing_tasks` still run, but their last health check has failed. `audit_entries` and
     `inventory_changes` count since the agent's start. `images` also shows the copies from other
-    hosts, which come without an event.
+    hosts, which come without an event. `unreachable_nodes` do not answer through VXLAN.
     """
 
     directory: str = ""
@@ -48,6 +48,7 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     images: int = 0
     cpu_percent: int | None = None
     failing_routes: tuple[FailingRoute, ...] = ()
+    unreachable_nodes: tuple[str, ...] = ()
 
 
 class HealthCheck(SwarmJSON, frozen=True):

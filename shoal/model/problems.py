@@ -25,6 +25,7 @@ class ProblemKind(StrEnum):
 
     QUORUM_LOST = "quorum-lost"
     HOST_LOST = "host-lost"
+    NODE_UNREACHABLE = "node-unreachable"
     STORE_FILLING = "store-filling"
     DISK_FILLING = "disk-filling"
     REGISTRY_LOGIN = "registry-login"

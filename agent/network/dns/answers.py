@@ -28,6 +28,7 @@ class Zone(msgspec.Struct, frozen=True, kw_only=True):
         ports: named ports by `_port._protocol.service`.
         aliases: names that stand for other names; only used in a container's first zone.
         subnets: first address and prefix length; reverse lookups in them are never forwarded.
+        final: a name without addresses is not looked up in later zones.
     """
 
     network: str
@@ -36,6 +37,7 @@ class Zone(msgspec.Struct, frozen=True, kw_only=True):
     ports: Mapping[str, tuple[messages.SrvRecord, ...]] = {}
     aliases: Mapping[str, tuple[str, ...]] = {}
     subnets: tuple[tuple[bytes, int], ...] = ()
+    final: bool = False
 
     def matching_names(self, name: str) -> Iterator[str]:
         """Yield the forms in which this zone may have the name."""
@@ -77,7 +79,7 @@ def answer(
             known = known or ports is not None or found is not None
             if ports and query.type == messages.SRV:
                 return messages.services(query, query_id, ports, max_size)
-            if found:
+            if found or (zone.final and found is not None):
                 chosen = _of_type(found, query.type)
                 shuffle(chosen)
                 return messages.addresses(query, query_id, chosen, max_size)

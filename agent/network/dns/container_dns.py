@@ -35,7 +35,7 @@ from agent.network.dns.namespace_sockets import (
     open_rules_channel,
     open_socket_beside,
 )
-from agent.network.dns.network_views import NetworkView
+from agent.network.dns.network_views import NetworkView, lookup_order
 from agent.network.dns.server import DnsServer, Sockets, Upstream
 from agent.network.dns.upstream import HostServers, open_here
 from agent.network.load_balancing import Backends, changed_backends
@@ -83,6 +83,7 @@ class _Container:
     """State of one container.
 
     Attributes:
+        app: whose names it resolves first.
         sockets: of its DNS server; None while they cannot be opened.
         rules_applied: its virtual IPs are those of its networks.
         rules_changed: somebody else changed rules since the last check.
@@ -93,6 +94,7 @@ class _Container:
         self, name: str, descriptor: int, networks: tuple[str, ...], forwarding: DnsForwarding
     ) -> None:
         self.name = name
+        self.app = ""
         self.networks = networks
         self.forwarding = forwarding
         channel = open_rules_channel(descriptor)
@@ -173,6 +175,7 @@ class ContainerDns:
         descriptor: int,
         networks: Sequence[str],
         forwarding: DnsForwarding = LIKE_HOST,
+        app: str = "",
     ) -> None:
         """Give a container DNS and virtual IPs.
 
@@ -181,6 +184,7 @@ class ContainerDns:
             descriptor: its network namespace; the caller may close it afterwards.
             networks: the keys of its networks' views, in the order of lookup.
             forwarding: name servers for all other names.
+            app: the app that it is a task of.
 
         Raises:
             AlreadyExists: it is open.
@@ -192,6 +196,7 @@ class ContainerDns:
             opened = await self._call(
                 _Container, container, descriptor, tuple(networks), forwarding
             )
+            opened.app = app
             self._containers[container] = opened
             self._listen(opened)
             try:
@@ -326,8 +331,8 @@ class ContainerDns:
         chosen = list(self._containers.values()) if only is None else [only]
         failed = await self._call(self._apply_rules, changed_vips, chosen)
         for each in chosen:
-            lookup_order = (each.name, *each.networks)  # its own aliases (links) come first
-            zones = [self._views[n].zone for n in lookup_order if n in self._views]
+            keys = (each.name, *each.networks)  # its own aliases (links) come first
+            zones = lookup_order([self._views[n] for n in keys if n in self._views], each.app)
             if each.sockets is not None and (each.rules_applied or each.served):
                 self._server.serve(each.name, each.sockets, zones, self._upstream(each))
                 each.served = True

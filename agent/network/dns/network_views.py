@@ -5,15 +5,16 @@ object, and an unchanged service its part of it.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from agent.network.desired_state import ClusterNetworks
+from agent.network.desired_state import ClusterNetworks, Endpoint
 from agent.network.dns.answers import Zone
 from agent.network.dns.zones import (
     NamedContainer,
     ZonePart,
+    app_zone,
     cluster_zone,
     local_zone,
     zone_part,
@@ -21,13 +22,54 @@ from agent.network.dns.zones import (
 from agent.network.load_balancing import Backends, virtual_ips
 from shoal.model.assignment import AssignedNetwork, NetworkEndpoint, NetworkService
 from shoal.model.ids import NetworkID, ServiceID
+from shoal.model.stack_labels import APP_LABEL
 
 
 class NetworkView(msgspec.Struct, frozen=True, kw_only=True):
-    """The names and virtual IPs of one network."""
+    """The names and virtual IPs of one network.
+
+    Attributes:
+        app: the app or stack that created the network; "" for none.
+        app_zones: by app, the names of its services alone.
+    """
 
     zone: Zone
     virtual_ips: Mapping[str, Backends] = {}
+    app: str = ""
+    app_zones: Mapping[str, Zone] = {}
+
+
+def lookup_order(views: Sequence[NetworkView], app: str) -> list[Zone]:
+    """Return the zones that answer a container of an app ("" for none), in order.
+
+    The app's services come first and its networks next, so that another app on a shared network
+    cannot take over a name such as `db`.
+    """
+    if not app:
+        return [view.zone for view in views]
+    own_first = sorted(views, key=lambda view: view.app != app)
+    services = [view.app_zones[app] for view in own_first if app in view.app_zones]
+    return services + [view.zone for view in own_first]
+
+
+def app_of_container(endpoint: Endpoint, networks: ClusterNetworks) -> str:
+    """Return the app of the service that a container is a task of; "" if there is none."""
+    addresses = {interface.network: interface.ipv4 for interface in endpoint.interfaces}
+    for task in networks.endpoints.values():
+        if addresses.get(task.network_id) in task.addresses:
+            return _app_of(networks.services.get(f"{task.network_id}/{task.service_id}"))
+    return ""
+
+
+def _app_of(service: NetworkService | None) -> str:
+    """Return a service's app: `shoal deploy` and `docker stack` give `APP_KEY` the alias `KEY`.
+
+    Assignments have no labels of services, and this also works with older managers.
+    """
+    if service is None:
+        return ""
+    apps = (service.name.removesuffix(f"_{alias}") for alias in service.aliases)
+    return min((app for app in apps if app != service.name), key=len, default="")
 
 
 class _ServicePart(msgspec.Struct, frozen=True):
@@ -36,6 +78,7 @@ class _ServicePart(msgspec.Struct, frozen=True):
     network: str
     service: NetworkService | None
     endpoints: list[NetworkEndpoint]
+    app: str
     names: ZonePart
     virtual_ips: Mapping[str, Backends]
 
@@ -104,10 +147,18 @@ def _build_view(
     network: AssignedNetwork, parts: Mapping[ServiceID, _ServicePart]
 ) -> _CachedView:
     virtual: dict[str, Backends] = {}
+    by_app: defaultdict[str, list[ZonePart]] = defaultdict(list)
     for part in parts.values():
         virtual.update(part.virtual_ips)
+        by_app[part.app].append(part.names)
     zone = cluster_zone(network, [part.names for part in parts.values()])
-    return _CachedView(network, parts, NetworkView(zone=zone, virtual_ips=virtual))
+    view = NetworkView(
+        zone=zone,
+        virtual_ips=virtual,
+        app=network.labels.get(APP_LABEL, ""),
+        app_zones={app: app_zone(network, names) for app, names in by_app.items() if app},
+    )
+    return _CachedView(network, parts, view)
 
 
 def _service_part(
@@ -126,6 +177,7 @@ def _service_part(
         network,
         service,
         endpoints,
+        _app_of(service),
         zone_part(network, service, endpoints),
         virtual_ips(service, endpoints) if service is not None else {},
     )

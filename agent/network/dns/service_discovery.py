@@ -14,7 +14,7 @@ import structlog
 
 from agent.network.desired_state import ClusterNetworks, Endpoint
 from agent.network.dns.container_dns import ContainerDns, DescriptorKeeper, DnsForwarding
-from agent.network.dns.network_views import ClusterViews, NetworkView
+from agent.network.dns.network_views import ClusterViews, NetworkView, app_of_container
 from shoal.model.errors import ClusterError, Internal, Unavailable
 
 _log = structlog.get_logger(__name__)
@@ -54,6 +54,7 @@ class DnsServiceDiscovery:
     def __init__(self, dns: ContainerDns) -> None:
         self._dns = dns
         self._views = ClusterViews()
+        self._networks: ClusterNetworks | None = None
         self._known: set[str] = set()
         self._retries: dict[str, tuple[Endpoint, str]] = {}
         self._retry_needed = asyncio.Event()
@@ -69,12 +70,13 @@ class DnsServiceDiscovery:
             return
         if not networks:
             return
+        app = app_of_container(endpoint, self._networks) if self._networks else ""
         try:
             descriptor = os.open(netns, os.O_RDONLY | os.O_CLOEXEC)
         except OSError as error:
             raise Internal(f"the namespace of container {container} is gone") from error
         try:
-            await self._dns.open(container, descriptor, networks, forwarding)
+            await self._dns.open(container, descriptor, networks, forwarding, app)
         finally:
             os.close(descriptor)
         self._known.add(container)
@@ -95,6 +97,7 @@ class DnsServiceDiscovery:
         await self._dns.close(container)
 
     async def set_networks(self, networks: ClusterNetworks) -> None:
+        self._networks = networks
         await self._set_views(_CLUSTER, self._views.update(networks))
 
     async def set_local_views(self, views: Mapping[str, NetworkView]) -> None:

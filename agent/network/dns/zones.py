@@ -95,6 +95,19 @@ def cluster_zone(network: AssignedNetwork, parts: Sequence[ZonePart]) -> Zone:
     return _merge(network.name, parts, (each.subnet for each in network.subnets))
 
 
+def app_zone(network: AssignedNetwork, parts: Sequence[ZonePart]) -> Zone:
+    """Return the names of one app's services on a network.
+
+    The zone is final, so a service without tasks does not resolve to another app's.
+    """
+    names: dict[str, Addresses] = {}
+    ports: dict[str, tuple[messages.SrvRecord, ...]] = {}
+    for part in reversed(parts):
+        names.update(part.services)
+        ports.update(part.ports)
+    return Zone(network=network.name.lower(), names=names, pointers={}, ports=ports, final=True)
+
+
 def _merge(network: str, parts: Sequence[ZonePart], subnets: Iterable[str]) -> Zone:
     """Merge parts into a zone. A service's name takes precedence over a container's.
 

@@ -31,6 +31,8 @@ from agent.network.nftables.encryption_rules import encryption_chains
 from agent.network.nftables.pick_chains import chain_name
 from agent.network.nftables.port_rules import Element, PublishedPort
 
+PROBE_PORT = 9
+"""On a host's gateway address; other hosts connect to it to test their VXLAN path."""
 _WITH_PORTS = "meta l4proto { tcp, udp, sctp }"
 _PORT = "meta l4proto . th dport"
 _SETS = {
@@ -153,6 +155,7 @@ def _base(
             f"iifname {overlay} drop",
             f"iifname {ours} ip daddr 127.0.0.0/8 ct state new,invalid drop",
             *_peers_only(gateway_network, overlay_vnis),
+            f"iifname {vxlan} tcp dport {PROBE_PORT} goto refuse",
             _REFUSED,
         ),
         "forward": (

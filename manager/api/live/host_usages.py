@@ -18,25 +18,43 @@ from shoal.model.host_usage import USAGE_PATH, USAGE_SECONDS, HostUsage
 from shoal.model.ids import NodeID
 
 _OLD_AGENT_SECONDS = 30.0
+_LONG_SILENCE_SECONDS = 15.0
 
 
 class HostUsages:
-    """The last answer of each host. Agents of earlier versions tell no usage."""
+    """The last answer of each host. Agents of earlier versions tell no usage.
+
+    `long_silent` hosts have failed every attempt for longer than an agent's restart takes.
+    """
 
     def __init__(self, view: View, agents: AgentConnector) -> None:
         self._view = view
         self._agents = agents
         self.usages: dict[NodeID, HostUsage] = {}
         self.silent: set[NodeID] = set()
+        self.long_silent: set[NodeID] = set()
+        self._silent_since: dict[NodeID, float] = {}
         self.have_answered = asyncio.Event()
 
     def _hosts(self) -> list[NodeID]:
         return [node.id for node in self._view.nodes() if not is_down(node)]
 
+    def _hosts_to_read(self) -> list[NodeID]:
+        """Return the hosts that are up; forget the silence of those that went down."""
+        hosts = self._hosts()
+        for node in self._silent_since.keys() - hosts:
+            self._end_silence(node)
+        return hosts
+
+    def _end_silence(self, node: NodeID) -> None:
+        self._silent_since.pop(node, None)
+        self.silent.discard(node)
+        self.long_silent.discard(node)
+
     async def ask(self) -> None:
         """Ask each host once."""
         async with asyncio.TaskGroup() as group:
-            for node in self._hosts():
+            for node in self._hosts_to_read():
                 group.create_task(self._read(node, USAGE_PATH), name="host usage")
                 await asyncio.sleep(0)  # setting up TLS takes a millisecond or two
 
@@ -45,7 +63,7 @@ class HostUsages:
         readers: dict[NodeID, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
             while True:
-                for node in self._hosts():
+                for node in self._hosts_to_read():
                     if node not in readers or readers[node].done():
                         readers[node] = group.create_task(self._follow(node), name="host usage")
                         await asyncio.sleep(0)
@@ -66,7 +84,7 @@ class HostUsages:
                         request_head("GET", target, {"Connection": "close"})
                     )
                     response = await read_response_head(connection, node)
-                    self.silent.discard(node)
+                    self._end_silence(node)
                     if response.status != 200:
                         self.usages.pop(node, None)
                         return
@@ -79,6 +97,9 @@ class HostUsages:
                     connection.writer.close()
         except (ClusterError, OSError, msgspec.MsgspecError):
             self.silent.add(node)
+            since = self._silent_since.setdefault(node, loop.time())
+            if loop.time() - since >= _LONG_SILENCE_SECONDS:
+                self.long_silent.add(node)
             self._note_answer()
 
     def _note_answer(self) -> None:

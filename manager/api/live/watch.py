@@ -119,6 +119,7 @@ class ProblemWatch:
                 eager=self._is_eager,
                 quorum=self.lost_quorum_at is None,
                 silent=frozenset(self.hosts.silent),
+                long_silent=frozenset(self.hosts.long_silent),
                 usages=dict(self.hosts.usages),
                 stores=dict(self._view.store_usages),
                 outputs=self._outputs.known,

@@ -4,8 +4,8 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from shoal.cli.doctor import ping
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
+from shoal.common import ping
 
 _VXLAN_OVERHEAD = 50
 _SMALLEST_PING = 28
@@ -57,7 +57,7 @@ def judge_tunnel(peer: str, port: int, *, through: bool, plainly: bool) -> Findi
         return warning(
             f"{peer} answers neither plainly nor through VXLAN (UDP port {port}): it is off, or"
             " nothing passes to it",
-            "look at that host, and at what is between",
+            "check that host and the firewalls between; a host behind NAT needs a VPN",
         )
     return problem(
         f"{peer} answers, but not through VXLAN (UDP port {port}): containers of the two hosts"

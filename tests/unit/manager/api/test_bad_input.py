@@ -92,7 +92,7 @@ def test_the_tables_name_every_route() -> None:
     roots = {" /swarm", " /nodes", " /services", " /tasks", " /secrets", " /configs", " /shoal"}
     router = app.build(nothing, nothing, nothing, nothing, nothing, ("", ""), nothing)
     ObservabilityHandlers(nothing, nothing, nothing, "").add_routes(router)
-    usage.add_usage_route(router, nothing, nothing, nothing, "")
+    usage.add_usage_route(router, nothing, nothing, nothing, nothing, "")
     of_host = routes(router)
     piped = {route for route in of_host if any(route.endswith(root) for root in roots)}
     known = {entry.route for entry in HOST} | {r for r in UNBUILT if "rest*" not in r}

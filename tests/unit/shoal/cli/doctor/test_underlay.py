@@ -4,8 +4,9 @@ import os
 
 import pytest
 
-from shoal.cli.doctor import ping, underlay
+from shoal.cli.doctor import underlay
 from shoal.cli.doctor.finding import Level
+from shoal.common import ping
 
 PEER = "192.0.2.2"
 
