@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence
 
-from manager.problems import cluster, hosts, volumes
+from manager.problems import cluster, hosts, ingress, volumes
 from manager.problems.advice import would_take
 from manager.problems.facts import Facts
 from manager.problems.quorum import is_lost, quorum_of
@@ -36,6 +36,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         (by_host[host] if host else by_id[trouble.problem_id]).append(trouble)
     full = {node.id for node, usage in filling.values() if usage.is_disk_full}
     quorum = quorum_of(view, () if facts.quorum else facts.silent)
+    broken = {trouble.name for trouble in troubles if trouble.severity != Severity.WARNING}
     problems = [
         *cluster.quorum_problems(view, facts),
         *(
@@ -54,7 +55,11 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *cluster.store_problems(view, facts, full),
         *cluster.backup_problems(view, facts),
         *cluster.certificate_problems(facts),
-        *cluster.route_problems(facts, {one.name for one in troubles}),
+        *cluster.route_problems(facts, broken),
+        *ingress.missing_ingress(view),
+        *ingress.failing_routes(
+            view, facts, broken | {route.service for route in facts.routes}
+        ),
     ]
     return tuple(sorted(problems, key=lambda p: (_RANKS[p.severity], _RANKS[p.kind], p.id)))
 
