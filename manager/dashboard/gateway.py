@@ -49,10 +49,11 @@ class Client(NamedTuple):
 
 
 def find_row(method: str, path: str) -> tuple[Row, str]:
-    """Return the row for an encoded path without a version, and the path's `{id}`."""
+    """Return the row for an encoded path without a version, and the path's id or name."""
     for pattern, row in _ROWS:
         if row.method == method and (match := pattern.fullmatch(path)):
-            return row, unquote(match.groupdict().get("id", ""))
+            parts = match.groupdict()
+            return row, unquote(parts.get("id") or parts.get("name", ""))
     return Row(method, path, Role.ADMIN), ""
 
 

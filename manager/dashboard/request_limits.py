@@ -6,6 +6,7 @@ by their full ids, since a name may be another container's a moment later.
 
 import asyncio
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
@@ -26,7 +27,7 @@ from shoal.model.container import ContainerCreate, EndpointSettings, EngineJSON,
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.numbers import parse_integer
 from shoal.model.reference import parse_reference
-from shoal.model.spec.network import NetworkSpec
+from shoal.model.spec.network import VXLAN_IDS, NetworkSpec
 
 _SHARED = "container:"
 _SHARED_MODES = ("network_mode", "pid_mode", "ipc_mode")
@@ -56,7 +57,7 @@ class RequestLimits:
         self._hosts = hosts
 
     async def checked(self, check: Check, request: Request, name: str) -> Request:
-        """Return the request to send. `name` is the `{id}` in its path."""
+        """Return the request to send. `name` is the id or name in its path."""
         data = b""
         match check:
             case Check.CONTAINER:
@@ -74,14 +75,10 @@ class RequestLimits:
                 command = await body.decode_paced(data, _Exec)
                 refuse("the exec asks for", ["privileges"] * command.privileged)
                 return _with_id(replace(request, body=data), await self._container_id(name))
-            case Check.NEW_VOLUME:
-                data = await request.read()
-                options = (await body.decode_paced(data, _Volume)).driver_opts
-                refuse("the volume asks for", (f"the driver option {one}" for one in options))
-            case Check.NEW_NETWORK:
-                data = await request.read()
-                network = await body.decode_paced(data, NetworkSpec)
-                refuse(f"network {network.name} asks for", privileges.of_network(network))
+            case Check.NEW_VOLUME | Check.VOLUME:
+                return await self._volume(check, request, name)
+            case Check.NEW_NETWORK | Check.NETWORK:
+                return await self._network(check, request, name)
             case Check.CONNECTED_CONTAINER:
                 asked = await body.decode_paced(await request.read(), _Connection)
                 found = await self._container_id(asked.container)
@@ -100,6 +97,32 @@ class RequestLimits:
             named = parse_reference(f"{named.name}:{url.query.get('tag') or named.tag}")
             await self._store.admit_names(NameChanges(given=(named.full,), made=(named.full,)))
         return replace(request, target=url.update_query(container=found).raw_path_qs)
+
+    async def _network(self, check: Check, request: Request, name: str) -> Request:
+        """Deployers remove only the networks that they could create."""
+        if check is Check.NEW_NETWORK:
+            data = await request.read()
+            network = await body.decode_paced(data, NetworkSpec)
+            refuse(f"network {network.name} asks for", privileges.of_network(network))
+            return replace(request, body=data)
+        shown = await self._upstream.get(f"/networks/{quote(name, safe='')}")
+        options = {key: value for key, value in shown["Options"].items() if key != VXLAN_IDS}
+        network = body.convert(shown | {"Options": options}, NetworkSpec)
+        refuse(f"network {network.name} has", privileges.of_network(network))
+        return _with_id(replace(request, body=b""), shown["Id"])
+
+    async def _volume(self, check: Check, request: Request, name: str) -> Request:
+        """Deployers remove only the volumes that they could create."""
+        if check is Check.NEW_VOLUME:
+            data = await request.read()
+            options = (await body.decode_paced(data, _Volume)).driver_opts
+            refuse("the volume asks for", (f"the driver option {key}" for key in options))
+            return replace(request, body=data)
+        with suppress(NotFound):  # the host answers that, or accepts it with `force`
+            shown = await self._upstream.get(f"/volumes/{quote(name, safe='')}")
+            options = shown["Options"] or {}
+            refuse(f"volume {name} has", (f"the driver option {key}" for key in options))
+        return replace(request, body=b"")
 
     async def _new_container(self, new: ContainerCreate) -> ContainerCreate:
         host = new.host_config

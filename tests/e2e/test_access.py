@@ -6,6 +6,7 @@ import shutil
 import ssl
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -134,6 +135,30 @@ def test_a_deployer_gets_no_macvlan_network_or_volume_password(
         cluster.docker("m1", "rm", "-f", "on-lan", "beside-lan")
         cluster.docker("m1", "network", "rm", "lan")
         cluster.docker("m1", "service", "rm", "nas")
+
+
+def test_deployer_removes_no_host_volume_and_gets_no_service_by_its_removal(
+    cluster: Cluster, laptop: BuildKitClient, tmp_path: Path
+) -> None:
+    admin = partial(cluster.docker, "m1")
+    admin("volume", "create", "-otype=none", "-oo=bind", f"-odevice={tmp_path}", "access-out")
+    admin("network", "create", "--config-only", "--subnet=10.77.0.0/24", "access-config")
+    try:
+        assert REFUSED in docker(laptop, "volume rm access-out")
+        assert REFUSED in docker(laptop, "network rm access-config")
+        for kind in ("volume", "network"):
+            docker(laptop, f"{kind} create access-own")
+            assert docker(laptop, f"{kind} rm access-own") == "access-own"
+        flags = ("-d", "--no-resolve-image", "--replicas=0", "--mount=src=access-out,dst=/x")
+        admin("service", "create", "--name=access-job", *flags, "busybox")
+        records = (cluster.etcd_directory("m1"), "get", "--prefix", "shoal/host-mount-volume/")
+        eventually(lambda: cluster.etcdctl(*records), lambda stored: "access-out" in stored)
+        as_root(cluster, laptop, "volume", "rm", "access-out", "--node=m1")
+        assert REFUSED in docker(laptop, "service update -d --args=id access-job")
+    finally:
+        cluster.run("m1", "service", "rm", "access-job")
+        admin("volume", "rm", "-f", "access-out")
+        admin("network", "rm", "access-config")
 
 
 def test_a_deployers_builds_are_confined(laptop: BuildKitClient, tmp_path: Path) -> None:

@@ -26,6 +26,8 @@ class Check(Enum):
     NEW_EXEC = auto()
     NEW_NETWORK = auto()
     NEW_VOLUME = auto()
+    NETWORK = auto()
+    VOLUME = auto()
 
 
 class Row(NamedTuple):
@@ -105,14 +107,14 @@ TABLE = (
     # Volumes; their options may hold a file server's password
     *_rows(VIEWER, "GET", "/volumes", "/volumes/{name*}", unmasked_for=ADMIN),
     *_rows(DEPLOYER, "POST", "/volumes/create", check=Check.NEW_VOLUME, unmasked_for=ADMIN),
-    *_rows(DEPLOYER, "DELETE", "/volumes/{name*}"),
+    *_rows(DEPLOYER, "DELETE", "/volumes/{name*}", check=Check.VOLUME),
     *_rows(ADMIN, "POST", "/volumes/prune"),
     # Networks
     *_rows(VIEWER, "GET", "/networks", "/networks/", "/networks/{id}"),
     *_rows(DEPLOYER, "POST", "/networks/create", check=Check.NEW_NETWORK),
     *_rows(DEPLOYER, "POST", "/networks/{id}/connect", check=Check.CONNECTED_CONTAINER),
     *_rows(DEPLOYER, "POST", "/networks/{id}/disconnect", check=Check.CONNECTED_CONTAINER),
-    *_rows(DEPLOYER, "DELETE", "/networks/{id}"),
+    *_rows(DEPLOYER, "DELETE", "/networks/{id}", check=Check.NETWORK),
     *_rows(ADMIN, "POST", "/networks/prune"),
     # Plugins
     *_rows(VIEWER, "GET", "/plugins", "/plugins/{name*}/json", unmasked_for=ADMIN),
@@ -182,9 +184,10 @@ TABLE = (
     *_rows(ADMIN, "POST DELETE", _V1 + "/backup/schedule"),
     *_rows(ADMIN, "POST", _V1 + "/backup/schedule/run", _V1 + "/backup/verify"),
     *_rows(ADMIN, "POST", _V1 + "/restore"),
-    *_rows(ADMIN, "GET", _V1 + "/host/assignments", _V1 + "/volume/places"),
+    *_rows(ADMIN, "GET", _V1 + "/host/assignments", _V1 + "/volume/places|restore-target"),
     *_rows(ADMIN, "GET DELETE", _V1 + "/volume"),
     *_rows(ADMIN, "GET POST", _V1 + "/volume/archive"),
+    *_rows(ADMIN, "POST", _V1 + "/volume/use"),
     *_rows(ADMIN, "POST", _V1 + "/volume/holds", _V1 + "/volume/holds/{id}/renew|copy|finish"),
     *_rows(ADMIN, "DELETE", _V1 + "/volume/holds/{id}"),
     # Upgrades
