@@ -1,13 +1,18 @@
 """`/services`: HTTP handlers over `manager.control.services`."""
 
+from collections.abc import Sequence
+from functools import partial
+
 from aiohttp import web
 
+from manager.api import agent_http
 from manager.api.backend import Backend
 from manager.api.json_cache import JSONCache
 from manager.api.wire.envelope import Json
 from manager.api.wire.services import service_json
 from manager.apps.recorder import VersionRecorder
 from manager.apps.service_risks import service_risks
+from manager.apps.volume_options import changed_volumes
 from manager.control.list_filters import SERVICE_FILTERS, TaskCounts, count_tasks, list_services
 from manager.control.lookup import find_service
 from manager.control.services import ServiceUpdate
@@ -65,9 +70,12 @@ class ServiceHandlers:
     async def create(self, call: Call) -> web.StreamResponse:
         spec = as_swarm_reads(await call.body(ServiceSpec))
         auth = call.request.headers.get(_AUTH, "")
+        ignored = await self._ignored_volume_options(spec)
         await self._versions.before_write(spec)
         service_id = await self._backend.operations.services.create(spec, auth)
-        return call.json({"ID": service_id, "Warnings": _warnings(spec)}, 201)
+        return call.json(
+            {"ID": service_id, "Warnings": [*_warnings(spec), *ignored] or None}, 201
+        )
 
     async def update(self, call: Call) -> web.StreamResponse:
         spec = as_swarm_reads(await call.body(ServiceSpec))
@@ -78,6 +86,7 @@ class ServiceHandlers:
             registry_auth_from=call.text("registryAuthFrom"),
             rollback=call.text("rollback"),
         )
+        ignored = await self._ignored_volume_options(spec)
         await self._versions.before_write(spec)
         before, after = await self._backend.operations.services.update(
             call.parts["id"], request
@@ -85,7 +94,14 @@ class ServiceHandlers:
         await self._versions.after_update(before.spec, after)
         view = self._backend.operations.memory
         risks = [risk.message for risk in service_risks(view, before, after)]
-        return call.json({"Warnings": [*(_warnings(spec) or ()), *risks] or None})
+        return call.json({"Warnings": [*_warnings(spec), *ignored, *risks] or None})
+
+    async def _ignored_volume_options(self, spec: ServiceSpec) -> Sequence[str]:
+        """Swarm accepts new options for an existing volume, so here they are only a warning."""
+        backend = self._backend
+        ask = partial(agent_http.get, backend.agents)
+        found = await changed_volumes(backend.operations.memory, [spec], ask, only_new=True)
+        return [mismatch.sentence for mismatch in found]
 
     async def remove(self, call: Call) -> web.StreamResponse:
         await self._versions.before_removal(call.parts["id"])
@@ -111,6 +127,6 @@ def version_of(call: Call) -> int:
     return number
 
 
-def _warnings(spec: ServiceSpec) -> list[str] | None:
+def _warnings(spec: ServiceSpec) -> list[str]:
     """Return warnings about settings that are accepted but have no effect."""
-    return [*task_warnings(spec.task_template), *volume_warnings(spec)] or None
+    return [*task_warnings(spec.task_template), *volume_warnings(spec)]

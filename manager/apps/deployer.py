@@ -20,6 +20,7 @@ from manager.apps.risks import deploy_risks
 from manager.apps.rollout import Rollout
 from manager.apps.target import Target, origin_of, project_target, version_target
 from manager.apps.versions import current_specs, rollback_version, stored_versions
+from manager.apps.volume_options import changed_volumes
 from manager.compose.conversion import convert
 from manager.control.operations import Operations
 from manager.control.store_writer import ATTEMPTS
@@ -80,7 +81,7 @@ class Deployer:
 
     async def with_volumes_checked(self, target: Target) -> Target:
         """A host reports a volume that was just created with its next heartbeat."""
-        app = target.app
+        app = (await self._with_options_checked(target)).app
         wait = heartbeat_interval(self._memory.cluster()).total_seconds() + _REPORT_SECONDS
         deadline = self._clock.monotonic() + wait
         while True:
@@ -91,12 +92,22 @@ class Deployer:
                 raise InvalidArgument.listing(refusals)
             await asyncio.sleep(1)
 
+    async def _with_options_checked(self, target: Target) -> Target:
+        """A rollback is never refused, nor is a mismatch that a service has already."""
+        app = target.app
+        specs = (service.spec for service in app.services.values())
+        found = await changed_volumes(self._memory, specs, self._ask_agent)
+        if refusals := [each.sentence for each in found if each.is_new and not target.restores]:
+            raise InvalidArgument.listing(refusals)
+        notices = (*app.notices, *(each.sentence for each in found))
+        return replace(target, app=replace(app, notices=notices))
+
     async def version(self, app: str, request: RollbackRequest) -> Target:
         """Return what a rollback asks for."""
         await self._operations.barrier.wait()
         version = rollback_version(self._memory, app, request.version)
         target = replace(version_target(self._memory, version), confirmed=request.confirmed)
-        return with_credentials(target, request.credentials)
+        return with_credentials(await self._with_options_checked(target), request.credentials)
 
     async def mark_failed(self, app: str, number: str) -> None:
         """Note that a version does not work although its tasks run, for later rollbacks."""

@@ -1,0 +1,176 @@
+"""Finds volumes that exist with another driver or other options than a spec declares.
+
+Hosts use an existing volume as it is, so the new options would be ignored. Messages name the
+options without their values, which may be passwords.
+"""
+
+import asyncio
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from shlex import join, quote
+from typing import NamedTuple
+from urllib.parse import urlencode
+
+import msgspec
+
+from manager.apps.images import AskAgent
+from manager.orchestrator.slots import name_of
+from manager.scheduler.volume_claims import report_of
+from manager.view import View, adopted_volumes
+from shoal.model.apps import app_of
+from shoal.model.container import DriverConfig, Mount
+from shoal.model.errors import ClusterError
+from shoal.model.local_volumes import may_be_same, volume_mounts
+from shoal.model.objects import Node
+from shoal.model.plugins import is_volume_plugin, short_name
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.stack_labels import APP_LABEL
+from shoal.model.states import NodeState
+
+_ANSWER_SECONDS = 10.0
+_NAMES_IN_A_REQUEST = 20
+_PLAIN = DriverConfig()
+
+
+class Mismatch(NamedTuple):
+    """`is_new`: the stored service does not declare the volume in this way yet."""
+
+    sentence: str
+    is_new: bool
+
+
+class _Volume(msgspec.Struct, frozen=True, rename="pascal"):
+    name: str
+    driver: str = ""
+    options: Mapping[str, str] | None = None
+    labels: Mapping[str, str] | None = None
+
+
+class _VolumeList(msgspec.Struct, frozen=True, rename="pascal"):
+    volumes: tuple[_Volume, ...] | None
+
+
+class _Declared(NamedTuple):
+    """`before` is None if no stored service mounts the volume."""
+
+    source: str
+    app: str
+    wanted: DriverConfig
+    before: DriverConfig | None
+
+    @property
+    def is_new(self) -> bool:
+        return self.before != self.wanted
+
+
+async def changed_volumes(
+    view: View, specs: Iterable[ServiceSpec], ask: AskAgent, *, only_new: bool = False
+) -> list[Mismatch]:
+    """Compare the volumes that the specs declare with those on all nodes."""
+    found = (each for each in _declared(view, specs) if not only_new or each.is_new)
+    declared = list({each.source: each for each in found}.values())
+    if not declared:
+        return []
+    nodes = list(view.nodes())
+    async with asyncio.TaskGroup() as group:
+        asked = [group.create_task(_volumes_of(node, declared, ask)) for node in nodes]
+    answers = [(node, task.result()) for node, task in zip(nodes, asked, strict=True)]
+    return list(filter(None, (_mismatch(view, each, answers) for each in declared)))
+
+
+def _declared(view: View, specs: Iterable[ServiceSpec]) -> Iterator[_Declared]:
+    """Leave out external volumes, and plain ones that were plain before."""
+    for spec in specs:
+        present, app = view.service_named(spec.name), app_of(spec.labels)
+        stored = {m.source: _config(m) for m in volume_mounts(present.spec)} if present else {}
+        for mount in volume_mounts(spec):
+            wanted, before = _config(mount), stored.get(mount.source)
+            labels = mount.volume_options.labels if mount.volume_options else {}
+            if wanted != _PLAIN or (before != _PLAIN and app and app_of(labels) == app):
+                yield _Declared(mount.source, app, wanted, before)
+
+
+def _config(mount: Mount) -> DriverConfig:
+    given = (mount.volume_options and mount.volume_options.driver_config) or _PLAIN
+    return DriverConfig(name=_driver(given.name), options=given.options)
+
+
+def _driver(name: str) -> str:
+    return short_name(name) if is_volume_plugin(name) else ""
+
+
+async def _volumes_of(
+    node: Node, declared: Sequence[_Declared], ask: AskAgent
+) -> list[_Volume] | None:
+    """Return None if the node does not answer."""
+    if node.state is not NodeState.READY:
+        return None
+    patterns = [f"^{re.escape(each.source.partition('{{')[0])}" for each in declared]
+    found: list[_Volume] = []
+    try:
+        async with asyncio.timeout(_ANSWER_SECONDS):
+            for start in range(0, len(patterns), _NAMES_IN_A_REQUEST):
+                names = {"name": patterns[start : start + _NAMES_IN_A_REQUEST]}
+                query = urlencode({"filters": msgspec.json.encode(names)})
+                _, body = await ask(node.id, f"/volumes?{query}", {})
+                found += msgspec.json.decode(body, type=_VolumeList).volumes or ()
+    except (ClusterError, TimeoutError, msgspec.MsgspecError):
+        return None
+    return found
+
+
+def _mismatch(
+    view: View, declared: _Declared, answers: Sequence[tuple[Node, list[_Volume] | None]]
+) -> Mismatch | None:
+    copies: list[tuple[str, str]] = []
+    differences: set[str] = set()
+    for node, volumes in answers:
+        for volume in _last_known(view, node, declared) if volumes is None else volumes:
+            is_meant = may_be_same(declared.source, volume.name)
+            if is_meant and (differing := set(_differences(declared, volume))):
+                copies.append((volume.name, name_of(node)))
+                differences |= differing
+    if not copies:
+        return None
+    hosts = ", ".join(sorted({host for _, host in copies}))
+    removals = "; ".join(f"shoal volume rm {join((v, '--node', h))}" for v, h in sorted(copies))
+    stop = "".join(f"{command}; " for command in _stop_commands(view, declared.source))
+    sentence = (
+        f"volume {declared.source} exists on {hosts} with other settings"
+        f" ({', '.join(sorted(differences))}), and a volume cannot be changed. Give it a"
+        " new name; or remove the old one, which deletes its data unless it only mounts a"
+        f" share or a host directory, and deploy again: {stop}{removals}"
+    )
+    return Mismatch(sentence, declared.is_new)
+
+
+def _stop_commands(view: View, source: str) -> Iterator[str]:
+    """Removing a service would also delete its anonymous volumes."""
+    for service in view.services():
+        if any(mount.source == source for mount in volume_mounts(service.spec)):
+            name = quote(service.spec.name)
+            keeps = adopted_volumes(view, service) is not None
+            yield f"docker service scale {name}=0" if keeps else f"docker service rm {name}"
+
+
+def _last_known(view: View, node: Node, declared: _Declared) -> list[_Volume]:
+    """A node that does not answer has the volume as the stored service has created it."""
+    report, before = report_of(view, node.id), declared.before
+    if before is None:
+        return []
+    labels = {APP_LABEL: declared.app}
+    names = (*report.local, *report.other)
+    return [_Volume(name, before.name, before.options, labels) for name in names]
+
+
+def _differences(declared: _Declared, volume: _Volume) -> Iterator[str]:
+    wanted, options = declared.wanted, volume.options or {}
+    is_of_app = app_of(volume.labels or {}) == declared.app
+    if not is_of_app and (wanted == _PLAIN or "{{" in declared.source):
+        return  # somebody has prepared it by hand, or it only has a similar name
+    if _driver(volume.driver) != wanted.name:
+        yield "driver"
+    elif options or not wanted.name:  # a host knows the options only if it has created it
+        for key in {*options, *wanted.options}:
+            if not may_be_same(options.get(key, ""), wanted.options.get(key, "")):
+                yield f"option {key}"
