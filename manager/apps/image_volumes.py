@@ -68,7 +68,8 @@ def _notice(view: View, service: Service, path: str) -> str:
         return f"{start}, and each new task gets a new one: {advice}"
     return (
         f"{start}, which is kept across updates on {adopted.hostname} but starts empty on any"
-        f" other node: {advice}"
+        f" other node: {advice}; to get the image's files with each task, set the label"
+        " shoal.volumes.pin=false"
     )
 
 

@@ -7,10 +7,11 @@ from msgspec.structs import replace
 
 from manager.control.lookup import find_node
 from manager.orchestrator.slots import name_of
-from manager.scheduler import anonymous_volumes, outdated_copies
+from manager.scheduler import outdated_copies
+from manager.scheduler.anonymous_volumes import replacing
 from manager.scheduler.volume_advice import is_lost
 from manager.scheduler.volume_claims import meets_constraints, report_of
-from manager.scheduler.volume_holds import mounted_volumes, users_of
+from manager.scheduler.volume_holds import anonymous_volumes, mounted_volumes, users_of
 from manager.scheduler.volume_hosts import pinned_volumes
 from manager.view import View, adopted_volumes
 from shoal.model.changes import Change, Delete, Group, Update
@@ -51,7 +52,17 @@ def places_of(view: View, volume: str) -> Iterator[VolumePlace]:
                 is_starting=all(map(_is_starting, late)),
                 is_outdated=(node.id, volume) in outdated,
                 is_down=is_lost(node),
+                anonymous=_anonymous_volumes(view, claims),
             )
+
+
+def _anonymous_volumes(view: View, claims: list[VolumeClaim]) -> tuple[str, ...]:
+    names: set[str] = set()
+    for claim in claims:
+        adopted = adopted_volumes(view, view.service_named(claim.service))
+        if adopted is not None and adopted.node_id == claim.node_id:
+            names.update(adopted.names.values())
+    return tuple(sorted(names))
 
 
 def _is_starting(task: Task) -> bool:
@@ -117,8 +128,7 @@ def _check_source(view: View, volumes: tuple[str, ...], source: Node, target: No
     waiting = _pending(view, _claims(view, volumes, source.id))
     for task in (*users_of(view, volumes, source.id), *waiting):
         service, pinned = task.service_spec.name, set(pinned_volumes(view, task))
-        if (adopted := adopted_volumes(view, view.service(task.service_id))) is not None:
-            pinned.update(adopted.names.values())
+        pinned |= anonymous_volumes(view, task, source.id)
         if not task.slot or mounted_volumes(view, task, source.id) & {*volumes} - pinned:
             raise FailedPrecondition(
                 f"service {service} cannot follow: it is global, has shoal.volumes.pin=false,"
@@ -190,27 +200,37 @@ def finish(view: View, hold: VolumeHold, now: datetime) -> Group:
     target = view.node(hold.target) if hold.target is not None else None
     if target is None:
         return Group((Delete(hold),), "volume read")
-    claims = _claims(view, hold.volumes, hold.source or _lost_host(view, hold))
+    source = hold.source or _lost_host(view, hold)
+    claims = _claims(view, hold.volumes, source)
     moved = (
         Update(replace(one, node_id=target.id, hostname=name_of(target))) for one in claims
     )
     left = (
         c for claim in claims for c in outdated_copies.left_behind(claim, name_of(target), now)
     )
+    anonymous = list(_anonymous_names(view, hold, target))
+    # A task on a node that is down would run on with the old copy when the node returns.
+    stale = {task.id: task for task in users_of(view, hold.volumes, source)} if source else {}
+    stale |= {t.id: t for service, _ in anonymous for t in view.tasks_of_service(service.id)}
     changes = (
         *moved,
+        *(_stop(task, now) for task in stale.values() if task.wanted and task.node_id),
         *outdated_copies.recording(view, left),
-        *_anonymous_changes(view, hold, target, now),
+        *(
+            change
+            for service, names in anonymous
+            for change in replacing(view, service, target, names, now)
+        ),
         *map(Delete, outdated_copies.records_of(view, target.id, hold.volumes)),
         Delete(hold),
     )
     return Group(changes, "volume moved" if hold.source else "volume restored")
 
 
-def _anonymous_changes(
-    view: View, hold: VolumeHold, target: Node, now: datetime
-) -> Iterator[Change]:
-    """Let services adopt the anonymous volumes that have moved, or that they left earlier."""
+def _anonymous_names(
+    view: View, hold: VolumeHold, target: Node
+) -> Iterator[tuple[Service, dict[str, str]]]:
+    """Yield the anonymous volumes that services get: moved ones, or those they left earlier."""
     copies = outdated_copies.records_of(view, target.id, hold.volumes)
     for service in view.services():
         names = {c.path: c.volume for c in copies if c.path and c.service == service.spec.name}
@@ -221,17 +241,14 @@ def _anonymous_changes(
         elif record is not None and names:
             names = {**record.names, **names}
         if names:
-            yield from anonymous_volumes.replacing(view, service, target, names, now)
-            yield from _restart(view, service, now)
+            yield service, names
 
 
-def _restart(view: View, service: Service, now: datetime) -> Iterator[Change]:
-    reason = "its service has got other volumes"
-    for task in view.tasks_of_service(service.id):
-        if task.wanted and task.node_id is not None:
-            yield Update(
-                replace(task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=reason)
-            )
+def _stop(task: Task, now: datetime) -> Change:
+    reason = "its service uses another copy of its volume"
+    return Update(
+        replace(task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=reason)
+    )
 
 
 def _lost_host(view: View, hold: VolumeHold) -> NodeID | None:

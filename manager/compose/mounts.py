@@ -133,8 +133,9 @@ def _volume(document: Document, item: Element, mount: Mount) -> Mount:
     )
     if not mount.source:
         item.notice(
-            "each new task gets a new anonymous volume: to keep its data, name it"
-            f" (NAME:{mount.target})"
+            "with one replica, an anonymous volume is kept on its node and hides the files of"
+            f" newer images: name it (NAME:{mount.target}) for data, or set the label"
+            " shoal.volumes.pin=false to get a new one with each task"
         )
     if not is_named:
         return replace(mount, volume_options=None if options == declared else options)

@@ -78,7 +78,7 @@ def replacing(
             hostname=record.hostname,
             service=service.spec.name,
             moved_to=hostname,
-            path=path,
+            path="" if name in names.values() else path,
         )
         for path, name in record.names.items()
         if node.id != record.node_id or name not in names.values()

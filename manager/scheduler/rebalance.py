@@ -17,7 +17,7 @@ from manager.scheduler.filters import demand_of
 from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import refusal, relevant_filters
 from manager.scheduler.spread import label_readers
-from manager.scheduler.volume_hosts import pinned_volumes
+from manager.scheduler.volume_hosts import has_local_data
 from manager.serving import gets_requests
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
@@ -41,7 +41,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     tasks = [task for task in view.tasks_of_service(service.id) if task.wanted]
     if not tasks or any(task.moves or not gets_requests(view, task) for task in tasks):
         return NOTHING
-    if pinned_volumes(view, tasks[0]):  # of a plugin: the spec does not show its scope
+    if has_local_data(view, tasks[0]):  # the spec shows no VOLUME, and no plugin's scope
         return NOTHING
     counts: dict[NodeID, int] = {}
     for task in tasks:

@@ -18,7 +18,12 @@ from manager.scheduler.filters import Demand, Filter, demand_of
 from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import ENOUGH_NODES, explain, refusal, relevant_filters
 from manager.scheduler.spread import Rank, SpreadTree, label_readers
-from manager.scheduler.volume_hosts import VolumeHosts, pinned_volumes, why_volume_is_busy
+from manager.scheduler.volume_hosts import (
+    VolumeHosts,
+    has_local_data,
+    pinned_volumes,
+    why_volume_is_busy,
+)
 from manager.serving import awaits_successor, is_down
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Failure, Group, Update
@@ -92,7 +97,7 @@ class SchedulingPass:
         for task in tasks:
             if task.node_id is not None:
                 yield from self._check_own_node(task, demand, filters, tasks_per_node)
-        if free and pinned_volumes(self._view, first):
+        if free and has_local_data(self._view, first):
             yield from self._place_with_volumes(free, demand, filters, tasks_per_node)
         elif free:
             yield from self._place(free, self._nodes, demand, filters, tasks_per_node)
@@ -109,7 +114,7 @@ class SchedulingPass:
         spreads = bool(preferences or demand.max_replicas or demand.host_ports)
 
         def place(some: Sequence[Task], nodes: Sequence[Node]) -> Iterable[Group]:
-            return self._place(some, nodes, demand, filters, tasks_per_node)
+            return self._place_on_current_copies(some, nodes, demand, filters, tasks_per_node)
 
         def refused(host: NodeID) -> str:
             node = self._view.node(host)
@@ -138,12 +143,40 @@ class SchedulingPass:
         if not new:
             return
         preferred = [
-            n for n in self._volumes.preferred(new[0], self._nodes) if not refused(n.id)
+            n
+            for n in self._volumes.preferred(new[0], self._nodes)
+            if not refused(n.id) and not self._volumes.why_outdated(new[0], n.id)
         ]
         yield from place(new[:1], preferred or self._nodes)
         rest = yield from at_volumes(new[1:])
         if rest:
             yield from place(rest, self._nodes)
+
+    def _place_on_current_copies(
+        self,
+        tasks: Sequence[Task],
+        nodes: Sequence[Node],
+        demand: Demand,
+        filters: Sequence[Filter],
+        tasks_per_node: dict[NodeID, int],
+    ) -> Iterable[Group]:
+        """Leave out the nodes on which a task would find an outdated copy of its volume."""
+        unaffected = []
+        for task in tasks:
+            outdated = {
+                n.id: why for n in nodes if (why := self._volumes.why_outdated(task, n.id))
+            }
+            if not outdated:
+                unaffected.append(task)
+                continue
+            able = [n.id for n in nodes if refusal(demand, n, self._load, filters) is None]
+            if able and outdated.keys() >= set(able):
+                yield from self._keep_pending(task, outdated[able[0]])
+            else:
+                others = [n for n in nodes if n.id not in outdated or n.id not in able]
+                yield from self._place([task], others, demand, filters, tasks_per_node)
+        if unaffected:
+            yield from self._place(unaffected, nodes, demand, filters, tasks_per_node)
 
     def _check_own_node(
         self,

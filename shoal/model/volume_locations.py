@@ -99,7 +99,8 @@ class OutdatedCopy(KeyedObject, frozen=True, kw_only=True, gc=False):
     Attributes:
         moved_to: the service's new host. Empty while the slot has abandoned the volume but not
             started elsewhere: until then the copy is still the newest.
-        path: where the service mounted it, if it is an anonymous volume.
+        path: where the service mounted it, if it is an anonymous volume whose data the service
+            has not taken along.
     """
 
     table = "outdated-volume"

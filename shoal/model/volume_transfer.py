@@ -46,6 +46,7 @@ class VolumePlace(FullJSON, frozen=True, kw_only=True):
     """A host that has a volume. `waiting` says why tasks that belong there do not run yet.
 
     `is_starting`: they only get their images, or wait for their health checks.
+    `anonymous`: the anonymous volumes that its services keep on this host.
     """
 
     node_id: str
@@ -55,6 +56,7 @@ class VolumePlace(FullJSON, frozen=True, kw_only=True):
     is_starting: bool = False
     is_outdated: bool = False
     is_down: bool = False
+    anonymous: tuple[str, ...] = ()
 
 
 class RestoreTarget(FullJSON, frozen=True, kw_only=True):

@@ -154,6 +154,7 @@ async def _move(client: Client, arguments: argparse.Namespace) -> int:
     names = tuple(dict.fromkeys(arguments.volumes))
     source = await find_volume(client, names[0], arguments.node)
     target = await find_volume(client, names[0], arguments.to)
+    names = await _with_anonymous_volumes(source, names)
     sources = [replace(source, name=name) for name in names]
     for volume in sources:
         await volume.check_exists()
@@ -181,6 +182,17 @@ async def _move(client: Client, arguments: argparse.Namespace) -> int:
     for volume in () if arguments.keep else sources:
         await _remove_old_copy(volume)
     return 0
+
+
+async def _with_anonymous_volumes(
+    source: HostVolume, names: tuple[str, ...]
+) -> tuple[str, ...]:
+    """Add the anonymous volumes of the services that move, since their data is kept too."""
+    found = dict.fromkeys(names)
+    for name in names if source.node else ():
+        for place in await places_of(source.client, name):
+            found |= dict.fromkeys(place.anonymous if place.node_id == source.node else ())
+    return tuple(found)
 
 
 async def _use(client: Client, arguments: argparse.Namespace) -> int:
