@@ -1,23 +1,33 @@
-"""Handles `/build`: Docker's classic protocol. BuildKit's has `agent.api.buildkit`."""
+"""Handles `/build`: Docker's classic protocol, and BuildKit for clients without buildx.
+
+buildx and Compose use `agent.api.buildkit` instead.
+"""
 
 import asyncio
-from collections.abc import Coroutine, Mapping
+import base64
+from collections.abc import AsyncIterable, Coroutine, Mapping
+from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from aiohttp import web
 
-from agent.api.build_query import parse_build_request
+from agent.api.build_query import BUILDKIT, parse_build_request, parse_outputs
+from agent.api.build_solve_request import UPLOAD_REQUEST, solve_request
+from agent.api.build_uploads import ContextUploads
 from agent.api.progress import progress_of
 from agent.building import context
-from agent.building.builder import Builder
 from agent.building.context import Context
 from agent.building.request import BuildStep
 from agent.building.run_step import CommandFailed
-from agent.images.image import Image, Progress
+from agent.buildkit.request_session import RequestSession
+from agent.buildkit.server import BuildKitServer
+from agent.images.image import Progress
 from shoal.common.engine_http.call import Call, Stream
+from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument
 
+T = TypeVar("T")
 _RED, _PLAIN = "\x1b[91m", "\x1b[0m"
 _CHUNK = 1 << 18
 
@@ -64,6 +74,23 @@ class BuildProgress:
     async def pull_progress(self, step: Progress) -> None:
         await self._send(progress_of(step))
 
+    async def trace(self, update: bytes) -> None:
+        """Send one of BuildKit's progress messages."""
+        await self._send(
+            {"id": "moby.buildkit.trace", "aux": base64.b64encode(update).decode()}
+        )
+
+    async def image_exported(self, image_id: str) -> None:
+        """Name the result of a build by BuildKit."""
+        await self._send({"id": "moby.image.id", "aux": {"ID": image_id}})
+
+    async def succeeded(self, image_id: str) -> web.StreamResponse:
+        """End the response. `image_id` is empty if the result is no image."""
+        stream = await self.start_stream()
+        if self._quiet and image_id:
+            await stream.json({"stream": f"{image_id}\n"})
+        return stream.response
+
     async def failed(self, error: ClusterError) -> web.StreamResponse:
         """End the response with the error; raise it if the response has not started."""
         if self.stream is None and not self._pending:
@@ -92,15 +119,17 @@ class BuildProgress:
 class BuildHandlers:
     """Handlers for builds."""
 
-    def __init__(self, builder: Builder) -> None:
-        self._builder = builder
-        # By the id that the client chose.
-        self._running: dict[str, asyncio.Task[Image | ClusterError]] = {}
+    def __init__(self, buildkit: BuildKitServer) -> None:
+        self._builder = buildkit.builder
+        self._buildkit = buildkit
+        self._uploads = ContextUploads()
+        self._running: dict[str, asyncio.Task[Any]] = {}  # by the id that the client chose
 
     async def build(self, call: Call) -> web.StreamResponse:
+        if call.text("version") == BUILDKIT:
+            return await self._build_with_buildkit(call)
         request = parse_build_request(call)
-        quiet = call.flag("q")
-        progress = BuildProgress(call, quiet=quiet)
+        progress = BuildProgress(call, quiet=call.flag("q"))
         async with self._builder.temporary_directory() as work:
             try:
                 build_context = await self._context(call, work)
@@ -108,10 +137,33 @@ class BuildHandlers:
                 image = await self._run_cancellable(call.text("buildid"), building)
             except ClusterError as error:
                 return await progress.failed(error)
-        stream = await progress.start_stream()
-        if quiet:
-            await stream.json({"stream": f"{image.id}\n"})
-        return stream.response
+        return await progress.succeeded(image.id)
+
+    async def _build_with_buildkit(self, call: Call) -> web.StreamResponse:
+        build_id, remote = call.text("buildid"), call.text("remote")
+        archive: AsyncIterable[bytes] = call.request.content.iter_chunked(_CHUNK)
+        if build_id.startswith(f"{UPLOAD_REQUEST}:"):
+            await self._uploads.offer(build_id.partition(":")[2], archive)
+            return call.empty(200)
+        # Docker's CLI hangs if it gets an error before its session is open.
+        session_id = call.text("session")
+        session = await self._buildkit.sessions.find(session_id) if session_id else None
+        progress = BuildProgress(call, quiet=call.flag("q"))
+        async with AsyncExitStack() as stack:
+            if remote == UPLOAD_REQUEST:
+                archive = await stack.enter_async_context(self._uploads.take(build_id))
+            request = parse_build_request(call)
+            solve = solve_request(request, call.text("dockerfile"), remote, parse_outputs(call))
+            solve.Ref = new_hex_id()
+            client = RequestSession(session, archive, request.auths)
+            try:
+                solving = self._buildkit.solve(solve, client, progress.trace)
+                facts = await self._run_cancellable(build_id, solving)
+            except ClusterError as error:
+                return await progress.failed(error)
+        if image_id := facts.get("containerimage.config.digest", ""):
+            await progress.image_exported(image_id)
+        return await progress.succeeded(image_id)
 
     async def cancel(self, call: Call) -> web.StreamResponse:
         """Cancel the build with the client's id; no error if it has already ended."""
@@ -122,9 +174,7 @@ class BuildHandlers:
             building.cancel()
         return call.empty(200)
 
-    async def _run_cancellable(
-        self, identity: str, building: Coroutine[Any, Any, Image]
-    ) -> Image:
+    async def _run_cancellable(self, identity: str, building: Coroutine[Any, Any, T]) -> T:
         """Run a build that another request may cancel."""
         if not identity:
             return await building
@@ -132,7 +182,7 @@ class BuildHandlers:
             building.close()
             raise Conflict(f"a build with the id {identity} is running")
         async with asyncio.TaskGroup() as group:
-            task = group.create_task(_image_or_error(building), name=f"build {identity}")
+            task = group.create_task(_result_or_error(building), name=f"build {identity}")
             self._running[identity] = task
             task.add_done_callback(lambda _: self._running.pop(identity))
         outcome = Conflict("build cancelled") if task.cancelled() else task.result()
@@ -148,7 +198,7 @@ class BuildHandlers:
         return await context.receive(archive, work, dockerfile)
 
 
-async def _image_or_error(building: Coroutine[Any, Any, Image]) -> Image | ClusterError:
+async def _result_or_error(building: Coroutine[Any, Any, T]) -> T | ClusterError:
     """Return a build's error instead of raising it, which would cancel the task group."""
     try:
         return await building

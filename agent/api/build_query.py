@@ -16,7 +16,15 @@ from shoal.model.reference import parse_reference
 from shoal.model.registry_auth import RegistryAuth, decode_auths
 
 T = TypeVar("T")
-_CLASSIC = ("", "1")
+BUILDKIT = "2"
+_VERSIONS = ("", "1", BUILDKIT)
+
+
+class BuildOutputOption(msgspec.Struct, frozen=True, rename="pascal"):
+    """One `--output`."""
+
+    type: str = ""
+    attrs: Mapping[str, str] | None = None
 
 
 def parse_build_request(call: Call) -> BuildRequest:
@@ -24,7 +32,7 @@ def parse_build_request(call: Call) -> BuildRequest:
 
     Raises:
         InvalidArgument: a parameter is wrong; the error names it.
-        Unimplemented: it needs BuildKit or another unsupported feature.
+        Unimplemented: it needs a feature that is not supported.
     """
     _check(call)
     platform = call.text("platform") if call.version >= (1, 32) else ""
@@ -48,16 +56,21 @@ def parse_build_request(call: Call) -> BuildRequest:
     )
 
 
+def parse_outputs(call: Call) -> tuple[BuildOutputOption, ...]:
+    """Return where the result goes; empty: to this host's images."""
+    return _json_parameter(call, "outputs", tuple[BuildOutputOption, ...]) or ()
+
+
 def _check(call: Call) -> None:
     version = call.text("version")
-    if version == "2":
-        raise Unimplemented("BuildKit is not supported: build with DOCKER_BUILDKIT=0")
-    if version not in _CLASSIC:
-        raise InvalidArgument(f'invalid version "{version}": it must be 1', field="version")
+    if version not in _VERSIONS:
+        raise InvalidArgument(
+            f'invalid version "{version}": it must be 1 or 2', field="version"
+        )
     if call.flag("squash"):
         raise Unimplemented("squash is not supported: end with a stage that copies the result")
-    if call.text("outputs") not in ("", "null", "[]"):
-        raise Unimplemented("outputs require BuildKit, which is not supported: see docker save")
+    if version != BUILDKIT and call.text("outputs") not in ("", "null", "[]"):
+        raise Unimplemented("outputs require BuildKit: use DOCKER_BUILDKIT=1, or version=2")
     if call.texts("securityopt"):
         raise InvalidArgument(
             "security options are not supported on linux", field="securityopt"

@@ -78,7 +78,7 @@ class Builds:
                     await builder.open(), images, config.run / "buildkit", clock
                 )
                 self._stack.push_async_callback(server.aclose)
-                self._classic, self._buildkit = BuildHandlers(builder), BuildKitHandlers(server)
+                self._classic, self._buildkit = BuildHandlers(server), BuildKitHandlers(server)
                 self._is_loaded = True
 
 

@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
+from agent.buildkit.client_session import ClientSession
 from agent.buildkit.progress import BuildProgress, ProgressStream
 from shoal.common.clock import Clock
 from shoal.model.errors import NotFound
@@ -21,6 +22,7 @@ class RunningBuild:
 
     Attributes:
         request: the client's `SolveRequest`.
+        session: the client's, if it is not the one that the request names.
         updates: what the client is told about the progress.
         progress: reports steps there.
         returned: the ids of the images, one for each platform, that the client's side of the
@@ -30,8 +32,11 @@ class RunningBuild:
         directories: removes those at the end.
     """
 
-    def __init__(self, request: Any, clock: Clock) -> None:
+    def __init__(
+        self, request: Any, clock: Clock, session: ClientSession | None = None
+    ) -> None:
         self.request = request
+        self.session = session
         self.updates = ProgressStream(request.Ref, clock)
         self.progress = BuildProgress(self.updates)
         self.returned: asyncio.Future[list[str]] = asyncio.get_running_loop().create_future()

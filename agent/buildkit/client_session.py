@@ -21,7 +21,7 @@ from proto.buildkit import (
     ssh_pb2_grpc,
 )
 from shoal.common.rpc import from_status
-from shoal.model.errors import ClusterError, NotFound
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.reference import DEFAULT_DOMAIN
 from shoal.model.registry_auth import RegistryAuth
 
@@ -38,22 +38,33 @@ _GET_CREDENTIALS = "/moby.filesync.v1.Auth/Credentials"
 
 
 class ClientSession:
-    """The services of one client. `methods` are those that it has.
+    """The services of one client.
 
     Attributes:
+        channel: None for a client of `POST /build` that has opened no session.
+        methods: those that the client has.
         shared_key: the same in all sessions with the same build context; may be empty.
     """
 
     def __init__(
-        self, channel: grpc.aio.Channel, methods: frozenset[str], shared_key: str
+        self, channel: grpc.aio.Channel | None, methods: frozenset[str], shared_key: str
     ) -> None:
+        self.channel = channel
+        self.methods = methods
         self.shared_key = shared_key
-        self._methods = methods
-        self._channel = channel
-        self._files: Any = channel.stream_stream(_DIFF_COPY)
-        self._auth: Any = filesync_pb2_grpc.AuthStub(channel)
-        self._secrets: Any = secrets_pb2_grpc.SecretsStub(channel)
-        self._ssh: Any = ssh_pb2_grpc.SSHStub(channel)
+
+    @property
+    def _channel(self) -> Any:
+        if self.channel is None:
+            raise InvalidArgument(
+                "the build needs the client's files, but names no session: open one with"
+                " POST /session, and pass its id as `session`"
+            )
+        return self.channel
+
+    @property
+    def _ssh(self) -> Any:
+        return ssh_pb2_grpc.SSHStub(self._channel)
 
     @contextlib.asynccontextmanager
     async def directory(
@@ -71,7 +82,7 @@ class ClientSession:
             *_header("followpaths", only),
             *_header("exclude-patterns", exclude),
         ]
-        call = self._files(metadata=metadata)
+        call = self._channel.stream_stream(_DIFF_COPY)(metadata=metadata)
         try:
             transfer = FileTransfer(call)
             yield transfer
@@ -123,10 +134,11 @@ class ClientSession:
         Raises:
             NotFound: the client has none of that name.
         """
-        if _SECRETS not in self._methods:
+        if _SECRETS not in self.methods:
             raise NotFound(f"secret {name}: not found")
+        secrets: Any = secrets_pb2_grpc.SecretsStub(self._channel)
         try:
-            answer = await self._secrets.GetSecret(secrets_pb2.GetSecretRequest(ID=name))
+            answer = await secrets.GetSecret(secrets_pb2.GetSecretRequest(ID=name))
         except grpc.aio.AioRpcError as error:
             raise from_status(error) from error
         return bytes(answer.data)
@@ -137,7 +149,7 @@ class ClientSession:
         Raises:
             NotFound: it does not.
         """
-        if _CHECK_AGENT not in self._methods or not name.isascii():
+        if _CHECK_AGENT not in self.methods or not name.isascii():
             raise NotFound(f"SSH agent {name}: not found")
         try:
             await self._ssh.CheckAgent(ssh_pb2.CheckAgentRequest(ID=name))
@@ -167,12 +179,13 @@ class ClientSession:
 
     async def credentials(self, registry: str) -> RegistryAuth | None:
         """Return the client's login for a registry, or None."""
-        if _GET_CREDENTIALS not in self._methods:
+        if _GET_CREDENTIALS not in self.methods:
             return None
         host = _DOCKER_HUB if registry == DEFAULT_DOMAIN else registry
         request = filesync_pb2.CredentialsRequest(Host=host)
+        auth: Any = filesync_pb2_grpc.AuthStub(self._channel)
         try:
-            answer = await self._auth.Credentials(request)
+            answer = await auth.Credentials(request)
         except grpc.aio.AioRpcError as error:
             raise from_status(error) from error
         if not answer.Secret:

@@ -1,12 +1,15 @@
 """Serves BuildKit's clients: the gRPC server on `/grpc`, and the sessions on `/session`."""
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from pathlib import Path
+from typing import Any
 
 from grpc import aio
 
 from agent.building.builder import Builder
-from agent.buildkit.builds import RunningBuilds
+from agent.buildkit.builds import RunningBuild, RunningBuilds
+from agent.buildkit.client_session import ClientSession
 from agent.buildkit.connections import OPTIONS, Sessions, lead_to_server
 from agent.buildkit.services import Control, Gateway
 from agent.buildkit.solver import Solver
@@ -16,6 +19,8 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.hijack import HijackedResponse
+from shoal.common.uninterrupted import uninterrupted
+from shoal.model.errors import ClusterError
 
 
 class BuildKitServer:
@@ -46,6 +51,39 @@ class BuildKitServer:
             if socket not in self._servers:
                 self._servers[socket] = await self._start(socket, confined=confined)
         return await lead_to_server(call, socket)
+
+    async def solve(
+        self,
+        request: Any,
+        session: ClientSession,
+        on_update: Callable[[bytes], Awaitable[None]],
+    ) -> dict[str, str]:
+        """Run a `SolveRequest` without gRPC, and return what its exporters report.
+
+        `on_update` gets each encoded `StatusResponse`.
+
+        Raises:
+            ClusterError: the build has failed. All updates were sent before.
+        """
+        build = RunningBuild(request, self._clock, session)
+        solver = Solver(self.builder, self._images, self.sessions, confined=caller_is_limited())
+
+        async def run() -> dict[str, str] | ClusterError:
+            try:
+                return await solver.build_and_export(build)
+            except ClusterError as error:
+                return error
+            finally:
+                await uninterrupted(solver.release(build))
+                build.updates.end()
+
+        async with asyncio.TaskGroup() as group:
+            running = group.create_task(run(), name=f"build {request.Ref}")
+            async for update in build.updates.read():
+                await on_update(update.SerializeToString())
+        if isinstance(outcome := running.result(), ClusterError):
+            raise outcome
+        return outcome
 
     async def aclose(self) -> None:
         """End the server, and with it all builds of its clients."""

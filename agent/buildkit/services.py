@@ -108,12 +108,10 @@ class Control(control_pb2_grpc.ControlServicer):
         with self._builds.add(request) as build:
             try:
                 if request.Frontend:
-                    attributes = dict(request.FrontendAttrs)
-                    solved = await self._solver.build(build, request.Frontend, attributes)
-                    result = list(solved.images.values())
+                    facts = await self._solver.build_and_export(build)
                 else:
                     result = await build.returned
-                facts = await self._solver.export(build, result) if result else {}
+                    facts = await self._solver.export(build, result) if result else {}
             except ClusterError as error:
                 await abort(context, error)
             finally:

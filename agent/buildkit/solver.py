@@ -29,10 +29,10 @@ from agent.buildkit.kept_contexts import KeptContexts
 from agent.buildkit.options import parse_options
 from agent.buildkit.outputs import check_several_platforms, parse_outputs
 from agent.buildkit.remote_sources import NO_POLICIES, fetch_source
-from agent.dockerfile.stages import WrongInstruction
 from agent.images.push import Pusher
 from agent.images.store import ImageStore
 from shoal.common.random_values import new_hex_id
+from shoal.model.dockerfile.stages import WrongInstruction
 from shoal.model.errors import ClusterError, Unimplemented
 from shoal.model.reference import parse_reference
 
@@ -88,7 +88,7 @@ class Solver:
         if len(options.platforms) > 1 and not options.is_check:
             check_several_platforms(outputs)
         epochs = [output.epoch for output in outputs if output.epoch is not None]
-        session = await self._sessions.find(build.request.Session)
+        session = await self._session_of(build)
         request = replace(
             options.request,
             epoch=(*epochs, options.request.epoch)[0],
@@ -121,6 +121,12 @@ class Solver:
                 )
         return Solved(built)
 
+    async def build_and_export(self, build: RunningBuild) -> dict[str, str]:
+        """Run a build whose request names the frontend; return what `export` does."""
+        request = build.request
+        solved = await self.build(build, request.Frontend, dict(request.FrontendAttrs))
+        return await self.export(build, list(solved.images.values())) if solved.images else {}
+
     async def _build_image(
         self, build: RunningBuild, session: ClientSession, request: BuildRequest, files: Context
     ) -> str:
@@ -146,13 +152,16 @@ class Solver:
     async def fetch(self, build: RunningBuild, definition: Any) -> str:
         """Fetch remote files for the client to read. Return their id in `build.fetched`."""
         source, key = remote_source_of(definition), new_hex_id()
-        session = await self._sessions.find(build.request.Session)
+        session = await self._session_of(build)
         async with AsyncExitStack() as stack:
             work = await stack.enter_async_context(self._builder.temporary_directory())
             build.fetched[key] = await fetch_source(source, work / "files", session)
             if not build.has_ended:
                 build.directories.push_async_exit(stack.pop_all())
         return key
+
+    async def _session_of(self, build: RunningBuild) -> ClientSession:
+        return build.session or await self._sessions.find(build.request.Session)
 
     def _keep(self, build: RunningBuild, image_id: str) -> None:
         if not build.has_ended:  # else nothing would release it
@@ -164,7 +173,7 @@ class Solver:
         """Deliver a result as the client wants it, and return what it gets to know of it."""
         facts: dict[str, str] = {}
         outputs = parse_outputs(build.request)
-        session = await self._sessions.find(build.request.Session)
+        session = await self._session_of(build)
         for output in outputs:
             images = [self._images.find(each) for each in image_ids]
             facts |= await self._exporter.export(build, session, output, images)

@@ -89,7 +89,7 @@ def test_refusals(query: dict[str, str], field: str) -> None:
     assert refused.value.field == field
 
 
-@pytest.mark.parametrize("query", [{"version": "2"}, {"squash": "1"}, {"outputs": "[{}]"}])
+@pytest.mark.parametrize("query", [{"squash": "1"}, {"outputs": "[{}]"}])
 def test_what_is_not_there(query: dict[str, str]) -> None:
     with pytest.raises(Unimplemented):
         asked(**query)

@@ -1,0 +1,66 @@
+"""Pairs a build with the second request in which its client uploads the context.
+
+Docker's CLI up to 20.10 does that for `docker build - < context.tar`. Either may come first.
+"""
+
+import asyncio
+from collections.abc import AsyncIterable, AsyncIterator
+from contextlib import asynccontextmanager
+from weakref import WeakValueDictionary
+
+from shoal.model.errors import Conflict, NotFound
+
+_PAIRING_SECONDS = 10.0
+
+
+class _Upload:
+    def __init__(self) -> None:
+        self.archive: asyncio.Queue[AsyncIterable[bytes]] = asyncio.Queue()
+        self.is_offered = False
+        self.started = asyncio.Event()
+        self.ended = asyncio.Event()
+
+
+class ContextUploads:
+    """The uploads for which one of the two requests is open, by the id of their build."""
+
+    def __init__(self) -> None:
+        self._uploads = WeakValueDictionary[str, _Upload]()
+
+    async def offer(self, build_id: str, archive: AsyncIterable[bytes]) -> None:
+        """Give an archive to a build, and wait until that has ended.
+
+        Raises:
+            NotFound: no such build starts.
+            Conflict: it has an archive already.
+        """
+        upload = self._uploads.setdefault(build_id, _Upload())
+        if upload.is_offered:
+            raise Conflict(f"the context of the build {build_id} is being uploaded already")
+        upload.is_offered = True
+        upload.archive.put_nowait(archive)
+        try:
+            async with asyncio.timeout(_PAIRING_SECONDS):
+                await upload.started.wait()
+        except TimeoutError as error:
+            raise NotFound(f"no build with the id {build_id} waits for a context") from error
+        await upload.ended.wait()
+
+    @asynccontextmanager
+    async def take(self, build_id: str) -> AsyncIterator[AsyncIterable[bytes]]:
+        """Yield the archive of a build.
+
+        Raises:
+            NotFound: the client does not upload it.
+        """
+        upload = self._uploads.setdefault(build_id, _Upload())
+        upload.started.set()
+        try:
+            try:
+                async with asyncio.timeout(_PAIRING_SECONDS):
+                    archive = await upload.archive.get()
+            except TimeoutError as error:
+                raise NotFound(f"no context was uploaded for the build {build_id}") from error
+            yield archive
+        finally:
+            upload.ended.set()
