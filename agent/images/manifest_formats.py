@@ -35,6 +35,18 @@ class ManifestFormat(msgspec.Struct, frozen=True, kw_only=True):
     annotations: Mapping[str, str] = {}
 
 
+def with_one_format(manifest: bytes) -> bytes:
+    """Return the manifest with OCI's media types only, if it mixes them with Docker's.
+
+    skopeo and Podman refuse a mixed one. OCI's types can name every layer, also one in zstd.
+    """
+    document: dict[str, Any] = msgspec.json.decode(manifest)
+    parts = (document, document["config"], *document["layers"])
+    types = {each.get("mediaType") for each in parts}
+    is_mixed = not (types.isdisjoint(_TO_OCI) or types.isdisjoint(_TO_DOCKER))
+    return reformat(manifest, ManifestFormat(is_oci=True)) if is_mixed else manifest
+
+
 def reformat(
     manifest: bytes, wanted: ManifestFormat, layers: Sequence[Descriptor] | None = None
 ) -> bytes:

@@ -16,6 +16,7 @@ from agent.images.archive_reader import IncomingImage
 from agent.images.blobs import digest_of_file
 from agent.images.image import Image, ImageConfig
 from agent.images.manifest import Descriptor, Manifest
+from agent.images.manifest_formats import with_one_format
 from agent.images.platforms import Platform
 from agent.images.store import ImageStore
 from agent.images.written_files import WrittenFiles
@@ -115,7 +116,7 @@ class ImageMaker:
         pointer = Descriptor(
             digest=digest, size=len(config), media_type=documents.DOCKER_CONFIG
         )
-        body = documents.compose_manifest(pointer, (*base_layers, *blobs))
+        body = with_one_format(documents.compose_manifest(pointer, (*base_layers, *blobs)))
         return IncomingImage(
             manifest_digest=documents.digest_of(body),
             manifest=msgspec.json.decode(body, type=Manifest),

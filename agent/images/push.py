@@ -20,6 +20,7 @@ from agent.images.blobs import digest_of_file
 from agent.images.downloads import OnProgress
 from agent.images.image import Image, Progress, platform_of
 from agent.images.manifest import Descriptor
+from agent.images.manifest_formats import with_one_format
 from agent.images.progress import run_concurrently, wait_for_retry, wait_reporter
 from agent.images.registry import errors
 from agent.images.registry.errors import RegistryError
@@ -132,7 +133,9 @@ class Pusher:
         )
         if not await repository.has_blob(manifest.config.digest):
             await upload.blob(manifest.config)
-        return content if layers == manifest.layers else _with_layers(content, layers)
+        if layers == manifest.layers:
+            return content  # as it was pulled, so it keeps its digest
+        return with_one_format(_with_layers(content, layers))  # builds before 0.3 mixed them
 
 
 def mount_sources(

@@ -4,7 +4,7 @@ import msgspec
 
 from agent.images import manifest as documents
 from agent.images.manifest import Descriptor
-from agent.images.manifest_formats import ManifestFormat, reformat
+from agent.images.manifest_formats import ManifestFormat, reformat, with_one_format
 
 DIGEST = "sha256:" + "0" * 64
 CONFIG = Descriptor(digest=DIGEST, size=1, media_type=documents.DOCKER_CONFIG)
@@ -42,3 +42,12 @@ def test_annotations_and_other_layers() -> None:
     found = msgspec.json.decode(both)
     assert found["annotations"] == {"a": "1", "b": "2"}
     assert [layer["size"] for layer in found["layers"]] == [3]
+
+
+def test_mixed_media_types_become_oci() -> None:
+    zstd = Descriptor(
+        digest=DIGEST, size=2, media_type="application/vnd.oci.image.layer.v1.tar+zstd"
+    )
+    mixed = documents.compose_manifest(CONFIG, [zstd, *LAYERS])
+    assert all(".oci." in name for name in types(with_one_format(mixed)))
+    assert with_one_format(MANIFEST) == MANIFEST
