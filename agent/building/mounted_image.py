@@ -1,6 +1,7 @@
 """Mounts an image's files for a build: to copy from them, or to write the next layer."""
 
 import asyncio
+import errno
 import os
 import stat
 from collections.abc import AsyncIterator, Sequence
@@ -11,7 +12,6 @@ from pathlib import Path
 import msgspec
 
 from agent.building.sources import Source
-from agent.dockerfile.file_modes import FileMode
 from agent.engine.files import chroot
 from agent.engine.files.copy import LayerTimes, layer_of
 from agent.images.written_files import WrittenFiles
@@ -19,6 +19,8 @@ from agent.runtime.oci import rootfs
 from agent.runtime.oci.rootfs import open_inside
 from agent.tree_removal import remove_tree
 from shoal.common.uninterrupted import uninterrupted
+from shoal.model.dockerfile.file_modes import FileMode
+from shoal.model.errors import InvalidArgument
 
 _COPY_PROGRAM = Path(__file__).with_name("copy_program.py")
 
@@ -175,8 +177,17 @@ async def mount_layers(directory: Path, layers: Sequence[Path]) -> AsyncIterator
 
 def _paths_below(upper: Path) -> list[str]:
     """Return all paths, sorted so that a directory comes before its content."""
-    found = []
-    for directory, folders, files in os.walk(upper):
-        inside = "/" + os.path.relpath(directory, upper)
-        found += [os.path.normpath(f"{inside}/{name}") for name in (*folders, *files)]
+    found, waiting = [], [""]  # no recursion: a Dockerfile decides how deep directories are
+    while waiting:
+        parent = waiting.pop()
+        try:
+            with os.scandir(f"{upper}{parent}") as entries:
+                for entry in entries:
+                    found.append(f"{parent}/{entry.name}")
+                    if entry.is_dir(follow_symlinks=False):
+                        waiting.append(found[-1])
+        except OSError as error:
+            if error.errno != errno.ENAMETOOLONG:
+                raise
+            raise InvalidArgument("a path is too long: nest directories less deeply") from error
     return sorted(found)

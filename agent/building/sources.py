@@ -13,7 +13,7 @@ import os
 import posixpath
 import re
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
@@ -79,7 +79,7 @@ def find_paths(root: Path, wanted: str) -> list[str]:
     if not is_pattern(wanted):
         return [re.sub(r"\\(.)", r"\1", plain)]
     parts = [PathPattern(part) for part in plain.split("/")]
-    return list(_matches(root, "", parts))
+    return _matches(root, parts)
 
 
 def combined_digest(sources: Sequence[Source]) -> str:
@@ -98,22 +98,29 @@ def combined_digest(sources: Sequence[Source]) -> str:
     return f"{sources[0].kind if len(sources) == 1 else 'multi'}:{digest.hexdigest()}"
 
 
-def _matches(root: Path, parent: str, parts: Sequence[PathPattern]) -> Iterator[str]:
-    """Yield the paths whose parts all match, sorted by name."""
-    if not parts:
-        yield parent
-        return
+def _matches(root: Path, parts: Sequence[PathPattern]) -> list[str]:
+    """Return the paths whose parts all match, sorted by name."""
+    found = [""]
+    for part in parts:
+        found = [
+            posixpath.join(parent, name)
+            for parent in found
+            for name in _names_in(root, parent)
+            if part.matches(name)
+        ]
+    return found
+
+
+def _names_in(root: Path, path: str) -> list[str]:
+    """Return the sorted names in a directory; none if the path is no directory."""
     try:
-        directory = open_inside(root, f"/{parent}", os.O_RDONLY | os.O_DIRECTORY)
+        directory = open_inside(root, f"/{path}", os.O_RDONLY | os.O_DIRECTORY)
     except OSError:
-        return
+        return []
     try:
-        names = sorted(os.listdir(directory))
+        return sorted(os.listdir(directory))
     finally:
         os.close(directory)
-    for name in names:
-        if parts[0].matches(name):
-            yield from _matches(root, posixpath.join(parent, name), parts[1:])
 
 
 def find_path(root: Path, path: str, selected: frozenset[str] | None = None) -> Source:

@@ -30,6 +30,7 @@ from itertools import islice
 from typing import Any, Final, NoReturn
 
 _TAR_BUFFER: Final = 1 << 16  # small, because tarfile copies all of it for each header
+_MAX_RECURSION: Final = 10_000  # tarfile recurses, and a path can have 2,048 directories
 _CLONE_NEWNS: Final = 0x00020000
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NO_NEW_PRIVS: Final = 38
@@ -387,6 +388,9 @@ def _failure_of(error: OSError, request: dict[str, Any]) -> Failure:
             "NotFound",
             f"Could not find the file {request['path']} in container {request['container']}",
         )
+    if error.errno == errno.ENAMETOOLONG and error.filename != request["path"]:
+        reason = "has a name that is too long, or directories that are nested too deeply"
+        return Failure("InvalidArgument", f"the copy of {request['path']} {reason}")
     if error.errno in (errno.ENAMETOOLONG, errno.EINVAL):
         return Failure("InvalidArgument", f"{request['path']} is no path: {error.strerror}")
     if error.errno == errno.EROFS:
@@ -405,6 +409,7 @@ def main() -> NoReturn:
     chroot.
     """
     request = json.loads(sys.argv[1])
+    sys.setrecursionlimit(_MAX_RECURSION)
     tarfile.pwd = tarfile.grp = None  # type: ignore[attr-defined]  # no name service in there
     "".encode("idna")  # loads the codecs, which are out of reach after the chroot
     try:

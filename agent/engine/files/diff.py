@@ -1,10 +1,13 @@
 """What a container has changed of its image: its writable layer against the image's layers."""
 
 import contextlib
+import errno
 import os
 import stat
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
+
+from shoal.model.errors import InvalidArgument
 
 MODIFIED, ADDED, DELETED = 0, 1, 2
 _OPAQUE = "trusted.overlay.opaque"
@@ -16,37 +19,41 @@ def find_changes(
     """Return kind and path of each difference, sorted by path.
 
     Directories that were created only as mount points of `mounted` are left out.
+
+    Raises:
+        InvalidArgument: a path is longer than the kernel accepts.
     """
     if not upper.exists():
         return []
     skipped = set(mounted) | {"/etc/hosts", "/etc/hostname", "/etc/resolv.conf"}
     skipped |= {"/dev", "/proc", "/sys"}
-    all_changes = sorted(_walk(upper, layers, ""), key=lambda each: each[1])
+    try:
+        all_changes = sorted(_walk(upper, layers), key=lambda each: each[1])
+    except OSError as error:
+        if error.errno != errno.ENAMETOOLONG:
+            raise
+        raise InvalidArgument(
+            "the container has written a path that is too long: nest directories less deeply"
+        ) from error
     found = [
         (kind, path) for kind, path in all_changes if not (kind == ADDED and path in skipped)
     ]
+    only_mounts = _parents(all_changes) - _parents(found)
     return [
-        each
-        for each in found
-        if not _holds_only_mounts(each, all_changes, found)
-        or _is_changed(upper, layers, each[1])
+        (kind, path)
+        for kind, path in found
+        if kind != MODIFIED or path not in only_mounts or _is_changed(upper, layers, path)
     ]
 
 
-Change = tuple[int, str]
-
-
-def _holds_only_mounts(
-    change: Change, all_changes: Sequence[Change], found: Sequence[Change]
-) -> bool:
-    """Whether a directory is there only because something was mounted in it."""
-    prefix = change[1] + "/"
-    held = [path for _, path in all_changes if path.startswith(prefix)]
-    return (
-        change[0] == MODIFIED
-        and bool(held)
-        and not any(path.startswith(prefix) for _, path in found)
-    )
+def _parents(changes: Iterable[tuple[int, str]]) -> set[str]:
+    """Return the directories that have one of the changes anywhere below them."""
+    found: set[str] = set()
+    for _, path in changes:
+        parent = path
+        while (parent := parent.rpartition("/")[0]) and parent not in found:
+            found.add(parent)
+    return found
 
 
 def _is_changed(upper: Path, layers: Sequence[Path], path: str) -> bool:
@@ -64,20 +71,23 @@ def _is_changed(upper: Path, layers: Sequence[Path], path: str) -> bool:
     return False
 
 
-def _walk(upper: Path, layers: Sequence[Path], parent: str) -> Iterator[tuple[int, str]]:
-    with os.scandir(upper / parent) as entries:
-        listed = list(entries)
-    for entry in listed:
-        path_in_layer = f"{parent}/{entry.name}".lstrip("/")
-        found = entry.stat(follow_symlinks=False)
-        if stat.S_ISCHR(found.st_mode) and found.st_rdev == 0:
-            yield DELETED, f"/{path_in_layer}"
-            continue
-        known = _is_in_image(layers, path_in_layer)
-        yield (MODIFIED if known else ADDED), f"/{path_in_layer}"
-        if stat.S_ISDIR(found.st_mode):
-            opaque = _OPAQUE in os.listxattr(entry.path, follow_symlinks=False)
-            yield from _walk(upper, () if opaque else layers, path_in_layer)
+def _walk(upper: Path, image: Sequence[Path]) -> Iterator[tuple[int, str]]:
+    waiting = [("", image)]  # no recursion: a container decides how deep directories are
+    while waiting:
+        parent, layers = waiting.pop()
+        with os.scandir(f"{upper}/{parent}") as entries:
+            listed = list(entries)
+        for entry in listed:
+            path_in_layer = f"{parent}/{entry.name}".lstrip("/")
+            found = entry.stat(follow_symlinks=False)
+            if stat.S_ISCHR(found.st_mode) and found.st_rdev == 0:
+                yield DELETED, f"/{path_in_layer}"
+                continue
+            known = _is_in_image(layers, path_in_layer)
+            yield (MODIFIED if known else ADDED), f"/{path_in_layer}"
+            if stat.S_ISDIR(found.st_mode):
+                opaque = _OPAQUE in os.listxattr(entry.path, follow_symlinks=False)
+                waiting.append((path_in_layer, layers if known and not opaque else ()))
 
 
 def _is_in_image(layers: Sequence[Path], path_in_layer: str) -> bool:
