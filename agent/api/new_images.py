@@ -3,7 +3,6 @@
 from aiohttp import web
 
 from agent.building import http_sources
-from agent.dockerfile.changes import apply_changes
 from agent.engine.commit import CommitRequest, Committer
 from agent.engine.engine import Engine
 from agent.images.catalog import familiar, new_tag
@@ -13,6 +12,7 @@ from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.model.container import ContainerConfig
+from shoal.model.dockerfile.changes import apply_changes
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.reference import with_tag
 

@@ -19,6 +19,7 @@ from agent.building.base_images import BaseImages
 from agent.building.cache import BuildCache
 from agent.building.cache_mounts import CacheMounts
 from agent.building.cache_usage import BuildCacheUsage
+from agent.building.config_limit import ConfigLimit
 from agent.building.context import Context, ContextFiles, ReceivedFiles
 from agent.building.copy_step import BuildFiles
 from agent.building.manager_caches import ManagerCaches
@@ -30,11 +31,6 @@ from agent.building.shared_steps import SharedSteps
 from agent.building.source_reader import SourceReader
 from agent.building.stage_builder import BuildTools
 from agent.building.stage_runner import StageRunner
-from agent.dockerfile import stages
-from agent.dockerfile.context_paths import context_paths
-from agent.dockerfile.directives import parse_buildkit_dockerfile
-from agent.dockerfile.run_options import check_run_options
-from agent.dockerfile.stages import Dockerfile
 from agent.engine.engine import Engine
 from agent.images.catalog import familiar
 from agent.images.image import Image
@@ -46,9 +42,15 @@ from agent.tree_removal import temporary_directory
 from shoal.common.clock import Clock
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.access import privileges
+from shoal.model.dockerfile import stages
+from shoal.model.dockerfile.context_paths import context_paths
+from shoal.model.dockerfile.directives import parse_buildkit_dockerfile
+from shoal.model.dockerfile.run_options import check_run_options
+from shoal.model.dockerfile.stages import Dockerfile
 from shoal.model.errors import InvalidArgument, NotFound
 
 _log = structlog.get_logger(__name__)
+_MAX_INSTRUCTIONS = 10_000
 _CACHE_NAMESPACE = "BUILDKIT_CACHE_MOUNT_NS"  # a build argument, as in BuildKit
 
 
@@ -107,6 +109,11 @@ class Builder:
         if request.confined:
             _refuse_privileges(request)
         dockerfile = await asyncio.to_thread(_parse, request, context)
+        if dockerfile.step_count > _MAX_INSTRUCTIONS:
+            raise InvalidArgument(
+                f"{context.name} has more than {_MAX_INSTRUCTIONS} instructions: move commands"
+                " into a script"
+            )
         target = stages.target_number(dockerfile, request.target)
         if not request.is_buildkit:
             dockerfile = stages.up_to(dockerfile, target)
@@ -146,7 +153,7 @@ class Builder:
     ) -> StageRunner:
         managers = ManagerCaches(self._images, self._maker)
         fresh = self._shared.fresh(request)
-        numbers = itertools.count()
+        numbers, config_limit = itertools.count(), ConfigLimit()
         main_files = context.files or ReceivedFiles(context.root)
 
         def tools_for(
@@ -166,6 +173,7 @@ class Builder:
             return BuildTools(
                 clock=self._clock,
                 maker=self._maker,
+                config_limit=config_limit,
                 cache=self._cache(request, managers, fresh if is_renewed else None),
                 step_lock=partial(self._shared.lock, work if is_renewed else request.confined),
                 containers=BuildContainers(

@@ -26,13 +26,13 @@ from agent.building.mounted_image import CopyItem, CopyRules, MountedImage
 from agent.building.source_credentials import http_authorization
 from agent.building.source_reader import Origin
 from agent.building.sources import Source
-from agent.dockerfile.context_paths import source_paths
-from agent.dockerfile.file_modes import FileMode, parse_file_mode
-from agent.dockerfile.heredocs import Heredoc
-from agent.dockerfile.instructions import Instruction
 from agent.images.image import Image
 from agent.runtime.oci import rootfs
 from shoal.common.masked_urls import mask_passwords
+from shoal.model.dockerfile.context_paths import source_paths
+from shoal.model.dockerfile.file_modes import FileMode, parse_file_mode
+from shoal.model.dockerfile.heredocs import Heredoc
+from shoal.model.dockerfile.instructions import Instruction
 from shoal.model.dockerignore import IgnorePatterns
 from shoal.model.errors import InvalidArgument
 

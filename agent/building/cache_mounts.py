@@ -27,13 +27,13 @@ from agent.building.cache_pruning import (
     caches_to_remove,
     matches,
 )
-from agent.dockerfile.run_options import Sharing
 from agent.tree_sizes import TreeSizes
 from shoal.common.child_processes import child_process
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.random_values import new_hex_id
 from shoal.common.uninterrupted import uninterrupted
+from shoal.model.dockerfile.run_options import Sharing
 
 _log = structlog.get_logger(__name__)
 _RECORD, _FILES = "cache.json", "files"

@@ -80,7 +80,7 @@ class Copier:
     Args:
         owner: of all files; None: each keeps its own owner.
         mode: of all files; None: each keeps its own, with the changes.
-        changes: as `agent.dockerfile.file_modes.ModeChange`.
+        changes: as `shoal.model.dockerfile.file_modes.ModeChange`.
         is_buildkit: follow BuildKit's rules: a file never replaces a directory or a directory
             something else, and the copy of a directory gets its mode, too.
     """

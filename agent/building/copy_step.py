@@ -24,11 +24,11 @@ from agent.building.context import ContextFiles
 from agent.building.mounted_image import CopyItem, MountedImage
 from agent.building.source_reader import Origin, SourceReader
 from agent.building.sources import Source
-from agent.dockerfile.config_instructions import resolve_path
-from agent.dockerfile.instructions import Instruction
 from agent.images.image import Image
 from agent.images.store import ImageStore
 from agent.runtime.oci import rootfs
+from shoal.model.dockerfile.config_instructions import resolve_path
+from shoal.model.dockerfile.instructions import Instruction
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 
 _ROOT = (0, 0)

@@ -9,10 +9,10 @@ from agent.building.base_images import BaseImages
 from agent.building.context import ContextFiles, NamedContext
 from agent.building.request import BuildOutput
 from agent.building.stage_builder import BuildTools, StageBuilder
-from agent.dockerfile.build_args import BuildArgs
-from agent.dockerfile.instructions import Instruction
 from agent.images.image import Image
 from agent.images.platforms import Platform
+from shoal.model.dockerfile.build_args import BuildArgs
+from shoal.model.dockerfile.instructions import Instruction
 from shoal.model.errors import InvalidArgument
 from shoal.model.reference import parse_reference
 

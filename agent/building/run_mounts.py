@@ -23,13 +23,13 @@ from agent.building.mount_targets import with_real_targets
 from agent.building.mounted_image import CopyItem, copy_files
 from agent.building.source_reader import Origin
 from agent.building.ssh_socket import serve_ssh_socket
-from agent.dockerfile.config_instructions import resolve_path
-from agent.dockerfile.run_options import RunMount, RunOptions
 from agent.images.image import Image
 from agent.runtime.oci import rootfs
 from agent.secrets_and_configs import mount_memory
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.container import Mount, TmpfsOptions
+from shoal.model.dockerfile.config_instructions import resolve_path
+from shoal.model.dockerfile.run_options import RunMount, RunOptions
 from shoal.model.errors import InvalidArgument, NotFound
 
 _MAX_SECRET_SIZE = 500 << 10

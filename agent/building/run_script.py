@@ -7,9 +7,9 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from agent.building.run_mounts import CommandMounts
-from agent.dockerfile.heredocs import Heredoc
-from agent.dockerfile.instructions import SCRIPTS
 from shoal.model.container import Mount
+from shoal.model.dockerfile.heredocs import Heredoc
+from shoal.model.dockerfile.instructions import SCRIPTS
 
 
 async def add_script(

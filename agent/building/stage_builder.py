@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from agent.building import buildkit_copy
 from agent.building.cache import BuildCache
+from agent.building.config_limit import ConfigLimit
 from agent.building.copy_step import BuildFiles, destination
 from agent.building.file_times import command_times, creation_time, time_variable
 from agent.building.mounted_image import MountedImage
@@ -17,11 +18,6 @@ from agent.building.run_mounts import OpenMounts, RunMounts
 from agent.building.run_script import add_script
 from agent.building.run_step import BuildContainers
 from agent.building.step_keys import cache_key
-from agent.dockerfile import config_instructions, words
-from agent.dockerfile.build_args import BuildArgs
-from agent.dockerfile.config_instructions import StageState
-from agent.dockerfile.instructions import Instruction, parse_trigger
-from agent.dockerfile.run_options import RunOptions, parse_run_options
 from agent.engine.container_create import config_of_image
 from agent.images.image import Image, platform_of
 from agent.images.new_image import Draft, ImageMaker, image_config
@@ -29,12 +25,17 @@ from agent.images.platforms import Platform
 from agent.images.written_files import WrittenFiles
 from shoal.common.clock import Clock
 from shoal.model.container import ContainerConfig, HostConfig
+from shoal.model.dockerfile import config_instructions
+from shoal.model.dockerfile.build_args import BuildArgs
+from shoal.model.dockerfile.config_instructions import StageState
+from shoal.model.dockerfile.instructions import Instruction, parse_trigger
+from shoal.model.dockerfile.run_options import RunOptions, parse_run_options
 from shoal.model.errors import InvalidArgument, PermissionDenied, Unimplemented
 
 _HOST_NETWORK = "network.host"
 _NEEDS_BUILDKIT = (
-    "the --{flag} option requires BuildKit, which is not supported. Refer to"
-    " https://docs.docker.com/go/buildkit/ to learn what it is"
+    "the --{flag} option requires BuildKit. Build with DOCKER_BUILDKIT=1 or docker buildx:"
+    " see https://docs.docker.com/go/buildkit/"
 )
 
 
@@ -48,6 +49,7 @@ class BuildTools(msgspec.Struct, frozen=True, kw_only=True):
 
     clock: Clock
     maker: ImageMaker
+    config_limit: ConfigLimit
     cache: BuildCache
     step_lock: Callable[[Draft], asyncio.Lock]
     containers: BuildContainers
@@ -164,8 +166,11 @@ class StageBuilder:
                 raise Unimplemented(_NEEDS_BUILDKIT.format(flag=flag))
         config = self._state.config
         known = self._build_args.variables(config_instructions.variables_of(config))
+        expander = self._build_args.expander
         options = await asyncio.to_thread(
-            parse_run_options, instruction, lambda text: words.expand(text, known, self._escape)
+            parse_run_options,
+            instruction,
+            lambda text: expander.expand(text, known, self._escape),
         )
         self._check_entitlement(options)
         async with self._tools.mounts.open(options) as mounts:
@@ -256,6 +261,7 @@ class StageBuilder:
 
         The classic builder's `--no-cache` renews every step, also one that `is_constant`.
         """
+        self._tools.config_limit.check(self.image, draft)
         is_buildkit = self._tools.request.is_buildkit
         if is_buildkit:
             await self._step_end.enter_async_context(self._tools.step_lock(draft))

@@ -19,14 +19,14 @@ from agent.building.named_contexts import NamedContexts, ToolsFor
 from agent.building.request import BuildOutput, BuildRequest, BuildStep
 from agent.building.run_step import BuildContainers
 from agent.building.stage_builder import BuildTools, StageBuilder
-from agent.dockerfile import words
-from agent.dockerfile.build_args import BuildArgs, platform_arguments
-from agent.dockerfile.instructions import Instruction, parse_trigger
-from agent.dockerfile.stage_references import changes_files, find_stage, references
-from agent.dockerfile.stages import Dockerfile, Stage
 from agent.images.image import Image, platform_of
 from agent.images.platforms import Platform, parse_platform
 from shoal.common.uninterrupted import uninterrupted
+from shoal.model.dockerfile import words
+from shoal.model.dockerfile.build_args import BuildArgs, platform_arguments
+from shoal.model.dockerfile.instructions import Instruction, parse_trigger
+from shoal.model.dockerfile.stage_references import changes_files, find_stage, references
+from shoal.model.dockerfile.stages import Dockerfile, Stage
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.reference import parse_reference
 

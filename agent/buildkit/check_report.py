@@ -6,7 +6,7 @@ import msgspec
 
 from agent.building.context import Context
 from agent.buildkit.errors import line_ranges, source_info
-from agent.dockerfile.directives import check_dockerfile
+from shoal.model.dockerfile.directives import check_dockerfile
 
 _NO_LOCATION = {"sourceIndex": -1}
 

@@ -12,7 +12,7 @@ from agent.buildkit.client_session import ClientSession
 from agent.buildkit.directory_copy import update_copy
 from agent.buildkit.kept_contexts import KeptContexts
 from agent.buildkit.progress import BuildProgress
-from agent.dockerfile.context_paths import absolute
+from shoal.model.dockerfile.context_paths import absolute
 from shoal.model.dockerignore import clean_patterns
 from shoal.model.errors import InvalidArgument
 

@@ -6,13 +6,13 @@ from contextlib import asynccontextmanager
 
 import msgspec
 
-from agent.dockerfile.changes import apply_changes
 from agent.engine import image_defaults
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.images.image import Image
 from agent.images.new_image import Draft, ImageMaker
 from shoal.model.container import ContainerConfig
+from shoal.model.dockerfile.changes import apply_changes
 from shoal.model.errors import ClusterError, Conflict
 
 

@@ -36,6 +36,21 @@ def make_image(record: ImageRecord, document: ImageDocument, sizes: Sequence[int
     )
 
 
+def sharing_memory(image: Image, parent: Image) -> Image:
+    """Return the image with its parent's objects for the history and settings that both have.
+
+    Otherwise the steps of a build would take memory by the square of their number.
+    """
+    count = len(parent.history)
+    history = image.history
+    if history[:count] == parent.history:
+        history = (*parent.history, *history[count:])
+    inherited = msgspec.structs.asdict(parent.config).items()
+    same = {name: value for name, value in inherited if value == getattr(image.config, name)}
+    config = msgspec.structs.replace(image.config, **same)
+    return msgspec.structs.replace(image, history=history, config=config)
+
+
 def with_names(image: Image, record: ImageRecord) -> Image:
     """Return the image with the names and the parent of its record."""
     return msgspec.structs.replace(

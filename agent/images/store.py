@@ -39,6 +39,7 @@ from agent.images.from_records import (
     load_results,
     make_image,
     merge_record,
+    sharing_memory,
     with_names,
     with_parents,
     with_registry_names,
@@ -411,13 +412,15 @@ class ImageStore:
 
     def _make_images(self, catalog: Catalog) -> dict[str, Image]:
         """Return the images of all records. For known ones, only the names change."""
-        images = {}
-        for record in catalog.records.values():
+        images: dict[str, Image] = {}
+        for record in sorted(catalog.records.values(), key=lambda each: each.built_at):
             known = self._images.get(record.id)
             if known is None or known.manifest_digest != record.manifest:
                 document = documents.parse_config(self._blobs.read(record.id))
                 sizes = [self._layers.size(one) for one in document.rootfs.diff_ids or ()]
                 known = make_image(record, document, sizes)
+                if record.parent in images:
+                    known = sharing_memory(known, images[record.parent])
             images[record.id] = with_names(known, record)
         return images
 

@@ -182,6 +182,7 @@ def test_a_repository_as_the_context(
     client.buildx("bake", "--no-cache", f"{url}#app")
     listing = ("stat", "-c", "%n %a %s %Y", "/git/Dockerfile", "/git/old")
     first, second = (
-        host.docker("m1", "run", "--rm", image, *listing) for image in ("cases:git", "cases:baked")
+        host.docker("m1", "run", "--rm", image, *listing)
+        for image in ("cases:git", "cases:baked")
     )
     assert first == second

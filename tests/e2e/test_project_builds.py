@@ -29,14 +29,16 @@ class Builds:
         self.cancel_at = ""
         self._url = host.hosts["m1"]["docker_host"]
 
-    def run(self, project: Project) -> dict[str, BuiltImage]:
+    def run(self, project: Project, *, no_cache: bool = False) -> dict[str, BuiltImage]:
         self.events.clear()
-        return asyncio.run(self._run(project))
+        return asyncio.run(self._run(project, no_cache=no_cache))
 
-    async def _run(self, project: Project) -> dict[str, BuiltImage]:
+    async def _run(self, project: Project, *, no_cache: bool) -> dict[str, BuiltImage]:
         client = Client(self._url, self._url.removeprefix("unix://"))
         async with contextlib.aclosing(client):
-            return await build_services(client, project, project.services, self._report)
+            return await build_services(
+                client, project, project.services, self._report, no_cache=no_cache
+            )
 
     def _report(self, service: str, event: BuildEvent) -> None:
         self.events.append(event)
@@ -223,3 +225,47 @@ def test_a_static_site_does_without_caddy(
     script = "httpd -p 80 -h /site; ls -A /site; wget -qO- 127.0.0.1"
     image = builds.run(other)["web"]
     assert host.docker("m1", "run", "--rm", image.id, "sh", "-c", script) == "index.html\nhi"
+
+
+def test_each_service_gets_its_own_build_on_the_new_base(
+    host: Cluster, builds: Builds, tmp_path: Path
+) -> None:
+    files = {
+        "compose.yaml": """
+            services:
+              web: {image: "shop:1", build: {target: web, pull: true}}
+              worker: {image: "shop:1", build: {target: worker}}
+              base: {image: "shop-base:1", build: base}
+            """,
+        "Dockerfile": """
+            FROM shop-base:1 AS web
+            ENV IS=web
+            FROM shop-base:1 AS worker
+            ENV IS=job
+            """,
+        "base/Dockerfile": "FROM busybox\nCOPY lib /version",
+    }
+    for version in ("one", "two"):
+        project = project_of(tmp_path, {**files, "base/lib": version})
+        os.utime(tmp_path / "base/lib", ns=(1, 1))  # the same size and time
+        built = builds.run(project)
+    seen = [
+        host.docker(
+            "m1", "run", "--rm", built[name].name, "sh", "-c", "echo $IS $(cat /version)"
+        )
+        for name in ("web", "worker")
+    ]
+    assert seen == ["web two", "job two"]
+
+
+def test_deploy_after_one_without_cache_keeps_the_images(
+    builds: Builds, tmp_path: Path
+) -> None:
+    files = {
+        "compose.yaml": "services: {a: {build: {target: a}}, b: {build: {target: b}}}",
+        "Dockerfile": "FROM busybox AS a\nRUN echo common\nFROM a AS b\nENV B=1",
+    }
+    project = project_of(tmp_path, files)
+    renewed = builds.run(project, no_cache=True)
+    assert builds.output == ["common"]
+    assert builds.run(project) == renewed

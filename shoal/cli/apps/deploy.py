@@ -17,7 +17,7 @@ from shoal.cli.apps.listings import print_changes
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import Rollout, add_rollout_arguments
 from shoal.cli.apps.targets import find_target, list_replicas
-from shoal.cli.build.services import plan_builds
+from shoal.cli.build.planning import plan_builds
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.compose import implied_project

@@ -32,6 +32,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
 from shoal.common.random_values import new_hex_id
 from shoal.common.uninterrupted import uninterrupted
+from shoal.model.build_protocol import BUILD_GROUP
 from shoal.model.errors import ClusterError
 
 
@@ -54,8 +55,10 @@ class ImageBuild:
         self._id = new_hex_id()
         self._progress = Progress()
 
-    async def run(self, images: Mapping[str, str]) -> str:
+    async def run(self, images: Mapping[str, str], group: str) -> str:
         """Return the image's id. `images` has those of the services that are its contexts.
+
+        `group` is the value of `BUILD_GROUP`.
 
         Raises:
             BuildFailed: for any reason.
@@ -63,7 +66,7 @@ class ImageBuild:
         try:
             # Not in TMPDIR: the path of a socket has about 100 bytes at most.
             with tempfile.TemporaryDirectory(prefix="shoal-", dir="/tmp") as work:
-                return await self._build(Path(work), images)
+                return await self._build(Path(work), images, group)
         except grpc.aio.AioRpcError as error:
             is_lost = (
                 error.code() == grpc.StatusCode.UNAVAILABLE and not error.trailing_metadata()
@@ -76,7 +79,7 @@ class ImageBuild:
         except (ClusterError, OSError) as error:
             raise BuildFailed(self._service, str(error)) from error
 
-    async def _build(self, work: Path, images: Mapping[str, str]) -> str:
+    async def _build(self, work: Path, images: Mapping[str, str], group: str) -> str:
         caches = await asyncio.to_thread(Caches, self._settings, self._project.directory)
         for warning in caches.warnings:
             self._report(BuildWarning(warning))
@@ -88,6 +91,8 @@ class ImageBuild:
             workers = await control.ListWorkers(control_pb2.ListWorkersRequest())
             request = solve_request(self._settings, images, workers.record[0], platform.node())
             request.Ref = request.Session = self._id
+            if BUILD_GROUP in workers.record[0].Labels:  # hosts before 0.3 would refuse it
+                request.FrontendAttrs[BUILD_GROUP] = group
             request.Cache.CopyFrom(caches.options)
             if len(self._settings.platforms) > 1:
                 chosen = request.FrontendAttrs["platform"]

@@ -23,8 +23,7 @@ def served_directories(settings: BuildSettings, work: Path) -> dict[str, Path]:
         if not path.is_dir():
             raise InvalidArgument(f"the build context {path} is no directory")
     if settings.has_local_dockerfile:
-        source, name = _dockerfile(settings), dockerfile_name(settings)
-        content = settings.dockerfile_inline.encode() or read_file(source, str(source))
+        content, name = read_dockerfile(settings), dockerfile_name(settings)
         copy = found[DOCKERFILE] = work / DOCKERFILE
         copy.mkdir()
         (copy / name).write_bytes(content)
@@ -32,16 +31,27 @@ def served_directories(settings: BuildSettings, work: Path) -> dict[str, Path]:
     return found
 
 
+def read_dockerfile(settings: BuildSettings) -> bytes:
+    """Return the Dockerfile of a build that `has_local_dockerfile`."""
+    source = dockerfile_path(settings)
+    return settings.dockerfile_inline.encode() or read_file(source, str(source))
+
+
 def ignored_files(settings: BuildSettings) -> list[str]:
     """Return the lines of the Dockerfile's own ignore file, or else of the context's."""
-    own = [] if settings.dockerfile_inline else [Path(f"{_dockerfile(settings)}.dockerignore")]
+    own = (
+        []
+        if settings.dockerfile_inline
+        else [Path(f"{dockerfile_path(settings)}.dockerignore")]
+    )
     for path in (*own, Path(settings.context, ".dockerignore")):
         if path.is_absolute() and path.is_file():
             return decode_text(read_file(path, str(path)), str(path), replace=True).splitlines()
     return []
 
 
-def _dockerfile(settings: BuildSettings) -> Path:
+def dockerfile_path(settings: BuildSettings) -> Path:
+    """Return where the Dockerfile is, if it is local and not inline."""
     path = Path(settings.context, settings.dockerfile or "Dockerfile")
     lower_case = path.parent / "dockerfile"
     is_replaced = path.name == "Dockerfile" and not path.exists() and lower_case.exists()

@@ -86,7 +86,7 @@ def build_settings(project: Project, name: str) -> BuildSettings:
             _check_secret(secret, project)
     if not settings.ssh and settings.context.startswith(("git@", "ssh://")):
         settings = replace(settings, ssh=("default",))
-    tags = (service.get("image") or _image_name(project.name, name), *settings.tags)
+    tags = image_names(project, name)
     for tag in tags:
         with errors_at("services", name):
             parse_reference(tag)
@@ -96,6 +96,13 @@ def build_settings(project: Project, name: str) -> BuildSettings:
     return replace(
         settings, tags=tags, platforms=(platform,) if platform else settings.platforms
     )
+
+
+def image_names(project: Project, name: str) -> tuple[str, ...]:
+    """Return the names that the project gives the image of a service with `build`."""
+    service = project.services.get(name) or project.inactive_services[name]
+    own = service.get("image") or _image_name(project.name, name)
+    return (own, *service["build"].get("tags", ()))
 
 
 def _refusals(settings: BuildSettings) -> dict[str, tuple[bool, str]]:

@@ -9,8 +9,8 @@ import pytest
 
 from agent.building.cache_mounts import CacheMounts
 from agent.building.cache_pruning import PruneRules
-from agent.dockerfile.run_options import Sharing
 from shoal.common.clock import SystemClock
+from shoal.model.dockerfile.run_options import Sharing
 
 
 async def nothing(directory: Path) -> None:

@@ -13,7 +13,7 @@ from shoal.cli.build.connections import session_server
 from shoal.cli.build.file_listing import FileFilter, list_files
 from shoal.cli.build.file_service import FileService
 from shoal.cli.build.local_inputs import served_directories
-from shoal.cli.build.services import plan_builds
+from shoal.cli.build.planning import plan_builds
 from shoal.cli.build.settings import BuildSettings
 from shoal.cli.build.solve_request import solve_request
 from shoal.cli.build.ssh_service import SshService, ssh_agents

@@ -1,0 +1,37 @@
+"""Limits the image configurations of a build: each step's stays in the agent's memory."""
+
+import msgspec
+
+from agent.images.image import Image
+from agent.images.manifest import DOCUMENT_LIMIT
+from agent.images.new_image import Draft, image_config
+from shoal.model.errors import InvalidArgument
+
+_MAX_TOTAL = 16 << 20
+
+
+class ConfigLimit:
+    """Counts what the steps of one build change. An image shares the rest with its parent."""
+
+    def __init__(self) -> None:
+        self._total = 0
+
+    def check(self, parent: Image | None, draft: Draft) -> None:
+        """Count a step before it runs.
+
+        Raises:
+            InvalidArgument: its image, or all of the build's together, would be too large.
+        """
+        encode = msgspec.json.encode
+        before = msgspec.to_builtins(parent.config) if parent is not None else {}
+        fields = {name: encode(value) for name, value in image_config(draft.config).items()}
+        changed = [text for name, text in fields.items() if text != encode(before.get(name))]
+        self._total += len(draft.created_by) + sum(map(len, changed))
+        history = parent.history if parent is not None else ()
+        if len(encode((history, draft.created_by, draft.step, draft.config))) > DOCUMENT_LIMIT:
+            limit = f"the image's configuration would exceed {DOCUMENT_LIMIT >> 20} MiB"
+        elif self._total > _MAX_TOTAL:
+            limit = f"the steps add more than {_MAX_TOTAL >> 20} MiB to image configurations"
+        else:
+            return
+        raise InvalidArgument(f"{limit}: use files instead of large ARG, ENV or LABEL values")

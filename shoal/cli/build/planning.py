@@ -1,0 +1,170 @@
+"""Plans the builds of a project: their order, and the name under which each image runs."""
+
+import graphlib
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from msgspec.structs import replace
+
+from shoal.cli.build.local_inputs import dockerfile_path, read_dockerfile
+from shoal.cli.build.settings import BuildSettings, build_settings, image_names
+from shoal.cli.compose.project import Project
+from shoal.common.compose.file_paths import SERVICE_PREFIX, is_remote
+from shoal.model.compose.key_paths import WrongValue
+from shoal.model.dockerfile.stages import parse_dockerfile
+from shoal.model.dockerfile.used_images import used_images
+from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.reference import parse_reference
+from shoal.model.text_encoding import decode_text
+
+_IMAGE_PREFIX = "docker-image://"
+_MAX_TAG_LENGTH = 128
+_KEYS_WITHOUT_EFFECT_ON_IMAGE = ("tags", "cache_from", "cache_to")
+
+
+def plan_builds(project: Project, names: Iterable[str]) -> dict[str, BuildSettings]:
+    """Return the builds of services, and of those whose images they use, in order.
+
+    The order follows `additional_contexts`, then FROM and `--from`, then `depends_on`. Of the
+    last two, a relation that would form a cycle is ignored.
+
+    Raises:
+        InvalidArgument: a `build` is wrong.
+    """
+    planner = _Planner(project)
+    planner.add(names)
+    planner.add_base_images()
+    return planner.in_order()
+
+
+class _Planner:
+    def __init__(self, project: Project) -> None:
+        self._project = project
+        self._services = {**project.inactive_services, **project.services}
+        self._builds: dict[str, BuildSettings] = {}
+        self._needs: defaultdict[str, list[str]] = defaultdict(list)
+        self._producers: defaultdict[str, list[str]] = defaultdict(list)  # by image name
+        for name, service in self._services.items():
+            for image in image_names(project, name) if "build" in service else ():
+                self._producers[_full_name(image)].append(name)
+
+    def add(self, names: Iterable[str]) -> None:
+        """Add the builds of services, and of those that are their `additional_contexts`."""
+        waiting = list(names)
+        while waiting:
+            if (name := waiting.pop(0)) in self._builds:
+                continue
+            settings = self._builds[name] = build_settings(self._project, name)
+            self._needs[name] += settings.needed_services
+            waiting += settings.needed_services
+            for other in settings.needed_services:
+                if "build" not in self._services.get(other, ()):
+                    raise WrongValue(
+                        ("services", name, "build", "additional_contexts"),
+                        f"{other} is no service with `build`: name an image as"
+                        " docker-image://NAME",
+                    )
+
+    def add_base_images(self) -> None:
+        """Make each build use the new image of every service whose image it names.
+
+        That image becomes a context, so that `--pull` does not look for it in a registry.
+        """
+        done: set[str] = set()
+        while waiting := [name for name in self._builds if name not in done]:
+            done.update(waiting)
+            for name in waiting:
+                for image, context in _named_images(self._builds[name]):
+                    self._use_build_of(name, image, context)
+
+    def in_order(self) -> dict[str, BuildSettings]:
+        """Return the builds. Each comes after those that it needs."""
+        for name, service in self._services.items():
+            for other in service.get("depends_on", ()):
+                self._order(other, name)
+        try:
+            order = list(graphlib.TopologicalSorter(self._needs).static_order())
+        except graphlib.CycleError as error:
+            cycle = " -> ".join(reversed(error.args[1]))
+            raise InvalidArgument(f"additional_contexts form a cycle: {cycle}") from error
+        return {name: self._with_own_name(name) for name in order if name in self._builds}
+
+    def _use_build_of(self, name: str, image: str, context: str) -> None:
+        producers = self._producers.get(_full_name(image), [])
+        if name in producers:  # it extends an image, and keeps that image's name
+            return
+        for other in [each for each in producers if _has_context(self._services[each])][-1:]:
+            self.add([other])
+            if self._order(other, name) and context:
+                settings = self._builds[name]
+                contexts = {**settings.additional_contexts, context: SERVICE_PREFIX + other}
+                self._builds[name] = replace(settings, additional_contexts=contexts)
+
+    def _order(self, first: str, second: str) -> bool:
+        """Put one service before another, unless that forms a cycle; return whether it is."""
+        waiting, seen = [first], {first}
+        while waiting:
+            found = set(self._needs.get(waiting.pop(), ())) - seen
+            seen |= found
+            waiting += found
+        if second not in seen:
+            self._needs[second].append(first)
+        return second not in seen
+
+    def _with_own_name(self, name: str) -> BuildSettings:
+        """Add a tag for the service alone if another build gets its image's name, too."""
+        settings = self._builds[name]
+        others = self._producers[_full_name(settings.tags[0])]
+        recipe = _recipe(self._services[name])
+        if all(_recipe(self._services[other]) == recipe for other in others):
+            return settings
+        shared = parse_reference(settings.tags[0]).tagged()
+        tag = f"{shared.tag}-{name}"[-_MAX_TAG_LENGTH:].lstrip(".-")
+        return replace(settings, tags=(f"{shared.familiar_name}:{tag}", *settings.tags))
+
+
+def _named_images(settings: BuildSettings) -> Iterator[tuple[str, str]]:
+    """Yield the images that a build uses, each with the name of a context that may replace it.
+
+    That name is empty if the context would also replace a stage.
+    """
+    for context, value in settings.additional_contexts.items():
+        if value.startswith(_IMAGE_PREFIX):
+            yield value.removeprefix(_IMAGE_PREFIX), context
+    is_file = settings.has_local_dockerfile and dockerfile_path(settings).is_file()
+    if not (is_file or settings.dockerfile_inline):  # a pipe can only be read once
+        return
+    try:
+        text = decode_text(read_dockerfile(settings), "Dockerfile", replace=True)
+        dockerfile = parse_dockerfile(text, is_buildkit=True)
+        images = used_images(dockerfile, settings.args, settings.target)
+    except (ClusterError, UnicodeError):
+        return  # the build reports it, with the lines of the Dockerfile
+    contexts = {_full_name(name) for name in settings.additional_contexts}
+    stages = {_full_name(stage.name) for stage in dockerfile.stages}
+    for image in images:
+        if _full_name(image) not in contexts:
+            yield image, "" if _full_name(image) in stages else image
+
+
+def _has_context(service: Mapping[str, Any]) -> bool:
+    """Whether a service can be built here. A checkout may lack those that it only pulls."""
+    context = service["build"].get("context", "")
+    return is_remote(context) or Path(context).is_dir()
+
+
+def _recipe(service: Mapping[str, Any]) -> object:
+    """Return what decides the content of a service's image."""
+    keys = service["build"].items()
+    build = {key: value for key, value in keys if key not in _KEYS_WITHOUT_EFFECT_ON_IMAGE}
+    return build, service.get("platform")
+
+
+def _full_name(image: str) -> str:
+    """Return the one spelling of an image name; an invalid one as it is."""
+    try:
+        return parse_reference(image).tagged().full
+    except InvalidArgument:
+        return image

@@ -1,0 +1,103 @@
+"""Dockerfiles of BuildKit's clients, with `# syntax=` and `# check=` at their top. Pure.
+
+BuildKit runs the image that `# syntax=` names to read the Dockerfile. This builder knows one
+language, that of the image `docker/dockerfile` in its versions 1.x, and runs no other.
+"""
+
+import re
+from collections.abc import Mapping
+
+import msgspec
+
+from shoal.model.dockerfile import checks, lines
+from shoal.model.dockerfile.stages import Dockerfile, parse_dockerfile
+from shoal.model.errors import InvalidArgument, Unimplemented
+from shoal.model.numbers import parse_bool
+
+_SYNTAX_ARGUMENT = "BUILDKIT_SYNTAX"
+_CHECK_ARGUMENT = "BUILDKIT_DOCKERFILE_CHECK"
+_MAX_WARNINGS = 100
+_EMPTY_LINES = "NoEmptyContinuation"
+_BUILT_IN = re.compile(
+    r"(?:docker\.io/)?docker/dockerfile"
+    r"(?::(?:latest|labs|1(?:\.\d+){0,2}(?:-labs)?))?(?:@sha256:[0-9a-f]{64})?"
+    r"|dockerfile\.v0",
+    re.ASCII,
+)
+
+
+def parse_buildkit_dockerfile(
+    text: str, name: str, build_args: Mapping[str, str | None]
+) -> Dockerfile:
+    """Parse and check a Dockerfile; two of the build arguments replace its directives.
+
+    Raises:
+        Unimplemented: it is in another language.
+        InvalidArgument: a line is wrong, or it wants to fail for what the checks say.
+    """
+    return _with_warnings(*_parse(text, name, build_args))
+
+
+def check_dockerfile(
+    text: str, name: str, build_args: Mapping[str, str | None]
+) -> list[checks.Finding]:
+    """Return what the checks say of a Dockerfile. Raises like a build if it is wrong."""
+    return _findings(*_parse(text, name, build_args))
+
+
+def _parse(
+    text: str, name: str, build_args: Mapping[str, str | None]
+) -> tuple[Dockerfile, dict[str, str]]:
+    """Return the Dockerfile and the options of its checks."""
+    directives = lines.read_directives(text)
+    syntax = (build_args.get(_SYNTAX_ARGUMENT) or directives.get("syntax", "")).partition(" ")[
+        0
+    ]
+    if syntax and not _BUILT_IN.fullmatch(syntax):
+        raise Unimplemented(
+            f"the Dockerfile syntax {syntax} is not supported: use docker/dockerfile:1"
+        )
+    dockerfile = parse_dockerfile(text, name, is_buildkit=True)
+    check = build_args.get(_CHECK_ARGUMENT) or directives.get("check", "")
+    return dockerfile, _check_options(check)
+
+
+def _check_options(text: str) -> dict[str, str]:
+    """Return the options of `# check=skip=RULE,RULE;error=true`."""
+    options = {}
+    for part in filter(None, text.split(";")):
+        name, _, value = part.partition("=")
+        if name.strip() not in {"skip", "error"} or not value.strip():
+            raise InvalidArgument(
+                f"the check option {part!r} is not supported: use skip=RULE,RULE or error=true"
+            )
+        options[name.strip()] = value.strip()
+    if parse_bool(options.setdefault("error", "false")) is None:
+        raise InvalidArgument(
+            f"the check option error={options['error']} must be true or false"
+        )
+    return options
+
+
+def _findings(dockerfile: Dockerfile, options: Mapping[str, str]) -> list[checks.Finding]:
+    """Return what the checks say, except skipped rules. The parser's warnings have no line."""
+    skipped = {rule.strip() for rule in options.get("skip", "").split(",")}
+    found = [
+        checks.Finding(
+            _EMPTY_LINES if text.startswith(lines.EMPTY_CONTINUATION) else "", 0, text
+        )
+        for text in dockerfile.warnings
+    ]
+    found += checks.find(dockerfile)
+    kept = [each for each in found if not each.rule or skipped.isdisjoint((each.rule, "all"))]
+    return kept[:_MAX_WARNINGS]
+
+
+def _with_warnings(dockerfile: Dockerfile, options: Mapping[str, str]) -> Dockerfile:
+    """Return the Dockerfile with what the checks say."""
+    found = _findings(dockerfile, options)
+    kept = [(each.rule, str(each) if each.line else each.text) for each in found]
+    broken = [text for rule, text in kept if rule]
+    if broken and parse_bool(options["error"]):
+        raise InvalidArgument(f"the Dockerfile fails its checks: {'; '.join(broken)}")
+    return msgspec.structs.replace(dockerfile, warnings=tuple(text for _, text in kept))

@@ -1,0 +1,94 @@
+"""The order of a project's builds, and the names of their images."""
+
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.build.planning import plan_builds
+from shoal.cli.build.settings import BuildSettings
+from tests.project_files import project_of
+
+
+def plan(
+    directory: Path, dockerfile: str, app: str = "", base: str = "", build: str = ""
+) -> dict[str, BuildSettings]:
+    """Plan the deploy of `app` alone or with `base`, which has the image `base:1`."""
+    compose = f"""
+        services:
+          app: {{build: {{context: app, {build}}}, {app}}}
+          proxy: {{image: proxy, depends_on: [base]}}
+          base: {{image: "base:1", build: base, {base}}}
+        """
+    files = {"compose.yaml": compose, "app/Dockerfile": dockerfile, "base/Dockerfile": "FROM x"}
+    return plan_builds(project_of(directory, files), ["app", "base"] if app else ["app"])
+
+
+@pytest.mark.parametrize(
+    ("dockerfile", "build", "context"),
+    [
+        ("FROM base:1", "", "base:1"),
+        ("\ufefffrom docker.io/library/base:1 as x\r\n", "", "docker.io/library/base:1"),
+        ("ARG TAG=1\nARG IMAGE=base:$TAG\nFROM ${IMAGE}", "", "base:1"),
+        ("ARG TAG=2\nFROM base:$TAG", "args: {TAG: '1'}", "base:1"),
+        ("FROM x\nCOPY --from=base:1 /a /a", "", "base:1"),
+        ("FROM x\nRUN --mount=from=base:1,target=/a true", "", "base:1"),
+        ("FROM other", "additional_contexts: {other: 'docker-image://base:1'}", "other"),
+    ],
+)
+def test_image_of_another_service_is_built_first_and_used(
+    tmp_path: Path, dockerfile: str, build: str, context: str
+) -> None:
+    builds = plan(tmp_path, dockerfile, build=build)
+    assert list(builds) == ["base", "app"]
+    assert builds["app"].additional_contexts == {context: "service:base"}
+
+
+@pytest.mark.parametrize(
+    ("dockerfile", "build"),
+    [
+        ("FROM base:2", ""),
+        ("FROM base:1 AS unused\nFROM x", ""),
+        ("FROM x AS first\nFROM base:1", "target: first"),
+        ("FROM base:1", "additional_contexts: {'base:1': ./base}"),
+        ("FROM base:1", "tags: ['base:1']"),
+        ("FROM base:1\nWRONG", ""),
+    ],
+)
+def test_other_services_are_not_built_without_need(
+    tmp_path: Path, dockerfile: str, build: str
+) -> None:
+    assert list(plan(tmp_path, dockerfile, build=build)) == ["app"]
+
+
+@pytest.mark.parametrize("needed", ["base", "proxy"])
+def test_builds_follow_depends_on(tmp_path: Path, needed: str) -> None:
+    assert list(plan(tmp_path, "FROM x", app=f"depends_on: [{needed}]")) == ["base", "app"]
+
+
+def test_from_takes_precedence_over_depends_on(tmp_path: Path) -> None:
+    assert list(plan(tmp_path, "FROM base:1", base="depends_on: [app]")) == ["base", "app"]
+
+
+def test_context_does_not_replace_a_stage_of_the_same_name(tmp_path: Path) -> None:
+    compose = "services: {app: {build: .}, base: {image: base, build: {target: x}}}"
+    files = {"compose.yaml": compose, "Dockerfile": "FROM y AS x\nFROM base AS base"}
+    builds = plan_builds(project_of(tmp_path, files), ["app"])
+    assert (list(builds), builds["app"].additional_contexts) == (["base", "app"], {})
+
+
+@pytest.mark.parametrize(
+    ("other", "name"),
+    [
+        ("{image: shop, build: {target: b}}", "shop:latest-web"),
+        ("{image: 'docker.io/library/shop:latest', build: {args: [A=1]}}", "shop:latest-web"),
+        ("{build: {target: b, tags: [shop]}}", "shop:latest-web"),
+        ("{image: shop, build: {context: ., tags: [more]}}", "shop"),
+        ("{image: shop}", "shop"),
+    ],
+)
+def test_different_builds_of_one_image_name_get_their_own_tags(
+    tmp_path: Path, other: str, name: str
+) -> None:
+    compose = f"services: {{web: {{image: shop, build: .}}, other: {other}}}"
+    [web] = plan_builds(project_of(tmp_path, {"compose.yaml": compose}), ["web"]).values()
+    assert (web.tags[0], web.tags[-1]) == (name, "shop")

@@ -1,0 +1,60 @@
+"""Patterns of a shell on a variable's value."""
+
+import time
+
+import pytest
+
+from shoal.model.dockerfile import globs
+from shoal.model.errors import InvalidArgument
+
+
+@pytest.mark.parametrize(
+    ("value", "pattern", "longest", "left"),
+    [
+        ("a/b/c", "*/", False, "b/c"),
+        ("a/b/c", "*/", True, "c"),
+        ("foobar", "foo", False, "bar"),
+        ("foobar", "bar", False, "foobar"),
+        ("foobar", "f?o", False, "bar"),
+        ("*x", r"\*", False, "x"),
+        ("ab", "*", False, "ab"),
+        ("ab", "*", True, ""),
+    ],
+)
+def test_a_beginning_taken_away(value: str, pattern: str, longest: bool, left: str) -> None:
+    assert globs.without_prefix(value, pattern, longest=longest) == left
+
+
+@pytest.mark.parametrize(
+    ("value", "pattern", "longest", "left"),
+    [
+        ("a.tar.gz", ".*", False, "a.tar"),
+        ("a.tar.gz", ".*", True, "a"),
+        ("a.b", "c", False, "a.b"),
+        ("ab", "ab", False, ""),
+    ],
+)
+def test_an_end_taken_away(value: str, pattern: str, longest: bool, left: str) -> None:
+    assert globs.without_suffix(value, pattern, longest=longest) == left
+
+
+def test_a_part_replaced() -> None:
+    assert globs.replace_matches("a-b-c", "-", "_", all_matches=False) == "a_b-c"
+    assert globs.replace_matches("a-b-c", "-", "_", all_matches=True) == "a_b_c"
+    assert globs.replace_matches("abc", "b*", "x", all_matches=True) == "ax"
+    assert globs.replace_matches("abc", "", "x", all_matches=True) == "abc"
+
+
+def test_a_pattern_made_to_take_for_ever_does_not() -> None:
+    begun = time.process_time()
+    assert globs.without_prefix("a" * 2000, "*a" * 200 + "b", longest=True) == "a" * 2000
+    assert time.process_time() - begun < 5
+    with pytest.raises(InvalidArgument, match="takes no pattern"):
+        globs.without_prefix("a" * 3000, "*", longest=True)
+
+
+@pytest.mark.timeout(60)
+def test_many_starts_take_no_time() -> None:
+    for _ in range(100):
+        found = globs.replace_matches("a" * 2000, "*a*a*a*a*b", "x", all_matches=True)
+        assert found == "a" * 2000

@@ -1,0 +1,101 @@
+"""A Dockerfile's lines: directives, comments, continuation, flags."""
+
+import pytest
+
+from shoal.model.dockerfile import lines
+from shoal.model.errors import ClusterError, InvalidArgument, Unimplemented
+
+
+def test_comments_and_continued_lines() -> None:
+    text = (
+        "\ufeff# a comment\nFROM a\n\nRUN b \\\n  # no part of it\n  c \\  \n d\n  CMD e\\\\\n"
+    )
+    found = lines.read_lines(text)
+    assert [(line.number, line.name, line.rest) for line in found.lines] == [
+        (2, "FROM", "a"),
+        (4, "RUN", "b   c  d"),
+        (8, "CMD", "e\\\\"),
+    ]
+    assert not found.warnings
+
+
+def test_an_empty_line_in_a_continued_one_is_warned_of() -> None:
+    found = lines.read_lines("RUN a \\\n\n b")
+    assert found.lines[0].rest == "a  b"
+    assert found.warnings == ("Empty continuation line found in: RUN a  b",)
+
+
+def test_text_of_a_code_page_is_warned_of_once() -> None:
+    found = lines.read_lines("RUN a\ufffd\nRUN b\ufffd")
+    assert found.warnings == ("This is no UTF-8 text: RUN a\ufffd",)
+
+
+def test_directives_stand_first() -> None:
+    found = lines.read_lines("# syntax=x\n# escape=`\nRUN a `\nb\\\n")
+    assert (found.escape, found.lines[0].rest) == ("`", "a b\\")
+    assert lines.read_lines("# why\n# escape=`\nRUN a").escape == "\\"
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("", "no instructions"),
+        ("# only this", "no instructions"),
+        ("# escape=x\nRUN a", "invalid escape token 'x'"),
+        ("# escape=`\n# escape=`\nRUN a", "only one escape parser directive"),
+        ("RUN " + "a" * 70_000, "greater than max allowed size"),
+    ],
+)
+def test_what_is_refused(text: str, reason: str) -> None:
+    with pytest.raises(InvalidArgument, match=reason):
+        lines.read_lines(text)
+
+
+@pytest.mark.parametrize(
+    "text", ["RUN <<EOF\na\nEOF", "COPY <<EOF /a", "ONBUILD RUN cat <<-'E'"]
+)
+def test_here_documents_are_another_builders(text: str) -> None:
+    with pytest.raises(Unimplemented, match="line 1: here-documents"):
+        lines.read_lines(text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'RUN echo "a<<b" $((1<<2))',
+        'RUN ["a", "<<b"]',
+        """RUN echo 'cout << "hi"' > a.cc""",
+        "RUN echo 'cout <<hi'",
+        'RUN echo "x <<EOF"',
+        "RUN echo a \\<<EOF",
+        "RUN cat <<< word",
+        "RUN cat << EOF",
+    ],
+)
+def test_what_only_looks_like_a_here_document(text: str) -> None:
+    try:
+        found = lines.read_lines(text)
+    except ClusterError as error:
+        pytest.fail(str(error))
+    assert len(found.lines) == 1
+
+
+def test_flags_are_unquoted() -> None:
+    line = lines.parse_line("""COPY --chown='a b' --from=x -- --y /z""")
+    assert (line.flags, line.rest) == (("--chown=a b", "--from=x"), "--y /z")
+
+
+def test_where_instructions_end() -> None:
+    text = "FROM a\n\n# note\nRUN b \\\n  # note\n  c\nRUN <<E\nd\nE\nCMD e\n"
+    found = lines.read_lines(text, has_heredocs=True).lines
+    assert [(each.number, each.last_number) for each in found] == [
+        *((1, 1), (4, 6), (7, 9), (10, 10)),
+    ]
+
+
+@pytest.mark.timeout(60)
+def test_many_flags() -> None:
+    """The time to read them grows with their number, not with its square."""
+    rows = "".join("--mount=a " * 5000 + "\\\n" for _ in range(40))
+    [line] = lines.read_lines(f"RUN {rows} b").lines
+    assert (len(line.flags), line.rest) == (200_000, "b")

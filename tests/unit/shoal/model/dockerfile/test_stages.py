@@ -1,0 +1,53 @@
+"""Whole Dockerfiles."""
+
+import pytest
+
+from shoal.model.dockerfile.stages import parse_dockerfile, target_number, up_to, with_labels
+from shoal.model.errors import InvalidArgument
+
+_TWO = parse_dockerfile("ARG v=1\nFROM a:$v AS one\nRUN x\nFROM one\nCMD y\nUSER z")
+
+
+def test_stages_and_what_is_before_them() -> None:
+    assert [each.text for each in _TWO.global_args] == ["ARG v=1"]
+    assert [(s.image, s.name, len(s.steps)) for s in _TWO.stages] == [
+        ("a:$v", "one", 1),
+        ("one", "", 2),
+    ]
+    assert _TWO.step_count == 6
+
+
+def test_a_target() -> None:
+    assert [target_number(_TWO, name) for name in ("ONE", "0", "", "1")] == [0, 0, 1, 1]
+    assert [s.name for s in up_to(_TWO, 0).stages] == ["one"]
+    assert up_to(_TWO, 1) == _TWO
+    with pytest.raises(InvalidArgument, match='target stage "two" could not be found'):
+        target_number(_TWO, "two")
+
+
+def test_labels_come_last() -> None:
+    steps = with_labels(_TWO, {"b": "2", "a": "$v"}, 1).stages[-1].steps
+    assert [step.text for step in steps[2:]] == ["LABEL a=$v", "LABEL b=2"]
+    assert steps[-1].is_literal
+    assert with_labels(_TWO, {}, 1) is _TWO
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("", r"the Dockerfile \(D\) cannot be empty"),
+        ("#", "failed to parse D: file with no instructions"),
+        ("RUN a", "no build stage in current context"),
+        ("FROM a\n\nCOPY b", "dockerfile parse error on line 3: COPY requires"),
+    ],
+)
+def test_refusals(text: str, reason: str) -> None:
+    with pytest.raises(InvalidArgument, match=reason):
+        parse_dockerfile(text, "D")
+
+
+@pytest.mark.timeout(60)
+def test_many_instructions() -> None:
+    """The time to parse them grows with their number, not with its square."""
+    found = parse_dockerfile("FROM a\n" + "ENV a b\n" * 100_000)
+    assert found.step_count == 100_001

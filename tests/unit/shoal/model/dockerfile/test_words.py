@@ -1,0 +1,80 @@
+"""Quotes, escapes and variables in the words of a Dockerfile."""
+
+import pytest
+
+from shoal.model.dockerfile import words
+from shoal.model.errors import InvalidArgument
+
+_GIVEN = {"foo": "bar", "empty": "", "two": "a  b", "path": "x/y/z"}
+
+
+@pytest.mark.parametrize(
+    ("written", "means"),
+    [
+        ("plain", "plain"),
+        ("$foo", "bar"),
+        ("${foo}d", "bard"),
+        (r"\$foo", "$foo"),
+        ("'$foo'", "$foo"),
+        ('"$foo x"', "bar x"),
+        (r'"\$foo \x"', r"$foo \x"),
+        (r"'abc\\def'", r"abc\\def"),
+        (r'"abc\\def"', r"abc\def"),
+        ("$none", ""),
+        ("${none:-a b}", "a b"),
+        ("${none-$foo}", "bar"),
+        ("${empty-x}", ""),
+        ("${empty:-x}", "x"),
+        ("${foo:+yes}", "yes"),
+        ("${none:+yes}", ""),
+        ("${empty+yes}", "yes"),
+        ("${path#*/}", "y/z"),
+        ("${path##*/}", "z"),
+        ("${path%/*}", "x/y"),
+        ("${path%%/*}", "x"),
+        ("${path/y/w}", "x/w/z"),
+        (r"${path//\//-}", "x-y-z"),
+        ("a$", "a$"),
+        ("$1x", "x"),
+        ("two  words", "two  words"),
+    ],
+)
+def test_what_a_word_means(written: str, means: str) -> None:
+    assert words.expand(written, _GIVEN) == means
+
+
+@pytest.mark.parametrize(
+    ("written", "reason"),
+    [
+        ("'a", "matching single-quote"),
+        ('"a', "matching double-quote"),
+        ("${foo", "unsupported modifier"),
+        ("${}", "bad substitution"),
+        ("${foo:-a", "missing '}'"),
+        ("${foo:x}", r"unsupported modifier \(:x\)"),
+        ("${none:?must be said}", "none: must be said"),
+        ("${empty:?}", "is not allowed to be empty"),
+        ("${none?}", "is not allowed to be unset"),
+        ("${none:-" * 1000 + "}" * 1000, "nested over 100 deep"),
+    ],
+)
+def test_what_cannot_be_read(written: str, reason: str) -> None:
+    with pytest.raises(InvalidArgument, match=reason):
+        words.expand(written, _GIVEN)
+
+
+def test_another_escape() -> None:
+    assert words.expand("`$foo c:\\x", _GIVEN, "`") == "$foo c:\\x"
+
+
+def test_values_that_are_several_words() -> None:
+    assert words.expand_words("$two 'c d'", _GIVEN) == ["a", "b", "c d"]
+
+
+def test_words_as_they_are_written() -> None:
+    assert words.split(r"""a='b c' d="e \" f" g\ h""") == ["a='b c'", r'd="e \" f"', r"g\ h"]
+
+
+def test_variables_that_grow_beyond_all_bounds() -> None:
+    with pytest.raises(InvalidArgument, match="come to more than"):
+        words.expand("$a$a$a", {"a": "x" * (1 << 19)})
