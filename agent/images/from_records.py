@@ -1,6 +1,6 @@
 """Converts the store's records and documents to `Image` and history rows. Pure."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
@@ -36,7 +36,22 @@ def make_image(record: ImageRecord, document: ImageDocument, sizes: Sequence[int
     )
 
 
-def sharing_memory(image: Image, parent: Image) -> Image:
+def images_of(
+    catalog: Catalog, known: Mapping[str, Image], read: Callable[[ImageRecord], Image]
+) -> dict[str, Image]:
+    """Return the images of all records. For known ones, only the names change."""
+    images: dict[str, Image] = {}
+    for record in sorted(catalog.records.values(), key=lambda each: each.built_at):
+        image = known.get(record.id)
+        if image is None or image.manifest_digest != record.manifest:
+            image = read(record)
+            if record.parent in images:
+                image = _sharing_memory(image, images[record.parent])
+        images[record.id] = with_names(image, record)
+    return images
+
+
+def _sharing_memory(image: Image, parent: Image) -> Image:
     """Return the image with its parent's objects for the history and settings that both have.
 
     Otherwise the steps of a build would take memory by the square of their number.

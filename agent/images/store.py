@@ -36,11 +36,10 @@ from agent.images.downloads import Downloads
 from agent.images.from_records import (
     LoadResult,
     history_rows,
+    images_of,
     load_results,
     make_image,
     merge_record,
-    sharing_memory,
-    with_names,
     with_parents,
     with_registry_names,
 )
@@ -411,18 +410,12 @@ class ImageStore:
         await uninterrupted(write())  # or blobs that only the file names would be swept
 
     def _make_images(self, catalog: Catalog) -> dict[str, Image]:
-        """Return the images of all records. For known ones, only the names change."""
-        images: dict[str, Image] = {}
-        for record in sorted(catalog.records.values(), key=lambda each: each.built_at):
-            known = self._images.get(record.id)
-            if known is None or known.manifest_digest != record.manifest:
-                document = documents.parse_config(self._blobs.read(record.id))
-                sizes = [self._layers.size(one) for one in document.rootfs.diff_ids or ()]
-                known = make_image(record, document, sizes)
-                if record.parent in images:
-                    known = sharing_memory(known, images[record.parent])
-            images[record.id] = with_names(known, record)
-        return images
+        return images_of(catalog, self._images, self._read_image)
+
+    def _read_image(self, record: ImageRecord) -> Image:
+        document = documents.parse_config(self._blobs.read(record.id))
+        sizes = [self._layers.size(diff_id) for diff_id in document.rootfs.diff_ids or ()]
+        return make_image(record, document, sizes)
 
     async def _delete(
         self, record: ImageRecord, *, prune_parents: bool = True
