@@ -30,30 +30,23 @@ from manager.orchestrator.slots import (
     slot_key_of,
     why_it_must_leave,
 )
-from manager.view import View, adopted_volumes
+from manager.orchestrator.update_rules import rolls_back, rule_of, starts_first
+from manager.serving import awaits_successor
+from manager.view import View
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import (
     UpdateRule,
-    host_ports,
     is_job,
     longest_stop_time,
-    update_rule,
 )
 from shoal.model.ids import ConfigID, IdSource, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.objects import EPOCH, Service, Task, UpdatedSlot, UpdateProgress, UpdateStatus
 from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import FailureAction, TaskState, UpdateOrder, UpdateState
+from shoal.model.states import FailureAction, TaskState, UpdateState
 
 TasksBySlot = dict[SlotKey, list[Task]]
-_ROLLBACK = frozenset(
-    {
-        UpdateState.ROLLBACK_STARTED,
-        UpdateState.ROLLBACK_PAUSED,
-        UpdateState.ROLLBACK_COMPLETED,
-    }
-)
 _IN_PROGRESS = frozenset({UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED})
 CHECK_INTERVAL = timedelta(seconds=30)
 """How often to look at a task past its deadline that waits for its health check: if its start
@@ -76,26 +69,6 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     elif not _is_in_progress(service):
         return NOTHING
     return _Step(TaskMaker(view, service, now, ids), outdated).take(view.service(service.id))
-
-
-def _rolls_back(service: Service) -> bool:
-    return service.update_status is not None and service.update_status.state in _ROLLBACK
-
-
-def rule_of(service: Service) -> UpdateRule:
-    """Return the settings of the update or rollback that is in progress."""
-    return update_rule(service.spec, rollback=_rolls_back(service))
-
-
-def _starts_first(view: View, service: Service, slot_key: SlotKey) -> bool:
-    """Whether the order is start-first and the new task can start while the old one runs.
-
-    On a global service both would need the same fixed host-mode port. A task that adopts
-    anonymous volumes would use the same files.
-    """
-    if rule_of(service).order is not UpdateOrder.START_FIRST or adopted_volumes(view, service):
-        return False
-    return not (slot_key[1] and any(p.published_port for p in host_ports(service.spec)))
 
 
 def _is_in_progress(service: Service) -> bool:
@@ -167,7 +140,7 @@ def _outdated_slots(view: View, service: Service, tasks_by_slot: TasksBySlot) ->
                 found[slot_key] = tasks
         elif (
             len(wanted) > 1
-            and not _starts_first(view, service, slot_key)
+            and not starts_first(view, service, slot_key)
             and _must_stop_old_task_first(outdated_tasks, wanted)
         ):
             found[slot_key] = tasks
@@ -217,7 +190,7 @@ class _Step:
         self._service = make.service
         self._progress: UpdateProgress = make.service.update
         self._status: UpdateStatus = make.service.update_status
-        self._rollback = _rolls_back(self._service)
+        self._rollback = rolls_back(self._service)
         self._rule = rule_of(self._service)
         self._now = make.now
 
@@ -260,11 +233,14 @@ class _Step:
                 settled, failure = self._check_slot(slot, task)
             if failure:
                 failed[slot.task] = None
-            if settled is None and not failure and (task is None or not task.wanted):
+            if settled is None and not failure and (task is None or self._is_replaced(task)):
                 kept.extend(self._watch_moved_task(task))
             elif settled is None or settled + self._watch_duration() > self._now:
                 kept.append(msgspec.structs.replace(slot, settled_at=settled))
         return tuple(kept), tuple(failed)
+
+    def _is_replaced(self, task: Task) -> bool:
+        return not task.wanted or awaits_successor(self._make.view, task)
 
     def _by_own_clock(self, slot: UpdatedSlot) -> UpdatedSlot:
         if not is_in_future(slot.settled_at or slot.begun_at, self._now):
@@ -279,7 +255,7 @@ class _Step:
         successors = [
             one
             for one in self._make.view.tasks_of_service(task.service_id)
-            if one.wanted and slot_key_of(one) == slot_key_of(task)
+            if not self._is_replaced(one) and slot_key_of(one) == slot_key_of(task)
         ]
         successor = max(successors, key=creation_order, default=None)
         return (
@@ -355,7 +331,7 @@ class _Step:
         """Create a slot's new task, and stop the old ones unless one runs on (start-first)."""
         wanted = [task for task in tasks if task.wanted]
         running = [task for task in wanted if task.status.state is TaskState.RUNNING]
-        start_first = _starts_first(self._make.view, self._service, slot_key)
+        start_first = starts_first(self._make.view, self._service, slot_key)
         kept = running[-1] if running and start_first else None
         changes: list[Change] = [
             self._make.stop(task, "replaced by an update")

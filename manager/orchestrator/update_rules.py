@@ -1,7 +1,7 @@
 """Which of a service's update and rollback settings apply now. Pure."""
 
 from manager.orchestrator.slots import SlotKey
-from manager.view import View
+from manager.view import View, adopted_volumes
 from shoal.model.defaults import UpdateRule, host_ports, update_rule
 from shoal.model.objects import Service
 from shoal.model.states import UpdateOrder, UpdateState
@@ -28,8 +28,9 @@ def rule_of(service: Service) -> UpdateRule:
 def starts_first(view: View, service: Service, slot_key: SlotKey) -> bool:
     """Whether the order is start-first and the new task can start while the old one runs.
 
-    On a global service both would need the same fixed host-mode port.
+    On a global service both would need the same fixed host-mode port. A task that adopts
+    anonymous volumes would use the same files.
     """
-    if rule_of(service).order is not UpdateOrder.START_FIRST:
+    if rule_of(service).order is not UpdateOrder.START_FIRST or adopted_volumes(view, service):
         return False
     return not (slot_key[1] and any(p.published_port for p in host_ports(service.spec)))

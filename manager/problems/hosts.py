@@ -5,6 +5,7 @@ from itertools import islice
 from shlex import quote
 
 from manager.ingress.proxy_service import proxy_service
+from manager.orchestrator.node_health import MASS_SILENCE_MESSAGE
 from manager.orchestrator.slots import name_of
 from manager.problems.advice import other_port
 from manager.problems.quorum import Quorum, is_lost
@@ -45,6 +46,8 @@ def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble
         state, cause = "has left the cluster", "It stays in the list until it is removed"
     elif node.state is not NodeState.DOWN:
         state, outlook = "does not answer", "Its tasks move unless it is back within seconds"
+        if node.message == MASS_SILENCE_MESSAGE:
+            outlook = node.message.capitalize()
     is_planned = (node.left or node.spec.availability == Availability.DRAIN) and not risk
     own = Severity.WARNING if is_planned else Severity.ERROR
     demote = f"docker node demote {quote(name)} && " if risk else ""

@@ -3,7 +3,8 @@
 from manager.apps.readiness import update_state
 from manager.apps.status import service_status
 from manager.orchestrator.slots import OutdatedTasks, name_of
-from manager.orchestrator.update import next_deadline, rule_of
+from manager.orchestrator.update import next_deadline
+from manager.orchestrator.update_rules import rule_of
 from manager.problems.quorum import is_lost
 from manager.problems.standing import Standing, exit_code_of
 from manager.serving import is_down, shown_desired_state

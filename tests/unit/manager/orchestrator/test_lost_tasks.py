@@ -10,11 +10,18 @@ from manager.control.list_filters import count_tasks, list_tasks
 from manager.orchestrator.lost_tasks import REPORT_TIME
 from shoal.common.engine_http.query import Filters
 from shoal.model.ids import NodeID, ServiceID, TaskID
-from shoal.model.objects import NodeSession, Service, Task
+from shoal.model.objects import (
+    NodeSession,
+    Service,
+    Task,
+    UpdatedSlot,
+    UpdateProgress,
+    UpdateStatus,
+)
 from shoal.model.spec.cluster import ClusterSpec, OrchestrationConfig
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, RestartPolicy
-from shoal.model.states import EXIT_CODE_LOST, NodeState
+from shoal.model.states import EXIT_CODE_LOST, NodeState, UpdateState
 from shoal.model.states import TaskState as S
 from tests.builders import SECOND, make_cluster, make_node, make_service, make_spec, make_task
 from tests.properties.world import World
@@ -143,6 +150,19 @@ def test_outdated_task_stops_before_its_successor_starts_on_the_same_node() -> N
     world.set_state(NodeState.READY)
     [new] = (task for task in world.tables.tasks() if task.wanted)
     assert (new.desired_state, new.replaces) == (S.READY, "lost")
+
+
+def test_update_misses_its_deadline_if_the_new_task_is_lost_and_cannot_move() -> None:
+    world = Outage(make_spec(placement=PINNED), S.STARTING)
+    progress = UpdateProgress(
+        spec_version=world.service.spec_version,
+        total=1,
+        slots=(UpdatedSlot(task=world.lost.id, begun_at=world.now),),
+    )
+    status = UpdateStatus(state=UpdateState.UPDATING, started_at=world.now)
+    world.put(replace(world.service, update=progress, update_status=status))
+    world.settle()
+    assert (world.service.update_status or status).state is UpdateState.PAUSED
 
 
 def test_clients_do_not_take_the_task_for_one_that_can_be_reached() -> None:

@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from manager.serving import awaits_successor
 from shoal.model.container import DriverConfig, Mount, VolumeOptions
 from shoal.model.ids import NodeID
 from shoal.model.local_volumes import local_volumes, volume_warnings
@@ -68,7 +69,8 @@ class Hosts(World):
 
     def wanted(self, name: str = "db") -> list[Task]:
         tasks = (t for t in self.tables.tasks() if t.wanted and t.service_spec.name == name)
-        return sorted(tasks, key=lambda task: task.slot)
+        placed = (task for task in tasks if not awaits_successor(self.tables, task))
+        return sorted(placed, key=lambda task: task.slot)
 
     def places(self, name: str = "db") -> list[str]:
         """At rest: the node of each slot, or why it waits."""
