@@ -127,6 +127,14 @@ def test_attach_errors_are_plain_text(host: Cluster) -> None:
     assert request(host, "/containers/gone/attach", {}) == (404, "No such container: gone\r\n")
 
 
+def test_unknown_volume_driver_is_a_404(host: Cluster) -> None:
+    mount = {"Type": "volume", "Target": "/v", "VolumeOptions": {"DriverConfig": {"Name": "/"}}}
+    body = {"Image": "busybox", "HostConfig": {"Mounts": [mount]}}
+    status, text = request(host, "/containers/create", body)
+    assert status == 404
+    assert 'plugin "/" not found' in json.loads(text)["message"]
+
+
 def test_image_create_event_needs_api_1_46(host: Cluster) -> None:
     container = host.docker("m1", "create", "busybox")
     image = host.docker("m1", "commit", container)
