@@ -43,7 +43,7 @@ def await_no_container(cluster: Cluster, host: str, service: str) -> None:
 def vault(cluster: Cluster) -> Iterator[None]:
     yield
     cluster.run("m1", "stack", "rm", "vault")
-    for host in ("w1", "w2"):
+    for host in ("w1", "w2", "m1"):
         await_no_container(cluster, host, "vault_db")
         cluster.docker(host, "volume", "rm", "-f", "vault_data")
         cluster.run(host, "rmi", "vault-image")
@@ -54,9 +54,9 @@ def test_volumes_survive_update_scale_to_zero_and_prune(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     docker = partial(cluster.docker, "w1")
-    container = docker("create", "busybox")
-    docker("commit", "--change=VOLUME /image", container, "vault-image")
-    docker("rm", container)
+    container = cluster.docker("m1", "create", "busybox")
+    cluster.docker("m1", "commit", "--change=VOLUME /image", container, "vault-image")
+    cluster.docker("m1", "rm", container)
     db = {"image": "vault-image", "volumes": ["data:/named", "/anonymous"]}
     db |= on("node.hostname==w1")
     files = "/image/n /named/n /anonymous/n"
@@ -144,7 +144,7 @@ def test_lost_node_and_older_backup_bring_no_old_copy_into_use(
     pair.sandbox("start", "w1")
     status = partial(pair.run, "w1", "volume", "inspect", "--format={{.Status}}", "books")
     eventually(status, lambda done: "service books moved to m1" in done.stdout)
-    problems = pair.call("m1", "/shoal/v1/problems")["Problems"]
+    problems = pair.call("m1", "/shoal/v1/problems")
     (left,) = [problem for problem in problems if problem["Kind"] == "volume-left"]
     pair.docker("w1", "system", "prune", "-f", "--volumes")
     run(*left["Actions"][0]["Command"].split()[1:])
