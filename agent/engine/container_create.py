@@ -129,17 +129,23 @@ class ContainerCreator:
             for owner_of_image, image_id in images_by_owner(container.record).items():
                 self._images.acquire(image_id, owner_of_image, lambda: container.state.running)
         except BaseException:
-            self._registry.release(name, container_id)
-            await self._network_endpoints.release_addresses(tuple(joined))
-            await self._images.release(container_id)
-            self._mount_points.release_claims(container_id)
-            monitor_files.remove(self._directories.containers / container_id)
-            remove_tree_if_possible(self._directories.containers / container_id)
+            await self._undo(container_id, name, joined)
             raise
         self._registry.add(container)
         self._mount_points.release_claims(container_id)
         warnings += _warnings(request.host_config, image, self._host_features.machine)
         return container, left_out + warnings
+
+    async def _undo(
+        self, container_id: str, name: str, joined: Sequence[JoinedNetwork]
+    ) -> None:
+        """Release what a creation that has failed had reserved."""
+        self._registry.release(name, container_id)
+        await self._network_endpoints.release_addresses(tuple(joined))
+        await self._images.release(container_id)
+        self._mount_points.release_claims(container_id)
+        monitor_files.remove(self._directories.containers / container_id)
+        remove_tree_if_possible(self._directories.containers / container_id)
 
     async def _create_mounts(
         self,

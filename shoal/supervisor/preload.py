@@ -52,6 +52,7 @@ SHARED_MODULES = (
     "shoal.common.background_loops",
     "shoal.model.assignment",
     "shoal.model.access.image_names",
+    "shoal.model.access.privileges",
     "shoal.model.built_steps",
     "shoal.model.defaults",
     "shoal.model.ingress.certificates",

@@ -69,6 +69,7 @@ _VOLUME_FILES = (
     _delete(volumes.VOLUME_PATH, volumes.VOLUME_PATH + "?name=nosuch"),
     _get(volumes.ARCHIVE_PATH, volumes.ARCHIVE_PATH + "?name=nosuch"),
     _post(volumes.ARCHIVE_PATH),
+    _post(volumes.USE_PATH, volumes.USE_PATH + "?name=nosuch"),
 )
 SERVICE: dict[str, Any] = {
     "Name": "web",
@@ -175,6 +176,7 @@ CLUSTER = (
     _get("/shoal/v1/timeline", query=("limit", "since", "until")),
     *_VOLUME_FILES,
     _get(volumes.PLACES_PATH, query=("name",)),
+    _get(volumes.RESTORE_TARGET_PATH, query=("name",)),
     _post(volumes.HOLDS_PATH, model=volumes.HoldRequest, body={"Volumes": []}),
     _delete(volumes.HOLDS_PATH + "/{id}", volumes.HOLDS_PATH + "/nosuch"),
     *(
