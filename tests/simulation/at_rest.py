@@ -5,12 +5,15 @@ from itertools import zip_longest
 from typing import Protocol
 
 import msgspec
+from msgspec.structs import replace
 
 from manager.dispatcher.assignments import TaskAssignments, assignments_for, shared_assignments
 from manager.dispatcher.networks import NetworkAssignments
+from manager.dispatcher.volumes import assigned_volumes
 from manager.loops.table import TABLE
 from manager.view import View
 from shoal.common.random_values import SeededIds
+from shoal.model.assignment import AssignedVolumes
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, Object, Task
 from shoal.model.states import NodeState, TaskState, UpdateState
@@ -81,6 +84,7 @@ def _of_task(truth: Truth, task: Task) -> str:
 def _nodes(scene: Scene) -> Iterable[str]:
     view = scene.truth.view
     part, networks = shared_assignments(view), NetworkAssignments()
+    volumes = assigned_volumes(view)
     for name, host in scene.hosts.items():
         node = view.node(name)
         if node is None:
@@ -95,9 +99,10 @@ def _nodes(scene: Scene) -> Iterable[str]:
         if host.agent is None or not host.agent.worker.network_applied:
             yield f"{name} has another network than it was told"
         drained = serving.draining.drained
-        if host.assignments != assignments_for(
+        expected = assignments_for(
             view, name, part, networks, no_secrets(), drained, TaskAssignments()
-        ):
+        )
+        if host.assignments != replace(expected, volumes=volumes.get(name, AssignedVolumes())):
             yield f"{name} was not told all"
         running = set(host.containers.running())
         wanted = {t.id for t in view.tasks_of_node(name) if t.status.state is TaskState.RUNNING}
