@@ -1,7 +1,8 @@
 """Cluster networks: assigns each its VXLAN identifier (VNI) and subnets. Pure.
 
 Nothing else assigns them. A network that cannot have what its user asked for waits, and its
-tasks say why. A network keeps its subnets as long as it exists.
+tasks say why. A network keeps its subnets as long as it exists; a deploy may ask for a larger
+or a further one (`NetworkDemand`).
 """
 
 from collections.abc import Iterable
@@ -11,6 +12,7 @@ from ipaddress import IPv4Network
 import msgspec
 
 from manager.allocator import vni
+from manager.allocator.network_growth import ipv4_capacity, prefix_lengths
 from manager.allocator.pools import (
     first_free,
     held_by_networks,
@@ -24,6 +26,7 @@ from manager.view import View
 from shoal.model.addresses import AnyNetwork, int_to_address, network_of
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NetworkID
+from shoal.model.network_demand import NetworkDemand
 from shoal.model.objects import Cluster, Network, NetworkPool
 from shoal.model.routes import find_avoiding_routes
 from shoal.model.spec.network import VXLAN_IDS, IPAMConfig
@@ -34,15 +37,42 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     del ids
     network = view.network(NetworkID(key))
     cluster = view.cluster()
-    if network is None or cluster is None or network.allocated or network.pending_delete:
-        return NOTHING
+    demand = view.keyed(NetworkDemand, key)
+    done = (Delete(demand),) if demand is not None else ()
+    if network is None or cluster is None or network.pending_delete:
+        return (
+            Decision(groups=(Group(done, reason="the network was removed"),))
+            if done
+            else NOTHING
+        )
+    if network.allocated:
+        return _extend(view, network, cluster, demand, now) if demand is not None else NOTHING
     found = _allocate(view, network, cluster)
     if isinstance(found, str):
         return NOTHING
     number, pools = found
     changed = msgspec.structs.replace(network, vni=number, pools=pools, updated_at=now)
     subnets = ", ".join(pool.subnet for pool in pools)
-    return Decision(groups=(Group((Update(changed),), reason=f"VNI {number}, {subnets}"),))
+    return Decision(
+        groups=(Group((Update(changed), *done), reason=f"VNI {number}, {subnets}"),)
+    )
+
+
+def _extend(
+    view: View, network: Network, cluster: Cluster, demand: NetworkDemand, now: datetime
+) -> Decision:
+    """Add a subnet. If none is free, the tasks that get no address say so."""
+    if demand.extends and demand.addresses > ipv4_capacity(network):
+        pool = _choose_subnet(view, network, cluster, 4)
+        if not isinstance(pool, str):
+            changed = msgspec.structs.replace(
+                network, pools=(*network.pools, pool), updated_at=now
+            )
+            group = Group(
+                (Update(changed), Delete(demand)), reason=f"further subnet {pool.subnet}"
+            )
+            return Decision(groups=(group,))
+    return Decision(groups=(Group((Delete(demand),), reason="no further subnet"),))
 
 
 def delete_removed(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -136,6 +166,9 @@ def _choose_subnet(
 ) -> NetworkPool | str:
     """Return a free subnet; the very first of the pools last: in Swarm that is `ingress`'s."""
     spans = taken_by_others(view, network.id, cluster)
+    spans += [span_of(network_of(pool.subnet)) for pool in network.pools]
+    demand = view.keyed(NetworkDemand, network.id)
+    missing = demand.addresses - ipv4_capacity(network) if demand is not None else 0
 
     def find(routes: Iterable[AnyNetwork]) -> str | None:
         taken = [*spans, *map(span_of, routes)]
@@ -145,7 +178,11 @@ def _choose_subnet(
         first = span_of(
             IPv4Network(f"{network_of(pools[0]).network_address}/{size}", strict=False)
         )
-        return first_free(pools, size, [*taken, first]) or first_free(pools, size, taken)
+        candidates = (
+            first_free(pools, length, [*taken, first]) or first_free(pools, length, taken)
+            for length in prefix_lengths(missing, size)
+        )
+        return next(filter(None, candidates), None)
 
     subnet = find_avoiding_routes(routes_of(view, family), find)
     if subnet is None:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from manager.apps import versions
 from manager.apps.name_clashes import name_clash_notices
+from manager.apps.network_sizes import growth_changes
 from manager.apps.readiness import PAUSED, readiness_of, update_state
 from manager.apps.service_specs import (
     resolved,
@@ -103,6 +104,7 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
         version: the app's newest version once `version_changes` are written.
         is_last_version: that is the one to deploy. If not, an earlier one runs and stays.
         all_changes: those of networks, secrets, configs and services, as if made at once.
+        extended_networks: those that get a further subnet.
         notices: those that only the plan shows, beside the notices of the target.
     """
 
@@ -112,6 +114,7 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
     is_last_version: bool
     version_changes: tuple[Change, ...]
     all_changes: tuple[Change, ...]
+    extended_networks: tuple[str, ...] = ()
     notices: tuple[str, ...] = ()
     risks: tuple[RiskyChange, ...] = ()
 
@@ -162,6 +165,7 @@ class Planner:
             stage()
             if self._refusals:
                 raise InvalidArgument.listing(self._refusals)
+        grown = self._plan_network_sizes()
         all_changes, self._changes = fold(self._changes), []
         self._plan_version()
         last = versions.stored_versions(self._draft, self._target.app.name)[-1]
@@ -172,6 +176,7 @@ class Planner:
             is_last_version=last.services == versions.current_specs(self._draft, last.app),
             version_changes=fold(self._changes),
             all_changes=all_changes,
+            extended_networks=grown,
             notices=tuple(name_clash_notices(self._draft, last.app)),
         )
 
@@ -248,6 +253,21 @@ class Planner:
             depends_on=service.depends_on,
             credentials=self._target.credentials.get(spec.name, ""),
         )
+
+    def _plan_network_sizes(self) -> tuple[str, ...]:
+        """Add to the steps of networks that are too small. Return those that exist already."""
+        extended = []
+        steps = {(step.kind, step.name): step for step in self._objects}
+        for network, changes in list(
+            growth_changes(self._draft, self._target.app.name, self._now)
+        ):
+            self._apply(*changes)
+            key = ("network", network.name)
+            earlier = steps[key].changes if key in steps else ()
+            steps[key] = ObjectStep(*key, fold([*earlier, *changes]))
+            extended += [network.name] if network.allocated else []
+        self._objects = list(steps.values())
+        return tuple(extended)
 
     def _check_orphans(self) -> None:
         """Refuse to start a renamed service on the files that its predecessor writes to."""

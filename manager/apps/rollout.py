@@ -7,6 +7,7 @@ from datetime import timedelta
 
 import structlog
 
+from manager.apps.address_budget import AddressBudget
 from manager.apps.app_records import AppRecords
 from manager.apps.app_writer import AppWriter
 from manager.apps.image_volumes import image_volume_notices
@@ -109,11 +110,13 @@ class Rollout:
         await self._operations.barrier.wait()  # a manager that is cut off must not judge
         services = self._services.values()
         before = [one.phase for one in services]
+        watched = (one.step for one in services if one.phase is Phase.WATCHING)
+        budget = AddressBudget(self._memory, watched)
         for one in services:
             self._writer.check_newest()
             # A renamed service must not open the volumes of its predecessor while that runs.
             if one.phase is not Phase.WAITING or one.is_removal or not self._is_removing():
-                await one.advance(self._services)
+                await one.advance(self._services, budget)
             await self._report(one.progress, send)
         phases = [one.phase for one in services]
         if Phase.WATCHING in phases or Phase.REMOVING in phases:

@@ -10,10 +10,11 @@ from collections.abc import Mapping
 from datetime import timedelta
 from enum import Enum, auto
 
+from manager.apps.address_budget import AddressBudget
 from manager.apps.app_writer import AppWriter
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.readiness import Readiness, trouble_of, update_state
-from manager.apps.service_watch import ServiceWatch, Trouble
+from manager.apps.service_watch import ServiceWatch, Trouble, is_lack_of_room
 from manager.compose.app_spec import Condition
 from manager.control.list_filters import count_tasks
 from manager.orchestrator.restart import STOP_MARGIN
@@ -61,7 +62,7 @@ class ServiceRollout:
     def __init__(
         self, step: ServiceStep, view: View, writer: AppWriter, clock: Clock, timeout: timedelta
     ) -> None:
-        self._step = step
+        self.step = step
         self._view = view
         self._writer = writer
         self._clock = clock
@@ -85,15 +86,21 @@ class ServiceRollout:
         tasks = self._watch.tasks
         return tasks.has_started if condition is Condition.STARTED else tasks.is_ready
 
-    async def advance(self, others: Mapping[str, "ServiceRollout"]) -> None:
+    async def advance(
+        self, others: Mapping[str, "ServiceRollout"], budget: AddressBudget
+    ) -> None:
         """Do what can be done now. After `Unavailable` it may be called again."""
         try:
             if self.phase is Phase.WAITING and self._may_begin(others):
-                await self._begin()
+                if budget.allows(self.step):
+                    await self._begin()
+                    budget.reserve(self.step)
+                else:
+                    self._show("Waiting", "for other services to finish their updates")
             if self.phase is Phase.REMOVING and self._old_tasks_ended():
                 await self._apply()
             if self.phase is Phase.WATCHING:
-                await self._look()
+                await self._look(budget)
         except (Unavailable, Conflict):
             raise
         except ClusterError as error:
@@ -106,12 +113,12 @@ class ServiceRollout:
     def _may_begin(self, others: Mapping[str, "ServiceRollout"]) -> bool:
         """An unchanged service waits, too, and thereby those that depend on it."""
         awaited = []
-        for dependency in self._step.depends_on:
+        for dependency in self.step.depends_on:
             other = others[dependency.service]
             if other.phase is not Phase.FAILED:
                 if not other.meets(dependency.condition):
                     awaited.append(f"{other.name} to {_AWAITED[dependency.condition]}")
-            elif dependency.required and self._step.action is not Action.KEEP:
+            elif dependency.required and self.step.action is not Action.KEEP:
                 self.phase = Phase.FAILED
                 self._show("Skipped", f"it depends on {other.name}")
                 return False
@@ -120,7 +127,7 @@ class ServiceRollout:
         return not awaited
 
     async def _begin(self) -> None:
-        step = self._step
+        step = self.step
         if step.before is not None and step.action in (Action.REMOVE, Action.RECREATE):
             await self._writer.remove(step.before)
             self.phase, self._removed_at = Phase.REMOVING, self._clock.now()
@@ -129,7 +136,7 @@ class ServiceRollout:
             await self._apply()
 
     def _old_tasks_ended(self) -> bool:
-        before, waited = self._step.before, self._clock.now() - self._removed_at
+        before, waited = self.step.before, self._clock.now() - self._removed_at
         return before is None or all(
             task.ended
             or unreachable(self._view, task)
@@ -138,40 +145,40 @@ class ServiceRollout:
         )
 
     async def _apply(self) -> None:
-        if self._step.action is Action.REMOVE:
+        if self.step.action is Action.REMOVE:
             self.phase = Phase.SUCCEEDED
             self._show("Removed")
             return
-        if (present := self._view.service_named(self._step.spec.name)) is not None:
+        if (present := self._view.service_named(self.step.spec.name)) is not None:
             self._watch = self._new_watch(present)  # before a new task can have ended
-        await self._writer.apply(self._step)
+        await self._writer.apply(self.step)
         self.phase, self.refusal = Phase.WATCHING, ""
 
     def _new_watch(self, service: Service) -> ServiceWatch:
         return ServiceWatch(self._view, service, self._clock.now(), self._timeout)
 
-    async def _look(self) -> None:
-        service = self._view.service_named(self._step.spec.name)
+    async def _look(self, budget: AddressBudget) -> None:
+        service = self._view.service_named(self.step.spec.name)
         if service is None:
             self.fail(Trouble("somebody removed it during the deploy"))
             return
         watch = self._watch = self._watch or self._new_watch(service)
-        if self._rolls_back_for is None and service.spec != self._step.spec:
+        if self._rolls_back_for is None and service.spec != self.step.spec:
             if update_state(service) in _ROLLBACK:
-                await self._writer.restore_credentials(self._step)
+                await self._writer.restore_credentials(self.step)
                 self._rolls_back_for = watch.trouble or watch.cause(self._view, service)
                 watch = self._watch = self._new_watch(service)
-            elif not compare_specs(service.spec, self._step.spec)[0]:
+            elif not compare_specs(service.spec, self.step.spec)[0]:
                 self.fail(Trouble("somebody changed it during the deploy"))
                 return
-        watch.look(self._view, service, self._clock.now())
+        watch.look(self._view, service, self._clock.now(), room_is_coming=budget.frees_room)
         if self._rolls_back_for is not None:
             self._show("Rolling back", self._rolls_back_for.message)
             if watch.is_settled or watch.trouble is not None:
                 self.fail(self._rolls_back_for)
         elif watch.trouble is None:
             if watch.is_settled and update_state(service) is UpdateState.ROLLBACK_COMPLETED:
-                await self._writer.clear_rollback(self._step)
+                await self._writer.clear_rollback(self.step)
             self.phase = Phase.SUCCEEDED if watch.is_settled else Phase.WATCHING
             self._show(self._word(watch), _detail(watch.tasks, service))
         elif _may_roll_back(service):
@@ -180,14 +187,14 @@ class ServiceRollout:
             self.fail(watch.trouble)
 
     def _word(self, watch: ServiceWatch) -> str:
-        action = self._step.action
+        action = self.step.action
         if not watch.is_settled:
             return "Updating" if action is Action.UPDATE else "Starting"
-        if job_schedule(self._step.spec):
+        if job_schedule(self.step.spec):
             return "Scheduled"
         if watch.tasks.completed and not watch.tasks.running:
             return "Completed"
-        container = self._step.spec.task_template.container_spec
+        container = self.step.spec.task_template.container_spec
         check = container.healthcheck if container is not None else None
         if watch.tasks.running and check is not None and check.test and check.test[0] != "NONE":
             return "Healthy"
@@ -202,12 +209,12 @@ class ServiceRollout:
             if task is not None and task.node_id and is_placed
             else None
         )
-        starts_first = update_rule(self._step.spec).order is UpdateOrder.START_FIRST
+        starts_first = update_rule(self.step.spec).order is UpdateOrder.START_FIRST
         if (
             starts_first
-            and self._step.replaces_tasks
+            and self.step.replaces_tasks
             and not is_placed
-            and "not enough" in message
+            and is_lack_of_room(message)
         ):
             message += (
                 "; a new task needs room beside the old one, unless deploy.update_config.order"
@@ -226,7 +233,7 @@ class ServiceRollout:
         self._show("Rolled back" if self.failure.rolled_back else "Error", trouble.message)
 
     def _outcome(self) -> str:
-        service = self._view.service_named(self._step.spec.name)
+        service = self._view.service_named(self.step.spec.name)
         if service is None:
             return f"{self.name} does not exist now"
         counts = count_tasks(self._view, service)
@@ -241,9 +248,9 @@ class ServiceRollout:
                 else ""
             )
             return f"{self.name} was rolled back{but}: {stands}"
-        if self.phase is Phase.WAITING or self._step.action is Action.KEEP:
+        if self.phase is Phase.WAITING or self.step.action is Action.KEEP:
             return f"{self.name} was not changed: {stands}"
-        if self._step.before is None:
+        if self.step.before is None:
             return f"{self.name} is new, so there is nothing to roll back to: {stands}"
         paused = ", its update is paused" if update_state(service) is UpdateState.PAUSED else ""
         return f"{self.name} was not rolled back{paused}: {stands}"

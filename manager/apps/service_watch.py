@@ -69,8 +69,14 @@ class ServiceWatch:
         self.is_settled = False
         self.trouble: Trouble | None = None
 
-    def look(self, view: View, service: Service, now: datetime) -> None:
-        """Judge the service as it is now."""
+    def look(
+        self, view: View, service: Service, now: datetime, *, room_is_coming: bool = False
+    ) -> None:
+        """Judge the service as it is now.
+
+        With `room_is_coming`, other updates will release memory or addresses, so the time that
+        a task waits for them does not count.
+        """
         self.tasks = tasks = readiness_of(view, service)
         self._crashed |= {task.id: task for task in tasks.crashed if task.id not in self._old}
         states = {
@@ -80,6 +86,8 @@ class ServiceWatch:
         }
         if not states <= self._seen:
             self._seen |= states
+            self._progress_at = now
+        if room_is_coming and tasks.blocked is not None and _lacks_room(tasks.blocked):
             self._progress_at = now
         for task in tasks.running:  # the clock of its host may be wrong in either direction
             reported = max(task.status.timestamp, task.created_at)
@@ -148,6 +156,15 @@ class ServiceWatch:
                     task,
                 )
         return None
+
+
+def _lacks_room(task: Task) -> bool:
+    return task.status.state <= TaskState.PENDING and is_lack_of_room(task.status.err)
+
+
+def is_lack_of_room(error: str) -> bool:
+    """Whether the scheduler's or allocator's error ends when another task does."""
+    return "not enough" in error or "no free address" in error
 
 
 def _time_to_unblock(view: View, service: Service, blocked: Task) -> timedelta:

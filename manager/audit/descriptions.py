@@ -17,6 +17,7 @@ from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.certificates import Certificate
+from shoal.model.network_demand import NetworkDemand
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -53,7 +54,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
         match after:
             case Task() | ServiceVersion() | DeployerImages():
                 continue
-            case AppEdits() | AppOrigin():
+            case AppEdits() | AppOrigin() | NetworkDemand():
                 continue
             case LastBackup():
                 yield Description("backup", "create", "")

@@ -8,6 +8,7 @@ import msgspec
 
 from manager.apps.forecast import service_forecast
 from manager.apps.planner import Action, ServiceStep
+from manager.apps.service_risks import service_risks
 from manager.apps.service_specs import resolved, with_network_names
 from manager.control.services import ServiceUpdate, changed_service
 from manager.ingress.proxy_service import proxy_service
@@ -23,7 +24,6 @@ from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Service
 from shoal.model.problems import Request
-from shoal.model.risks import update_risks
 from shoal.model.service_api import SERVICES_PATH, Preview
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec
@@ -77,7 +77,7 @@ def preview(
         notices=tuple(_login_notices(before, after.spec)),
         requests=(Request(path=path, body=msgspec.to_builtins(after.spec)),),
         verify=Request(path=f"{SERVICES_PATH}/{before.id}/verify"),
-        risks=tuple(update_risks(before.spec, after.spec)),
+        risks=tuple(service_risks(today, before, after.spec)),
     )
 
 

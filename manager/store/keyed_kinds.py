@@ -21,6 +21,7 @@ from shoal.model.ingress.certificates import (
     IngressCA,
 )
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
+from shoal.model.network_demand import NetworkDemand
 from shoal.model.objects import KeyedObject
 from shoal.model.plugins import ClusterPlugin
 from shoal.model.releases import ClusterFormat
@@ -54,6 +55,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     LastBackup,  # last-backup/<scheduled or manual>
     ConstraintWaivers,  # constraint-waivers/<node>
     VolumeHold,  # volume-hold/<id>
+    NetworkDemand,  # network-demand/<network id>
     NodeVolumes,  # node-volumes/<node>
     NodeVolumeDetails,  # node-volume-details/<node>
     AnonymousVolumes,  # anonymous-volumes/<service>

@@ -34,6 +34,7 @@ from agent.network.dns.namespace_sockets import (
     open_rule_events,
     open_rules_channel,
     open_socket_beside,
+    run_beside,
 )
 from agent.network.dns.network_views import NetworkView, lookup_order
 from agent.network.dns.server import DnsServer, Sockets, Upstream
@@ -222,6 +223,12 @@ class ContainerDns:
             changed.networks, changed.forwarding = tuple(networks), forwarding
             changed.rules_applied = False
             await self._apply_or_raise(changed)
+
+    async def run_inside(self, container: str, work: Callable[[], None]) -> None:
+        """Call a function in the namespace of a container, unless it is closed."""
+        async with self._lock:
+            if (opened := self._containers.get(container)) is not None:
+                await self._call(run_beside, opened.events.fileno(), work)
 
     async def close(self, container: str) -> None:
         """Close all sockets in a container's namespace. Idempotent."""

@@ -39,7 +39,7 @@ def open_rule_events(rules: Channel) -> Events:
 
     Its buffer is small, because only the fact that something changed matters.
     """
-    return _run_beside(rules.fileno(), lambda: _subscribe_to_rules(rules.port()))
+    return run_beside(rules.fileno(), lambda: _subscribe_to_rules(rules.port()))
 
 
 def _subscribe_to_rules(ignored_port: int) -> Events:
@@ -56,16 +56,17 @@ def open_dns_sockets(sibling: int) -> Sockets:
     Raises:
         OSError: EADDRINUSE if another process has the port.
     """
-    return _run_beside(sibling, _listen)
+    return run_beside(sibling, _listen)
 
 
 def open_socket_beside(sibling: int, family: int, kind: int) -> socket.socket:
     """Open a socket in the namespace of another one."""
     flags = socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
-    return _run_beside(sibling, lambda: socket.socket(family, kind | flags))
+    return run_beside(sibling, lambda: socket.socket(family, kind | flags))
 
 
-def _run_beside(sibling: int, work: Callable[[], T]) -> T:
+def run_beside(sibling: int, work: Callable[[], T]) -> T:
+    """Call a function in the namespace of a socket."""
     descriptor = fcntl.ioctl(sibling, _SIOCGSKNS)
     try:
         return _run_inside(descriptor, work)

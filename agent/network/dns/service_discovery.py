@@ -7,7 +7,8 @@ on to `ContainerDns`.
 
 import asyncio
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import Protocol
 
 import structlog
@@ -15,6 +16,7 @@ import structlog
 from agent.network.desired_state import ClusterNetworks, Endpoint
 from agent.network.dns.container_dns import ContainerDns, DescriptorKeeper, DnsForwarding
 from agent.network.dns.network_views import ClusterViews, NetworkView, app_of_container
+from agent.network.subnet_routes import add_routes, missing_routes, several_subnets
 from shoal.model.errors import ClusterError, Internal, Unavailable
 
 _log = structlog.get_logger(__name__)
@@ -55,7 +57,8 @@ class DnsServiceDiscovery:
         self._dns = dns
         self._views = ClusterViews()
         self._networks: ClusterNetworks | None = None
-        self._known: set[str] = set()
+        self._known: dict[str, Endpoint] = {}
+        self._routed: dict[str, Mapping[str, tuple[str, ...]]] = {}
         self._retries: dict[str, tuple[Endpoint, str]] = {}
         self._retry_needed = asyncio.Event()
 
@@ -67,6 +70,7 @@ class DnsServiceDiscovery:
         )
         if container in self._known:
             await self._dns.set_networks(container, networks, forwarding)
+            await self._remember(endpoint)
             return
         if not networks:
             return
@@ -79,7 +83,31 @@ class DnsServiceDiscovery:
             await self._dns.open(container, descriptor, networks, forwarding, app)
         finally:
             os.close(descriptor)
-        self._known.add(container)
+        await self._remember(endpoint)
+
+    async def _remember(self, endpoint: Endpoint) -> None:
+        self._known[endpoint.container] = endpoint
+        self._routed.pop(endpoint.container, None)
+        await self._route_to_new_subnets([endpoint])
+
+    async def _route_to_new_subnets(self, endpoints: Iterable[Endpoint]) -> None:
+        """A name must not point to an address that the container has no route to.
+
+        What fails is tried again at the next change of the networks.
+        """
+        subnets = several_subnets(self._networks) if self._networks else {}
+        for endpoint in list(endpoints) if subnets else ():
+            container = endpoint.container
+            if self._routed.get(container) == subnets:
+                continue
+            try:
+                if routes := missing_routes(endpoint, subnets):
+                    await self._dns.run_inside(container, partial(add_routes, routes))
+            except OSError as error:
+                _log.warning("no route to a new subnet", container=container, reason=str(error))
+            else:
+                if container in self._known:
+                    self._routed[container] = subnets
 
     async def resume_container(self, endpoint: Endpoint, netns: str) -> None:
         try:
@@ -93,11 +121,13 @@ class DnsServiceDiscovery:
 
     async def remove_container(self, container: str) -> None:
         self._retries.pop(container, None)
-        self._known.discard(container)
+        self._known.pop(container, None)
+        self._routed.pop(container, None)
         await self._dns.close(container)
 
     async def set_networks(self, networks: ClusterNetworks) -> None:
         self._networks = networks
+        await self._route_to_new_subnets(self._known.values())
         await self._set_views(_CLUSTER, self._views.update(networks))
 
     async def set_local_views(self, views: Mapping[str, NetworkView]) -> None:

@@ -10,10 +10,13 @@ from pathlib import Path
 
 import dnslib
 import pytest
+from msgspec.structs import replace
 
 from agent.network.dns.container_dns import ContainerDns
 from agent.network.dns.service_discovery import DnsServiceDiscovery, OptionalDescriptorKeeper
 from agent.network.host_network import HostNetwork
+from shoal.model.assignment import Subnet
+from shoal.model.ids import NetworkID
 from tests.integration.network.lab import (
     LOCAL,
     ON_GWBRIDGE,
@@ -123,6 +126,27 @@ async def test_a_container_gets_names_with_its_first_network_that_has_them() -> 
         await managers.assign()
         await made.network.connect("one", one.netns_path, managers.attachment("one", "red"))
         assert await resolve(one.netns_path, "one") == ["10.50.0.10"]
+        await made.network.detach("one")
+        await made.network.destroy()
+    assert leftovers("a") == ""
+
+
+def source_address(netns: str, destination: str) -> str:
+    with inside(netns, lambda: socket.socket(type=socket.SOCK_DGRAM)) as made:
+        made.connect((destination, 80))
+        return str(made.getsockname()[0])
+
+
+async def test_running_container_is_routed_to_a_new_subnet() -> None:
+    async with agent() as made:
+        managers = Managers({"a": made.network})
+        one = await managers.run("one", "a", 10, "red")
+        assert source_address(one.netns_path, "10.51.0.7") != "10.50.0.10"
+        red = managers.networks[NetworkID("red")]
+        subnets = (*red.subnets, Subnet(subnet="10.51.0.0/24"))
+        managers.networks[red.id] = replace(red, subnets=subnets)
+        await managers.assign()
+        assert source_address(one.netns_path, "10.51.0.7") == "10.50.0.10"
         await made.network.detach("one")
         await made.network.destroy()
     assert leftovers("a") == ""

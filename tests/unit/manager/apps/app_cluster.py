@@ -19,6 +19,7 @@ from manager.apps.versions import history
 from manager.store import keys
 from manager.store.codec import RoutesRecord, encode
 from manager.store.kv import Put
+from shoal import __version__
 from shoal.model.app_api import (
     DeployEvent,
     DeployRequest,
@@ -77,6 +78,7 @@ class AppCluster:
         self.manager = manager
         self.memory = manager.memory
         self.release: int | None = 1
+        self.agent_version = __version__
         self.events: list[DeployEvent] = []
         self.registry_headers: list[str] = []
         self._deployer = Deployer(manager.operations, manager.clock, self._answer)
@@ -157,6 +159,8 @@ class AppCluster:
     async def _answer(
         self, _: NodeID, path: str, headers: Mapping[str, str]
     ) -> tuple[int, bytes]:
+        if path == "/version":
+            return 200, encode({"GitCommit": f"shoal-{self.agent_version}"})
         if self.release is None or not path.startswith("/distribution/"):
             return 404, encode({"message": "connection refused"})
         self.registry_headers.append(headers["X-Registry-Auth"])

@@ -1,0 +1,82 @@
+"""Limits how many services of a deploy replace their tasks at once. Pure.
+
+A new task needs an IP address while the old one still has its own. If all services of a large
+app began together, most would find none, and their updates would run into the deadline.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+
+from manager.allocator.addresses import pools_by_family
+from manager.allocator.network_growth import ipv4_capacity
+from manager.apps.planner import Action, ServiceStep
+from manager.apps.readiness import readiness_of
+from manager.view import View
+from shoal.model.defaults import update_rule
+from shoal.model.ids import NetworkID
+
+MAX_UPDATES = 100
+"""Services that replace tasks at once: a node has addresses for about 1,000 tasks in all."""
+
+
+class AddressBudget:
+    """The free addresses at one moment, without those that the running updates will take.
+
+    Attributes:
+        frees_room: an update is under way, so that old tasks will soon release what they hold.
+    """
+
+    def __init__(self, view: View, begun: Iterable[ServiceStep]) -> None:
+        self._view = view
+        self.frees_room = False
+        self._updates = 0
+        self._reserved: Counter[NetworkID] = Counter()
+        for step in begun:
+            self.reserve(step)
+
+    def allows(self, step: ServiceStep) -> bool:
+        """Whether the step may begin. The first one on a network always may, or fails there."""
+        if not _is_rolling_update(step):
+            return True
+        needed = self._extra_tasks(step)
+        return self._updates < MAX_UPDATES and all(
+            network not in self._reserved
+            or self._reserved[network] + needed <= self._free(network)
+            for network in _networks(step)
+        )
+
+    def reserve(self, step: ServiceStep) -> None:
+        """Count a step that has begun, until its old tasks have ended."""
+        service = self._view.service_named(step.spec.name)
+        if not _is_rolling_update(step) or service is None:
+            return
+        tasks = readiness_of(self._view, service)
+        living = [task for task in self._view.tasks_of_service(service.id) if not task.ended]
+        surplus = max(0, sum(1 for task in living if task.networks) - tasks.desired)
+        if tasks.is_ready and len(living) <= tasks.desired:
+            return
+        self._updates += 1
+        self.frees_room = self.frees_room or tasks.blocked is None
+        for network in _networks(step):
+            self._reserved[network] += max(0, self._extra_tasks(step) - surplus)
+
+    def _extra_tasks(self, step: ServiceStep) -> int:
+        desired = (
+            readiness_of(self._view, step.before).desired if step.before is not None else 0
+        )
+        return min(update_rule(step.spec).parallelism or desired, desired)
+
+    def _free(self, identity: NetworkID) -> int:
+        network = self._view.network(identity)
+        if network is None or not network.allocated:
+            return 0
+        taken = len(self._view.network_use(identity).taken) // len(pools_by_family(network))
+        return ipv4_capacity(network) - taken
+
+
+def _is_rolling_update(step: ServiceStep) -> bool:
+    return step.action is Action.UPDATE and step.replaces_tasks
+
+
+def _networks(step: ServiceStep) -> set[NetworkID]:
+    return {NetworkID(attachment.target) for attachment in step.spec.task_template.networks}
