@@ -1,10 +1,11 @@
 """Runs a simulated cluster with a script in place of its random users and faults."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 from typing_extensions import override
 
+from manager.loops.loop import Row
 from manager.loops.table import TABLE
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.spec.service import ServiceSpec
@@ -21,6 +22,7 @@ def play(
     script: Callable[[World], Awaitable[None]],
     managers: int = 3,
     components: Components = REAL,
+    table: Sequence[Row] = TABLE,
 ) -> None:
     """Run the script in the world of a seed, which must have `managers` and some workers."""
 
@@ -30,8 +32,8 @@ def play(
             assert len(self.hosts) > len(self.manager_nodes) == managers
             await script(self)
 
-    world = run_world(lambda group: ScriptedWorld(number, TABLE, components, group))
-    assert not world.truth.violations, "\n".join(world.trace[-60:])
+    world = run_world(lambda group: ScriptedWorld(number, table, components, group))
+    assert not world.truth.violations, "\n".join([*world.trace[-60:], *world.truth.violations])
 
 
 async def until(holds: Callable[[], bool]) -> None:

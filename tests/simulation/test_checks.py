@@ -1,13 +1,16 @@
 """Tests the checks: a fault in a decider or another part must be found soon."""
 
 from collections.abc import Callable
+from functools import partial
 
 import pytest
 
 from tests.simulation import planted_faults
 from tests.simulation.components import Components
+from tests.simulation.faults import unplug
 from tests.simulation.planted_faults import Decide, planted
-from tests.simulation.world import History, simulate
+from tests.simulation.scripted import play, running, start_service
+from tests.simulation.world import History, World, simulate
 
 SOON = 20
 """The number of seeds within which a fault must be found."""
@@ -20,7 +23,6 @@ SOON = 20
         ("schedule", planted_faults.schedule_on_taken_ports, "have port", 1),
         ("start", planted_faults.start_without_delay, "before its delay", 0),
         ("start", planted_faults.start_beside, "was started on", 3),
-        ("start", planted_faults.stop_tasks_of_down_nodes, "no successor has taken", 14),
         ("reaper", planted_faults.reap_what_lives, "was deleted while", 0),
         ("replicated", planted_faults.one_too_many, "slots for", 0),
         (
@@ -48,8 +50,7 @@ def test_a_fault_in_a_decider_is_objected_to(
 @pytest.mark.parametrize(
     ("components", "sentence", "first"),
     [
-        (Components(sessions=planted_faults.hasty_sessions), "and it has applied", 14),
-        (Components(draining=planted_faults.DrainsAtOnce), "still leads to it", 0),
+        (Components(draining=planted_faults.DrainsAtOnce), "still leads to it", 1),
         (Components(dispatcher=planted_faults.TellsAllSecrets), "that no task there needs", 1),
         (Components(worker=planted_faults.KeepsItsNetwork), "has a part in the network", 10),
     ],
@@ -58,6 +59,22 @@ def test_a_fault_in_a_part_is_objected_to(
     components: Components, sentence: str, first: int
 ) -> None:
     _is_objected_to(sentence, first, lambda seed: simulate(seed, components=components))
+
+
+def test_stopping_tasks_of_down_nodes_is_found_in_short_outages() -> None:
+    async def script(world: World) -> None:
+        service = await start_service(world)
+        await unplug(world, max(running(world, service)), 8)
+
+    table = planted("start", planted_faults.stop_tasks_of_down_nodes)
+    with pytest.raises(AssertionError, match="no successor has taken its place"):
+        play(3, script, table=table)
+
+
+def test_session_of_a_manager_that_lags_is_found_with_slow_watches() -> None:
+    components = Components(sessions=planted_faults.hasty_sessions)
+    run = partial(simulate, components=components, faults=("slow watch",))
+    _is_objected_to("and it has applied", 3, run)
 
 
 def _is_objected_to(sentence: str, first: int, history: Callable[[int], History]) -> None:

@@ -87,6 +87,8 @@ class History(Struct, frozen=True):
 class World:
     """The simulated cluster of one run."""
 
+    profiles: Sequence[Sequence[str]] = PROFILES
+
     def __init__(
         self, seed: int, table: Sequence[Row], components: Components, group: asyncio.TaskGroup
     ) -> None:
@@ -206,7 +208,7 @@ class World:
         await self._come_to_rest()
 
     async def _turmoil(self) -> None:
-        profile = self._rng.choice(PROFILES)
+        profile = self._rng.choice(self.profiles)
         self.truth.say(f"turmoil: {', '.join(profile) or 'users only'}")
         users = [self.user() for _ in range(2)]
         injectors = [FaultInjector(self, self._new_rng(), profile) for _ in range(2)]
@@ -363,9 +365,18 @@ async def _end() -> None:
     raise _Over
 
 
-def simulate(seed: int, table: Sequence[Row] = TABLE, components: Components = REAL) -> History:
-    """Do one run with a seed."""
-    world = run_world(partial(World, seed, table, components))
+def simulate(
+    seed: int,
+    table: Sequence[Row] = TABLE,
+    components: Components = REAL,
+    faults: tuple[str, ...] = (),
+) -> History:
+    """Do one run with a seed; with `faults`, only of these kinds."""
+
+    class ProfiledWorld(World):
+        profiles = (faults,) if faults else PROFILES
+
+    world = run_world(partial(ProfiledWorld, seed, table, components))
     return History(seed, tuple(world.trace), tuple(world.truth.violations))
 
 
