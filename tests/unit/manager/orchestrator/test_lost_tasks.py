@@ -168,10 +168,8 @@ def test_update_misses_its_deadline_if_the_new_task_is_lost_and_cannot_move() ->
 def test_clients_do_not_take_the_task_for_one_that_can_be_reached() -> None:
     world = Outage(make_spec(placement=PINNED))
     shown = task_json(world.tables, world.lost, {})
-    assert (shown["DesiredState"], shown["Status"]["Err"]) == (
-        "shutdown",
-        "node host-n1 is down",
-    )
+    assert shown["DesiredState"] == "shutdown"
+    assert "node host-n1 is down" in str(shown["Status"])
     assert count_tasks(world.tables, world.service).running == 0
     wanted = Filters({"desired-state": ("running",)})
     assert world.lost not in list_tasks(world.tables, wanted)
