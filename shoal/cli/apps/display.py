@@ -1,5 +1,6 @@
 """Shows progress on standard error: redrawn in place on a terminal, else a line per change."""
 
+import os
 import sys
 from collections import deque
 from collections.abc import Iterator
@@ -35,9 +36,16 @@ class Display(Protocol):
 
 
 def say(text: str) -> None:
-    """Print text from anywhere on standard error, without its control characters."""
-    for line in text.split("\n"):
-        print(_plain(line), file=sys.stderr)
+    """Print text from anywhere on standard error, without its control characters.
+
+    If the reader has gone, as `head` does, the text is dropped: a deploy must not stop halfway.
+    """
+    try:
+        for line in text.split("\n"):
+            print(_plain(line), file=sys.stderr)
+    except BrokenPipeError:
+        with open(os.devnull, "wb") as sink:
+            os.dup2(sink.fileno(), sys.stderr.fileno())
 
 
 def _plain(line: str) -> str:
