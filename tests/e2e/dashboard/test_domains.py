@@ -60,7 +60,6 @@ def test_a_wrong_port_and_a_removed_ingress_are_reported(
     expect(dashboard.dialog.get_by_role("alert")).to_contain_text("502 Bad Gateway")
     page.unroute(edits)
     dashboard.press("Close")
-    dashboard.press("Discard")
     assert cluster.call("m1", "/shoal/v1/apps/store/history")[-1]["Failed"]
 
     dashboard.go("/")

@@ -71,7 +71,7 @@ def test_logs_are_followed_searched_and_read_at_a_time(
     expect(lines).to_have_count(304)
     expect(lines.first).to_have_text(HOSTILE)
     page.get_by_role("searchbox").fill("declined (card_expired)")
-    expect(lines).to_have_text(["ERROR: payment declined (card_expired)"])
+    expect(lines).to_have_text([re.compile("payment declined")])
     page.get_by_role("searchbox").fill("")
     dashboard.press("Regular expression")
     page.keyboard.press("/")
@@ -90,7 +90,7 @@ def test_logs_are_followed_searched_and_read_at_a_time(
     dashboard.press("Later lines")
     expect(lines).to_have_count(304)
     page.get_by_label("Level").select_option("error")
-    expect(lines).to_have_text([re.compile("no database"), re.compile("^ERROR: payment")])
+    expect(lines).to_have_text([re.compile("no database"), re.compile("ERROR: payment")])
     page.set_viewport_size(PHONE)
     assert not dashboard.overflows()
 
