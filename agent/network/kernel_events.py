@@ -93,7 +93,8 @@ class KernelEvents:
     def _may_change_mtu(self, message: Message) -> bool:
         """Whether an event is about a default route, or about a link that is not ours."""
         if message.kind in (fmt.NEWROUTE, fmt.DELROUTE):
-            return fmt.ROUTE.unpack_from(message.body)[1] == 0
+            _, prefix_length, *_ = fmt.ROUTE.unpack_from(message.body)
+            return not prefix_length
         if message.kind in (fmt.NEWLINK, fmt.DELLINK):
             link = rt.parse_link(message)
             return not self._names.owns(link.name, link.alias)

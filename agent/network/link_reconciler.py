@@ -268,7 +268,8 @@ class LinkReconciler:
 
     def _name_missing_devices(self, plan: LinkPlan, links: dict[str, rt.Link]) -> None:
         """Create each missing device alone, because a batch reports only its first refusal."""
-        for device in (*plan.bridges, *plan.vxlans):
+        devices: list[Bridge | Vxlan] = [*plan.bridges, *plan.vxlans]
+        for device in devices:
             if device.name in links:
                 continue
             with self._recording_failure(device.name):

@@ -108,8 +108,8 @@ class Supervisor:
         for channel in self._processes.channels.values():
             if channel.open:
                 poll.register(channel.socket, select.POLLIN)
-        timed = (*self._processes.children, self._address_watch)
-        deadlines = [timer.deadline for timer in timed if timer.deadline is not None]
+        due = (self._address_watch.deadline, *(c.deadline for c in self._processes.children))
+        deadlines = [deadline for deadline in due if deadline is not None]
         timeout = None
         if deadlines:
             timeout = max(0.0, min(deadlines) - self._clock.monotonic()) * 1000 + 1
