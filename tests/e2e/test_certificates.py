@@ -59,6 +59,14 @@ def await_served(cluster: Cluster, name: str, root: str) -> None:
         eventually(ask, lambda done: "demo/web" in done.stdout, seconds=120, pause=0.3)
 
 
+def close_own_port_80(cluster: Cluster, host: str) -> None:
+    """Refuse the host's connections to its own port 80; the rule ends with its namespace."""
+    rule = f"ip daddr {cluster.hosts[host]['address']} tcp dport 80 reject with tcp reset"
+    chain = f"chain output {{ type filter hook output priority raw; {rule}; }}"
+    command = ["ip", "netns", "exec", cluster.hosts[host]["netns"], "nft", "-f", "-"]
+    subprocess.run(command, input=f"table ip closed {{\n{chain}\n}}\n", text=True, check=True)
+
+
 def test_each_source_is_served_and_survives_a_locked_manager(
     pair: Cluster, pebble: Pebble
 ) -> None:
@@ -66,6 +74,7 @@ def test_each_source_is_served_and_survives_a_locked_manager(
         *("m1", "service", "create", "-d", "--no-resolve-image", "--name", "shop"),
         *("--label", f"shoal.ingress.host={NAME},{LOCAL}", "demo/web:1"),
     )
+    close_own_port_80(pair, "m1")  # the name points to w1 alone
     authority = ("--acme-directory", pebble.directory, "--acme-ca", str(pebble.ca_file))
     ingress(pair, "on", "--traefik", str(tool("traefik")), *authority)
     await_served(pair, LOCAL, ingress(pair, "ca"))

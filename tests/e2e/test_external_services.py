@@ -1,6 +1,7 @@
-"""The programs with an S3 store, a registry and a chat service."""
+"""The programs with an S3 store, a registry, a chat service and an OIDC provider."""
 
 import json
+import ssl
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,9 @@ from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import registry_on
 from tests.http_receiver import http_receiver
+from tests.integration.access.oidc_provider import oidc_provider
 from tests.integration.test_s3_storage import KEYS, bucket
+from tests.tls_authority import TlsAuthority
 
 __all__ = ["bucket"]
 
@@ -65,3 +68,20 @@ def test_telegram_channel_shows_the_receivers_error(cluster: Cluster) -> None:
         finally:
             shoal(cluster, "m1", "alerts", "rm", "telegram")
     assert json.loads(server.requests[0].body)["chat_id"] == "-100"
+
+
+def test_trust_email_is_stored_until_the_provider_is_replaced(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    authority, tls = TlsAuthority(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*authority.sign("provider", address=cluster.machine_address))
+    with oidc_provider(cluster.machine_address, tls) as provider:
+        configure = ("access", "oidc", f"--issuer={provider.url}", f"--ca={authority.file}")
+        roles = ("--client-id=shoal", "--admin=alice@example.com")
+        try:
+            assert "has not verified" in shoal(
+                cluster, "m1", *configure, *roles, "--trust-email"
+            )
+            assert "has not verified" not in shoal(cluster, "m2", *configure, *roles)
+        finally:
+            shoal(cluster, "m1", "access", "oidc", "off")
