@@ -1,0 +1,137 @@
+"""Risky changes with and without a terminal, and the removal of an app."""
+
+import json
+import os
+import pty
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.e2e.cluster import Cluster, eventually
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+
+APP = "risky"
+
+
+class Shell:
+    """Runs `shoal` in a folder that is named like the app."""
+
+    def __init__(self, cluster: Cluster, parent: Path) -> None:
+        self.cluster = cluster
+        self.folder = parent / APP
+        self.folder.mkdir(parents=True)
+
+    def write(self, key: str = "db", **settings: Any) -> None:
+        service = {
+            "image": "busybox:latest",
+            "pull_policy": "never",
+            "command": ["sleep", "3600"],
+            "init": True,
+            "volumes": ["data:/data"],
+            "deploy": {
+                "replicas": 1,
+                "placement": {"constraints": ["node.hostname==m1"]},
+                "update_config": {"monitor": "1ms"},
+            },
+        }
+        project = {"services": {key: service | settings}, "volumes": {"data": {}}}
+        (self.folder / "compose.yaml").write_text(json.dumps(project))
+
+    def start(self, words: str, stdin: int) -> "subprocess.Popen[str]":
+        return subprocess.Popen(
+            [*self.cluster.shoal, *words.split()],
+            cwd=self.folder,
+            env={**os.environ, "DOCKER_HOST": self.cluster.hosts["m1"]["docker_host"]},
+            stdin=stdin,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+
+    def run(self, words: str, status: int = 0, typed: str | None = None) -> str:
+        """With `typed`, standard input is a terminal."""
+        keyboard, terminal = pty.openpty()
+        try:
+            os.write(keyboard, (typed or "").encode())
+            with self.start(
+                words, subprocess.DEVNULL if typed is None else terminal
+            ) as process:
+                try:
+                    output, _ = process.communicate(timeout=120)
+                finally:
+                    process.kill()
+        finally:
+            os.close(keyboard)
+            os.close(terminal)
+        assert process.returncode == status, output
+        return output
+
+    def environment(self) -> str:
+        form = "{{.Spec.TaskTemplate.ContainerSpec.Env}}"
+        return self.cluster.docker("m1", "service", "inspect", "-f", form, f"{APP}_db")
+
+
+@pytest.fixture
+def shell(cluster: Cluster, tmp_path: Path) -> Iterator[Shell]:
+    made = Shell(cluster, tmp_path / "shop")
+    yield made
+    with made.start(f"app rm {APP} --yes", subprocess.DEVNULL) as process:
+        process.communicate()
+    eventually(
+        lambda: cluster.run("m1", "volume", "rm", "-f", f"{APP}_data"),
+        lambda done: done.returncode == 0,
+    )
+
+
+def test_risky_changes_are_confirmed_and_the_app_is_removed(
+    shell: Shell, tmp_path: Path
+) -> None:
+    shell.write()
+    with shell.start("deploy", subprocess.DEVNULL) as process:
+        assert process.stdout is not None
+        process.stdout.close()  # as after `| head`
+    assert "deployed (current)" in shell.run(f"history {APP}")
+    check_manual_edits(shell)
+    check_other_project(Shell(shell.cluster, tmp_path / "blog"))
+    output = shell.run("node drain m1", status=1, typed="\n")
+    assert f"warning: service {APP}_db: it stops until m1 is active again" in output
+    check_removal(shell)
+
+
+def check_manual_edits(shell: Shell) -> None:
+    update = ("service", "update", "-d", "--env-add", "HOTFIX=1", "--replicas", "2")
+    done = shell.cluster.run("m1", *update, f"{APP}_db")
+    assert f"2 replicas will write to volume {APP}_data" in done.stderr
+    plan = shell.run("deploy --dry-run")
+    assert plan.count("undoes an edit") == 2, plan
+    assert "variable HOTFIX, set by root through the API" in plan
+    assert "Nothing of risky was changed" in shell.run("deploy", status=1, typed="n\n")
+    assert shell.environment() == "[HOTFIX=1]"
+    assert shell.run("deploy", typed="y\n").count("replicas, scaled to 2") == 1
+    assert shell.environment() == "[]"
+
+
+def check_other_project(shell: Shell) -> None:
+    shell.write("postgres")
+    assert "--remove-orphans" in shell.run("deploy", status=1)
+    shell.write(environment={"PROJECT": "blog"})
+    output = shell.run("deploy --yes", typed="")
+    assert f"/shop/{APP}, and this project is in {shell.folder}" in output
+    assert "[y/N]" not in output
+
+
+def check_removal(shell: Shell) -> None:
+    shell.cluster.docker("m1", "service", "rm", f"{APP}_db")
+    assert "no services" in shell.run("ps --all")
+    source = shell.cluster.call("m1", f"/shoal/v1/apps/{APP}/source")
+    assert '"PROJECT": "blog"' in source["Text"]
+    shell.run(f"rollback {APP}")
+    assert shell.environment() == "[PROJECT=blog]"
+    assert "--yes" in shell.run(f"app rm {APP}", status=1)
+    assert f"kept volume {APP}_data" in shell.run(f"app rm {APP}", typed="yes\n")
+    assert "not found" in shell.run(f"history {APP}", status=1)
+    shell.cluster.docker("m1", "volume", "inspect", f"{APP}_data")
