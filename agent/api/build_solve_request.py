@@ -45,7 +45,10 @@ def solve_request(
         "cgroup-parent": host.cgroup_parent,
     }
     arguments = request.build_args.items()
-    caches = [{"Type": "registry", "Attrs": {"ref": name}} for name in request.cache_from]
+    caches = [
+        control_pb2.CacheOptionsEntry(Type="registry", Attrs={"ref": name})
+        for name in request.cache_from
+    ]
     return control_pb2.SolveRequest(
         Frontend="dockerfile.v0",
         FrontendAttrs={

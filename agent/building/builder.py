@@ -40,6 +40,7 @@ from agent.runtime.oci import rootfs
 from agent.state_files import empty
 from agent.tree_removal import temporary_directory
 from shoal.common.clock import Clock
+from shoal.common.process_memory import return_free_memory
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.access import privileges
 from shoal.model.dockerfile import stages
@@ -50,7 +51,8 @@ from shoal.model.dockerfile.stages import Dockerfile
 from shoal.model.errors import InvalidArgument, NotFound
 
 _log = structlog.get_logger(__name__)
-_MAX_INSTRUCTIONS = 10_000
+_LARGE_DOCKERFILE = 64 << 10
+_ANSWER_SECONDS = 1.0
 _CACHE_NAMESPACE = "BUILDKIT_CACHE_MOUNT_NS"  # a build argument, as in BuildKit
 
 
@@ -106,14 +108,19 @@ class Builder:
         Raises:
             ClusterError: a step has failed. The images of earlier steps stay, as a cache.
         """
+        try:
+            return await self._build(request, context, work, output)
+        finally:
+            if len(context.dockerfile) > _LARGE_DOCKERFILE:
+                # An error refers to the parsed Dockerfile until the client has its answer.
+                asyncio.get_running_loop().call_later(_ANSWER_SECONDS, return_free_memory)
+
+    async def _build(
+        self, request: BuildRequest, context: Context, work: Path, output: BuildOutput
+    ) -> Image:
         if request.confined:
             _refuse_privileges(request)
         dockerfile = await asyncio.to_thread(_parse, request, context)
-        if dockerfile.step_count > _MAX_INSTRUCTIONS:
-            raise InvalidArgument(
-                f"{context.name} has more than {_MAX_INSTRUCTIONS} instructions: move commands"
-                " into a script"
-            )
         target = stages.target_number(dockerfile, request.target)
         if not request.is_buildkit:
             dockerfile = stages.up_to(dockerfile, target)
@@ -221,7 +228,9 @@ def _refuse_privileges(request: BuildRequest) -> None:
 def _parse(request: BuildRequest, context: Context) -> Dockerfile:
     """Parse the Dockerfile, which can take seconds if it is large."""
     if not request.is_buildkit:
-        return stages.parse_dockerfile(context.dockerfile, context.name)
+        return stages.parse_dockerfile(
+            context.dockerfile, context.name, limit=stages.MAX_INSTRUCTIONS
+        )
     dockerfile = parse_buildkit_dockerfile(context.dockerfile, context.name, request.build_args)
     check_run_options([step for stage in dockerfile.stages for step in stage.steps])
     return dockerfile

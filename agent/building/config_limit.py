@@ -8,6 +8,8 @@ from agent.images.new_image import Draft, image_config
 from shoal.model.errors import InvalidArgument
 
 _MAX_TOTAL = 16 << 20
+_ENTRY_SIZE = 48
+"""Counted for each port, label or variable: it takes more memory than its text."""
 
 
 class ConfigLimit:
@@ -24,9 +26,11 @@ class ConfigLimit:
         """
         encode = msgspec.json.encode
         before = msgspec.to_builtins(parent.config) if parent is not None else {}
-        fields = {name: encode(value) for name, value in image_config(draft.config).items()}
-        changed = [text for name, text in fields.items() if text != encode(before.get(name))]
-        self._total += len(draft.created_by) + sum(map(len, changed))
+        self._total += len(draft.created_by)
+        for name, value in image_config(draft.config).items():
+            if (text := encode(value)) != encode(before.get(name)):
+                entries = 0 if isinstance(value, str) else len(value)
+                self._total += len(text) + entries * _ENTRY_SIZE
         history = parent.history if parent is not None else ()
         if len(encode((history, draft.created_by, draft.step, draft.config))) > DOCUMENT_LIMIT:
             limit = f"the image's configuration would exceed {DOCUMENT_LIMIT >> 20} MiB"
@@ -34,4 +38,6 @@ class ConfigLimit:
             limit = f"the steps add more than {_MAX_TOTAL >> 20} MiB to image configurations"
         else:
             return
-        raise InvalidArgument(f"{limit}: use files instead of large ARG, ENV or LABEL values")
+        raise InvalidArgument(
+            f"{limit}: use files instead of large values, and EXPOSE fewer ports"
+        )

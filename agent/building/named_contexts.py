@@ -46,6 +46,10 @@ class NamedContexts:
     def __contains__(self, name: str) -> bool:
         return bool(self._contexts) and _key(name) in self._contexts
 
+    def made_images(self) -> list[Image | None]:
+        """Return the images that were made of files."""
+        return list(self._made.values())
+
     async def image(
         self, name: str, platform: Platform | None, output: BuildOutput
     ) -> Image | None:

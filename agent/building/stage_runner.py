@@ -121,8 +121,9 @@ class StageRunner:
         }
 
     def images(self) -> list[str]:
-        """Return the ids of the images of all stages that were built."""
-        return [image.id for image in self._built.values() if image is not None]
+        """Return the ids of the images of all stages and named contexts that were built."""
+        built = (*self._built.values(), *self._contexts.made_images())
+        return [image.id for image in built if image is not None]
 
     # -- stages that need each other -----------------------------------------------------------
 

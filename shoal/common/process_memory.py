@@ -60,6 +60,12 @@ def _return_blocks_from(size: int) -> None:
     _libc.mallopt(_M_TRIM_THRESHOLD, size)
 
 
+def return_free_memory() -> None:
+    """Collect garbage and return free pages to the kernel, after work that needed many."""
+    gc.collect()
+    _libc.malloc_trim(0)
+
+
 def freeze_imported() -> None:
     """Keep code that a daemon has imported late out of collections, like that of its start.
 

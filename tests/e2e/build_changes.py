@@ -12,7 +12,7 @@ from pathlib import Path
 _TIME = 1_700_000_000_123_456_789
 """Every file has this time, also after a change, so that only the cache key can notice it."""
 
-_CAPABILITY = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)
+CAPABILITY = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)
 _OTHER_STEPS = (
     "ENV OTHER=1",
     "ARG UNUSED=1",
@@ -133,7 +133,7 @@ def _hard_link(project: Project) -> Edit:
 
 def _capability(project: Project) -> Edit:
     project.step = project.dice.choice((*_DIRECTORY_COPIES, *_FILE_COPIES, _THROUGH_STAGE))
-    return lambda: os.setxattr(project.file, "security.capability", _CAPABILITY)
+    return lambda: os.setxattr(project.file, "security.capability", CAPABILITY)
 
 
 def _dockerignore(project: Project) -> Edit:

@@ -245,6 +245,7 @@ def test_each_service_gets_its_own_build_on_the_new_base(
             """,
         "base/Dockerfile": "FROM busybox\nCOPY lib /version",
     }
+    built: dict[str, BuiltImage] = {}
     for version in ("one", "two"):
         project = project_of(tmp_path, {**files, "base/lib": version})
         os.utime(tmp_path / "base/lib", ns=(1, 1))  # the same size and time

@@ -13,6 +13,7 @@ error in `shoal.model.errors` and its message as `{"error": ..., "message": ...}
 """
 
 import bz2  # noqa: F401 - tarfile would import it later, which fails after the chroot
+import contextlib
 import ctypes
 import errno
 import json
@@ -53,7 +54,8 @@ _GO_TYPE_BITS: Final = {
 }
 _OPAQUE: Final = "trusted.overlay.opaque"
 _REDIRECT: Final = "trusted.overlay.redirect"
-_LAYER_XATTRS: Final = ("user.", "security.capability")
+_CAPABILITY: Final = "security.capability"
+_LAYER_XATTRS: Final = ("user.", _CAPABILITY)
 _OVERLAY_XATTRS: Final = "user.overlay."
 _PAX_XATTR: Final = "SCHILY.xattr."
 _GO_MODE_BITS: Final = (
@@ -196,8 +198,20 @@ def pack(request: dict[str, Any]) -> dict[str, Any]:
     return {}
 
 
+class _Archive(tarfile.TarFile):
+    """An archive that keeps file capabilities."""
+
+    def gettarinfo(self, name: Any = None, *more: Any, **options: Any) -> tarfile.TarInfo:  # type: ignore[explicit-override]  # only the standard library may be imported
+        member = super().gettarinfo(name, *more, **options)
+        if member is not None and member.isreg():
+            with contextlib.suppress(OSError):  # it has none, or its file system cannot
+                value = os.getxattr(name, _CAPABILITY, follow_symlinks=False)
+                member.pax_headers = {_PAX_XATTR + _CAPABILITY: os.fsdecode(value)}
+        return member
+
+
 def _archive_on_stdout() -> tarfile.TarFile:
-    return tarfile.open(  # type: ignore[call-overload, no-any-return]  # lacks `copybufsize`
+    return _Archive.open(  # type: ignore[call-overload, no-any-return]  # lacks `copybufsize`
         fileobj=sys.stdout.buffer,
         mode="w|",
         format=tarfile.PAX_FORMAT,

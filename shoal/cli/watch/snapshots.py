@@ -20,6 +20,7 @@ class FileState(NamedTuple):
     size: int = 0
     modified: int = 0
     inode: int = 0
+    changed: int = 0  # unlike `modified`, no program can set it back
 
 
 Snapshot = Mapping[str, FileState]
@@ -46,7 +47,9 @@ def take_snapshot(path: Path, filters: Sequence[FileFilter]) -> Snapshot:
 def _state(status: os.stat_result) -> FileState:
     if stat.S_ISDIR(status.st_mode):
         return FileState(status.st_mode)
-    return FileState(status.st_mode, status.st_size, status.st_mtime_ns, status.st_ino)
+    return FileState(
+        status.st_mode, status.st_size, status.st_mtime_ns, status.st_ino, status.st_ctime_ns
+    )
 
 
 def changes_between(old: Snapshot, new: Snapshot, root: Path) -> Changes:

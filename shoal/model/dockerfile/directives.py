@@ -10,7 +10,7 @@ from collections.abc import Mapping
 import msgspec
 
 from shoal.model.dockerfile import checks, lines
-from shoal.model.dockerfile.stages import Dockerfile, parse_dockerfile
+from shoal.model.dockerfile.stages import MAX_INSTRUCTIONS, Dockerfile, parse_dockerfile
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.numbers import parse_bool
 
@@ -57,7 +57,7 @@ def _parse(
         raise Unimplemented(
             f"the Dockerfile syntax {syntax} is not supported: use docker/dockerfile:1"
         )
-    dockerfile = parse_dockerfile(text, name, is_buildkit=True)
+    dockerfile = parse_dockerfile(text, name, is_buildkit=True, limit=MAX_INSTRUCTIONS)
     check = build_args.get(_CHECK_ARGUMENT) or directives.get("check", "")
     return dockerfile, _check_options(check)
 

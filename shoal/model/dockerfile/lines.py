@@ -6,6 +6,7 @@ arguments.
 
 import re
 from collections.abc import Iterator, Mapping
+from itertools import islice
 
 import msgspec
 
@@ -60,14 +61,20 @@ class SplitDockerfile(msgspec.Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
 
 
-def read_lines(text: str, *, has_heredocs: bool = False) -> SplitDockerfile:
+def read_lines(
+    text: str, *, has_heredocs: bool = False, limit: int | None = None
+) -> SplitDockerfile:
     """Split a Dockerfile. Without `has_heredocs`, one with here-documents is refused.
 
     Raises:
-        InvalidArgument: it has no instructions, or a line is invalid.
+        InvalidArgument: it has no instructions or more than `limit`, or a line is invalid.
     """
     reader = _LineReader(text.removeprefix("\ufeff"), has_heredocs=has_heredocs)
-    lines = tuple(reader.lines())
+    lines = tuple(islice(reader.lines(), None if limit is None else limit + 1))
+    if limit is not None and len(lines) > limit:
+        raise InvalidArgument(
+            f"it has more than {limit} instructions: move commands to a script"
+        )
     if not lines:
         raise InvalidArgument("file with no instructions")
     return SplitDockerfile(lines=lines, escape=reader.escape, warnings=tuple(reader.warnings))

@@ -10,6 +10,9 @@ from shoal.model.dockerfile.lines import Line
 from shoal.model.errors import InvalidArgument
 from shoal.model.numbers import parse_integer
 
+MAX_INSTRUCTIONS = 10_000
+"""Of a Dockerfile that is built."""
+
 
 class WrongInstruction(InvalidArgument):
     """An instruction of the Dockerfile cannot be parsed. `lines` are its first and last."""
@@ -59,11 +62,12 @@ class Dockerfile(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_dockerfile(
-    text: str, name: str = "Dockerfile", *, is_buildkit: bool = False
+    text: str, name: str = "Dockerfile", *, is_buildkit: bool = False, limit: int | None = None
 ) -> Dockerfile:
     """Parse a Dockerfile; error messages call it `name`.
 
-    With `is_buildkit`, it may have what Docker's classic builder does not know.
+    With `is_buildkit`, it may have what Docker's classic builder does not know. `limit` is
+    the largest number of instructions.
 
     Raises:
         InvalidArgument: names the line that is wrong.
@@ -71,7 +75,7 @@ def parse_dockerfile(
     if not text:
         raise InvalidArgument(f"the Dockerfile ({name}) cannot be empty", field="dockerfile")
     try:
-        source = lines.read_lines(text, has_heredocs=is_buildkit)
+        source = lines.read_lines(text, has_heredocs=is_buildkit, limit=limit)
     except InvalidArgument as error:
         raise InvalidArgument(f"failed to parse {name}: {error}", field="dockerfile") from error
     global_args: list[Instruction] = []
