@@ -30,9 +30,9 @@ profile NAME flags=(attach_disconnected,mediate_deleted) {
   dbus,
   umount,
   signal (receive),
-  signal (send) peer=NAME{,//&*},
+  signal (send) peer={NAME,*//&NAME,NAME//&*},
   ptrace (readby,tracedby),
-  ptrace (read,trace) peer=NAME{,//&*},
+  ptrace (read,trace) peer={NAME,*//&NAME,NAME//&*},
 
   deny mount,
   deny network alg,

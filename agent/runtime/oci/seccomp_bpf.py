@@ -185,7 +185,7 @@ def _check(result: int, subject: str) -> None:
 @contextlib.contextmanager
 def _context(default: int) -> Iterator[ctypes.c_void_p]:
     context = ctypes.c_void_p(_libseccomp().seccomp_init(ctypes.c_uint32(default)))
-    if not context:
+    if context.value is None:
         raise ValueError("libseccomp refuses the default action")
     try:
         yield context
