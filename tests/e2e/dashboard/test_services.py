@@ -180,3 +180,22 @@ def test_a_thousand_tasks_scroll_with_few_rows_drawn(
     assert table.get_by_role("row").count() < 60
     dashboard.page.keyboard.type("/many.777")
     expect(table.get_by_role("link")).to_have_text(["many.777"])
+
+
+def test_scaling_a_database_shows_the_risk_first(
+    cluster: Cluster, workloads: Workloads, dashboard: Dashboard
+) -> None:
+    app = ("--label", "com.docker.stack.namespace=vault")
+    workloads.create("vault_db", *app, *NOWHERE, "--mount", "src=vault,dst=/data")
+    dashboard.go("/services/vault_db")
+    dashboard.press("Scale")
+    dashboard.page.get_by_role("spinbutton").fill("2")
+    expect(dashboard.dialog).to_contain_text("2 replicas will write to volume vault")
+    dashboard.submit()
+    expect(dashboard.main).to_contain_text("0 of 2")
+
+    cluster.docker("m1", "service", "rm", "vault_db")
+    dashboard.go("/stacks")
+    dashboard.main.get_by_role("link", name="vault", exact=True).click()
+    expect(dashboard.main).to_contain_text("This app has no services")
+    expect(dashboard.main).to_contain_text("vault:/data")
