@@ -67,7 +67,7 @@ def test_filters(text: str, expected: bool) -> None:
     assert matches(CACHES[0], [text]) == expected
 
 
-@pytest.mark.parametrize("text", ["=x", "id=", 'id==a b"', "id~=(a", "x" * 1001])
+@pytest.mark.parametrize("text", ["=x", "id=", 'id==a b"', "id~=" + "z{1000}" * 70, "x" * 1001])
 def test_filters_that_are_refused(text: str) -> None:
     with pytest.raises(InvalidArgument, match="filter"):
         matches(CACHES[0], [text])
