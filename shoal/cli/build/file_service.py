@@ -3,7 +3,6 @@
 import asyncio
 import os
 import stat
-import sys
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -98,7 +97,7 @@ def _attributes(path: str, status: os.stat_result) -> dict[str, bytes]:
     found = {}
     if status.st_ctime_ns % 10**9:  # whole seconds are too coarse to show every change
         found[CHANGE_ID] = f"{status.st_ino}:{status.st_ctime_ns}".encode()
-    if sys.platform == "linux":
+    if hasattr(os, "getxattr"):  # only Linux has it
         with suppress(OSError):  # it has none, or the file system has no attributes
             found[CAPABILITY] = os.getxattr(path, CAPABILITY)
     return found
