@@ -181,9 +181,7 @@ async def _serve(
     _connect(engine, images, network, membership, discovery, endpoints)
     await membership.restore()
     await engine.managed_plugins.open(_plugin_settings(config, settings), images, stack)
-    await engine.adopt()
-    await dns.close_unclaimed()
-    await images.delete_hidden()
+    await _adopt_containers(engine, dns, images)
     background = await stack.enter_async_context(asyncio.TaskGroup())
     host = _host_info(config, settings.host_features, runtimes, clock)
     gateway = ClusterGateway(config.manager_socket, membership)
@@ -209,6 +207,13 @@ async def _serve(
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
     return partial(_stop_containers, engine, supervisor, running["membership"])
+
+
+async def _adopt_containers(engine: Engine, dns: ContainerDns, images: ImageStore) -> None:
+    """Take over the containers of the previous agent, then free what none of them uses."""
+    await engine.adopt()
+    await dns.close_unclaimed()
+    await images.delete_hidden()
 
 
 async def _api_server(
