@@ -1,6 +1,7 @@
 """The dashboard and alerts tell when visitors get errors, with a real Traefik."""
 
 import re
+import subprocess
 from collections.abc import Iterator
 
 import pytest
@@ -62,6 +63,9 @@ def test_a_wrong_port_and_a_removed_ingress_are_reported(
     dashboard.press("Close")
     assert cluster.call("m1", "/shoal/v1/apps/store/history")[-1]["Failed"]
 
+    visit = ["curl", "-sk", "--noproxy", "*", "-o", "/dev/null", "https://store.test/[1-5]"]
+    visit += ["--connect-to", f"::{cluster.hosts['w1']['address']}:"]
+    subprocess.run(visit, check=True, capture_output=True, timeout=60)
     dashboard.go("/")
     problem = screen.names("Requests to https://store.test fail with status 502")
     expect(dashboard.row("store_web")).to_contain_text("failing")
