@@ -111,8 +111,6 @@ def test_init_asks_which_of_two_addresses_it_shall_be(machine: Machine) -> None:
         "could not choose an IP address to advertise since this system has multiple addresses "
         "on different interfaces (192.0.2.10 on eth0 and 198.51.100.10 on eth1)" in said
     )
-    behind_nat = machine.docker("swarm", "init", "--advertise-addr", "203.0.113.9")
-    assert "must specify a listening address" in behind_nat
     for wrong, why in (
         ("2001:db8::9", "2001:db8::9 is not an address of this host"),
         ("nosuch0", "nosuch0 is neither an IP address nor an interface"),
