@@ -126,7 +126,7 @@ async def test_a_crash_loop_has_its_first_crash_and_is_failing_between_crashes(
             for task, status in zip(tasks, failed, strict=True)
             for put in timeline.of_status(task, status, make_node())
         ]
-        await manager.etcd.client().txn((), puts)
+        await manager.etcd.client().txn((), tuple(puts))
         await manager.create(web)
         for task, status in zip(tasks[-3:], failed[-3:], strict=True):  # the others were reaped
             await manager.create(replace(task, desired_state=TaskState.SHUTDOWN))
