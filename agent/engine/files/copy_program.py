@@ -203,7 +203,7 @@ class _Archive(tarfile.TarFile):
 
     def gettarinfo(self, name: Any = None, *more: Any, **options: Any) -> tarfile.TarInfo:  # type: ignore[explicit-override]  # only the standard library may be imported
         member = super().gettarinfo(name, *more, **options)
-        if member is not None and member.isreg():
+        if member is not None and member.isreg():  # type: ignore[redundant-expr]  # a socket
             with contextlib.suppress(OSError):  # it has none, or its file system cannot
                 value = os.getxattr(name, _CAPABILITY, follow_symlinks=False)
                 member.pax_headers = {_PAX_XATTR + _CAPABILITY: os.fsdecode(value)}
