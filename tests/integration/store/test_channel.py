@@ -73,9 +73,11 @@ async def call(channel: Channel, method: str, request: bytes = b"x") -> bytes:
     return await channel.call(f"/t/{method}", request, (), 60)
 
 
-async def failure(channel: Channel, method: str, request: bytes = b"x") -> CallFailed:
+async def failure(
+    channel: Channel, method: str, request: bytes = b"x", seconds: float = 60
+) -> CallFailed:
     with pytest.raises(CallFailed) as raised:
-        await call(channel, method, request)
+        await channel.call(f"/t/{method}", request, (), seconds)
     return raised.value
 
 
@@ -144,7 +146,8 @@ async def test_a_server_that_stops_finishes_its_calls(channel: Channel, server: 
         under_way = group.create_task(call(channel, "wait"))
         await server.entered.wait()
         group.create_task(server.grpc.stop(60))
-        while (await failure(channel, "refuse")).was_sent:
+        # grpcio may never answer a call that arrives just as it stops, so each has a deadline.
+        while (await failure(channel, "refuse", seconds=0.5)).was_sent:
             continue
         server.released.set()
     assert under_way.result() == b"x"
