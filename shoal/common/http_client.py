@@ -17,6 +17,7 @@ import aiohttp
 from yarl import URL
 
 from shoal.common.proxies import proxy_for
+from shoal.common.sandbox_uplink import uplink_refusal
 from shoal.model.errors import InvalidArgument, ResourceExhausted
 
 _REDIRECTS = (301, 302, 303, 307, 308)
@@ -78,6 +79,8 @@ async def send_request(
     request_headers = dict(headers or {})
     for _ in range(_MAX_REDIRECTS):
         proxy = proxy_for(url, os.environ) if use_proxy else None
+        if why := await uplink_refusal(url.host or ""):
+            raise aiohttp.ClientConnectionError(why)
         answer = await session.request(
             method,
             url,

@@ -19,6 +19,7 @@ from typing_extensions import override
 
 from shoal.cli.sandbox import cgroups, mounts, network, processes
 from shoal.cli.sandbox.plan import HostPlan, SandboxPlan
+from shoal.common.sandbox_uplink import NO_UPLINK
 from shoal.model.errors import FailedPrecondition, Internal, NotFound, Unavailable
 
 PROGRAM_VARIABLE = "SHOAL_SANDBOX_PROGRAM"  # runs this program instead of `shoal`
@@ -116,6 +117,8 @@ def _environment(plan: SandboxPlan) -> dict[str, str]:
     if plan.uplink:
         variables |= {name: os.environ[name] for name in _PROXIES if name in os.environ}
         variables |= {"no_proxy": plan.network, "NO_PROXY": plan.network}
+    else:
+        variables[NO_UPLINK] = "1"
     return variables
 
 

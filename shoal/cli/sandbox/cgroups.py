@@ -8,6 +8,7 @@ removing).
 
 import os
 import time
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
@@ -49,6 +50,15 @@ def _read(path: Path) -> set[int]:
         return {int(line) for line in path.read_text().split()}
     except OSError:  # removed by now, or a threaded group, whose parent lists the same
         return set()
+
+
+def thaw(group: str) -> None:
+    """Thaw the group and those below it. On v1, SIGKILL does not end a frozen process."""
+    for root in hierarchies():
+        for directory, _, files in os.walk(root / group):
+            if "freezer.state" in files:
+                with suppress(FileNotFoundError):  # its container has just been removed
+                    (Path(directory) / "freezer.state").write_text("THAWED")
 
 
 def remove(group: str) -> list[Path]:

@@ -253,6 +253,9 @@ class Lifecycle:
 
     def _cut_power(self, plan: SandboxPlan, host: HostPlan) -> None:
         tunnels = network.tunnel_sockets(host)
+        for pid in processes.processes_of(host):  # first, or paused containers would resume
+            processes.send_signal(pid, signal.SIGKILL)
+        cgroups.thaw(host.container_cgroup)
         processes.kill_until_none(lambda: processes.processes_of(host), host.name)
         for socket in tunnels:  # a reboot would empty their directory
             socket.unlink(missing_ok=True)

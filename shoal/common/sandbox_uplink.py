@@ -1,0 +1,26 @@
+"""Tells the daemons of a sandbox without `--uplink` that no name can be resolved."""
+
+import asyncio
+import os
+from ipaddress import ip_address
+from pathlib import Path
+
+NO_UPLINK = "SHOAL_SANDBOX_NO_UPLINK"
+"""The variable that `shoal sandbox` sets for them."""
+
+
+async def uplink_refusal(host: str) -> str:
+    """Return why a host cannot be reached; "" with an uplink, or if it needs no name server."""
+    if not os.environ.get(NO_UPLINK) or host.endswith(".localhost"):
+        return ""
+    try:
+        ip_address(host)
+    except ValueError:
+        if host not in await asyncio.to_thread(_names_in_hosts_file):
+            return "this sandbox has no uplink: create it with `shoal sandbox up --uplink`"
+    return ""
+
+
+def _names_in_hosts_file() -> set[str]:
+    lines = Path("/etc/hosts").read_text(errors="replace").lower().splitlines()
+    return {name for line in lines for name in line.partition("#")[0].split()[1:]}
