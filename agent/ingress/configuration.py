@@ -31,6 +31,11 @@ FLAGS = (
     # servers do, which would fail a request that is just being sent.
     "--serverstransport.forwardingtimeouts.idleconntimeout=1s",
 )
+_TIMEOUTS = "transport.respondingtimeouts"
+LONG_UPLOAD_FLAGS = tuple(
+    f"--entrypoints.{name}.{_TIMEOUTS}.readtimeout=6h" for name in (HTTP, HTTPS)
+)
+"""With these, `stalled_clients` does the job of Traefik's 60 s."""
 _METRICS = "--metrics.prometheus"
 _METRICS_FLAGS = (
     f"{_METRICS}.entrypoint={LOCAL_ENTRY_POINT}",
@@ -52,9 +57,14 @@ class Configuration(msgspec.Struct, frozen=True):
 
 
 def flags_with(arguments: Sequence[str]) -> tuple[str, ...]:
-    """Return all flags; the user's replace those of the same name, and all for metrics."""
+    """Return all flags; the user's replace those of the same name, and whole groups.
+
+    The groups are the flags for metrics, and the timeouts for clients.
+    """
     given = {each.partition("=")[0].lower() for each in arguments}
     flags = FLAGS if any(_METRICS in each for each in given) else FLAGS + _METRICS_FLAGS
+    if not any(_TIMEOUTS in name for name in given):
+        flags += LONG_UPLOAD_FLAGS
     return (*(each for each in flags if each.partition("=")[0] not in given), *arguments)
 
 

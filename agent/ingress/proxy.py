@@ -14,9 +14,10 @@ import msgspec
 import structlog
 
 from agent.engine.container import Container
-from agent.ingress.configuration import configuration_of, with_servers_of
+from agent.ingress.configuration import LONG_UPLOAD_FLAGS, configuration_of, with_servers_of
 from agent.ingress.default_certificate import self_signed
 from agent.ingress.loopback import TraefikClient, open_loopback
+from agent.ingress.stalled_clients import drop_stalled_clients
 from agent.network.desired_state import GWBRIDGE
 from agent.network.host_network import HostNetwork
 from agent.network.proxy_access import Backends, route_through_gateway
@@ -132,7 +133,17 @@ class Proxy:
         self._on_change = on_change
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_progress(), name="Traefik's progress")
+            group.create_task(
+                drop_stalled_clients(self._without_timeout), name="stalled clients"
+            )
             await self._configure()
+
+    def _without_timeout(self) -> tuple[int, Routing] | None:
+        """Return pid and routes of a running Traefik that does not drop stalled clients."""
+        if self._container is None or self.wanted is None or not self._pid:
+            return None
+        has_long_timeout = LONG_UPLOAD_FLAGS[0] in self._container.record.command
+        return (self._pid, self.wanted.routing) if has_long_timeout else None
 
     async def _watch_progress(self) -> None:
         """Count seconds one by one: a pause of the agent or the host is not Traefik's fault."""

@@ -1,0 +1,78 @@
+"""Drops clients of Traefik that have stopped in the middle of a request.
+
+Traefik has only one timeout for reading a whole request, which cuts slow uploads too. So that
+timeout is hours, and the agent resets connections that are silent while no task can be working
+on them. Traefik does not say which client a connection to a task belongs to: in doubt, a client
+stays.
+"""
+
+import asyncio
+from collections.abc import Callable, Collection, Sequence
+
+import structlog
+from yarl import URL
+
+from agent.network.tcp_activity import Connection, connections_of, reset
+from shoal.model.ingress.delivery import Routing
+
+_log = structlog.get_logger(__name__)
+
+STALLED_SECONDS = 60.0
+_KEEP_ALIVE_SECONDS = 200.0
+"""Traefik itself closes a connection that has had no further request for 180 s."""
+_FORWARDING_SECONDS = 15.0
+"""Traefik forwards what it has read within this time, with all its retries."""
+_POLL_SECONDS = 15.0
+
+
+def stalled_clients(
+    connections: Sequence[Connection], multiplexed: Collection[tuple[str, int]]
+) -> list[Connection]:
+    """Return the clients to drop. A connection to a `multiplexed` task may serve any client."""
+    to_tasks = [connection for connection in connections if not connection.is_inbound]
+    if any((str(task.peer), task.peer_port) in multiplexed for task in to_tasks):
+        longest_wait = float("inf")
+    else:
+        longest_wait = max((task.sent_ago for task in to_tasks), default=0.0)
+    return [
+        client
+        for client in connections
+        if client.is_from_client
+        and not client.queued
+        and client.idle_seconds > _patience(client)
+        and (not client.received or client.received_ago > longest_wait + _FORWARDING_SECONDS)
+    ]
+
+
+def _patience(client: Connection) -> float:
+    return _KEEP_ALIVE_SECONDS if client.received and client.is_answered else STALLED_SECONDS
+
+
+def multiplexed_servers(routing: Routing) -> set[tuple[str, int]]:
+    """Return the tasks with which Traefik may speak HTTP/2."""
+    urls = (
+        URL(server["url"])
+        for service in routing.http.get("services", {}).values()
+        for server in service.get("loadBalancer", {}).get("servers", ())
+    )
+    return {(url.host or "", url.port or 0) for url in urls if url.scheme != "http"}
+
+
+async def drop_stalled_clients(traefik: Callable[[], tuple[int, Routing] | None]) -> None:
+    """Check until cancelled. `traefik` returns its pid and routes, or None to skip a check."""
+    last_error = ""
+    while True:
+        await asyncio.sleep(_POLL_SECONDS)
+        if (running := traefik()) is None:
+            continue
+        try:
+            await asyncio.to_thread(_drop, *running)
+        except OSError as error:
+            if str(error) != last_error and traefik() is not None:
+                _log.warning("stalled clients of Traefik not dropped", reason=str(error))
+            last_error = str(error)
+
+
+def _drop(pid: int, routing: Routing) -> None:
+    if stalled := stalled_clients(connections_of(pid), multiplexed_servers(routing)):
+        reset(pid, stalled)

@@ -1,0 +1,115 @@
+"""When each TCP connection of a container last carried data, from sock_diag(7). Blocking."""
+
+import errno
+import os
+import socket
+import struct
+from contextlib import closing
+from ipaddress import IPv4Address, IPv6Address, ip_address
+
+import msgspec
+
+from agent.network.netlink.channel import Channel, Request, attributes
+from agent.network.netns import in_namespace
+
+_NETLINK_SOCK_DIAG = 4
+_DUMP_BY_FAMILY, _DESTROY = 20, 21
+_ESTABLISHED, _LISTEN = 1, 10
+_TCP_INFO = 2
+_REQUEST = struct.Struct("=BBBxI48s")
+_ANSWER = struct.Struct("=BB2x48s8xI8x")
+_ADDRESSES = struct.Struct("!HH16x16s")
+_ACTIVITY = struct.Struct("=44xI4xI72xQ")  # of `struct tcp_info`
+
+
+class Connection(msgspec.Struct, frozen=True, kw_only=True):
+    """An established connection, as the container sees it.
+
+    Attributes:
+        key: identifies it to the kernel, and is never used again.
+        is_inbound: it goes to a port that the container listens on.
+        sent_ago: seconds since the container last sent data, or since it was opened.
+        received_ago: the same for received data.
+        queued: bytes that the peer has not acknowledged yet.
+    """
+
+    key: tuple[int, bytes]
+    is_inbound: bool
+    peer: IPv4Address | IPv6Address
+    peer_port: int
+    sent_ago: float
+    received_ago: float
+    received: int
+    queued: int = 0
+
+    @property
+    def is_from_client(self) -> bool:
+        """Whether a client outside of the container has opened it."""
+        return self.is_inbound and not self.peer.is_loopback
+
+    @property
+    def idle_seconds(self) -> float:
+        return min(self.sent_ago, self.received_ago)
+
+    @property
+    def is_answered(self) -> bool:
+        """Whether the container has sent data since it last received any, or received none."""
+        return not self.received or self.sent_ago <= self.received_ago
+
+
+def connections_of(pid: int) -> list[Connection]:
+    """Return the established connections in a process's network namespace."""
+    states = 1 << _ESTABLISHED | 1 << _LISTEN
+    with closing(_channel(pid)) as channel:
+        bodies = [
+            message.body
+            for family in (socket.AF_INET, socket.AF_INET6)
+            for message in channel.dump(_DUMP_BY_FAMILY, _request(family, states, b""))
+        ]
+    sockets = [(body, *_ANSWER.unpack_from(body)) for body in bodies]
+    listening = {name[:2] for _, _, state, name, _ in sockets if state == _LISTEN}
+    found = []
+    for body, family, state, name, queued in sockets:
+        if state == _LISTEN:
+            continue
+        _, peer_port, packed = _ADDRESSES.unpack_from(name)
+        peer = ip_address(packed[:4] if family == socket.AF_INET else packed)
+        sent, received, size = _ACTIVITY.unpack_from(attributes(body, _ANSWER.size)[_TCP_INFO])
+        found.append(
+            Connection(
+                key=(family, name),
+                is_inbound=name[:2] in listening,
+                peer=getattr(peer, "ipv4_mapped", None) or peer,
+                peer_port=peer_port,
+                sent_ago=sent / 1000,
+                received_ago=received / 1000,
+                received=size,
+                queued=queued,
+            )
+        )
+    return found
+
+
+def reset(pid: int, connections: list[Connection]) -> None:
+    """Abort connections in a process's network namespace; those that have ended are skipped."""
+    gone = (errno.ENOENT, errno.ESTALE)
+    with closing(_channel(pid)) as channel:
+        channel.apply(
+            [
+                Request("reset a connection", _DESTROY, 0, _request(family, 0, name), gone)
+                for family, name in (connection.key for connection in connections)
+            ]
+        )
+
+
+def _request(family: int, states: int, name: bytes) -> bytes:
+    return _REQUEST.pack(family, socket.IPPROTO_TCP, 1 << _TCP_INFO - 1, states, name)
+
+
+def _channel(pid: int) -> Channel:
+    descriptor = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        with in_namespace(descriptor):
+            return Channel(_NETLINK_SOCK_DIAG)
+    finally:
+        os.close(descriptor)
