@@ -83,12 +83,18 @@ class ClusterAgentFactory:
         )
         files = in_memory_secrets.dependencies
         proxies = Proxies(
-            EngineControllers(self._engine, images, in_memory_secrets.credentials, files),
+            EngineControllers(
+                self._engine,
+                images,
+                in_memory_secrets.credentials,
+                files,
+                lambda: worker.assignments,
+            ),
             ImageMaker(self._images, self._clock),
             files,
             self._network,
         )
-        worker = Worker(
+        worker: Worker = Worker(
             Journal(self._config.state, self._files),
             proxies,
             in_memory_secrets,

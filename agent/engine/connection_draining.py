@@ -3,41 +3,104 @@
 By now no host sends it new connections (`agent.task.manager` has waited for that). Open
 connections get up to half of the stop grace period to end. Then its `pre_stop` hooks run, and
 it gets its stop signal and the whole grace period.
+
+While no other task of the service serves, new connections are refused during that wait. Then
+only requests in progress are waited for, and not the open connections of a pool.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
+
+import structlog
 
 from agent.engine.container import Container
 from agent.engine.grace_periods import grace_period
 from agent.engine.lifecycle import Lifecycle
 from agent.network.inbound_connections import count_inbound
+from agent.network.tcp_activity import Connection, connections_of
+from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.defaults import DRAIN_FRACTION
 
+_log = structlog.get_logger(__name__)
+
 _FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.05, 5.0
+_IDLE_SECONDS = 1.0
 
 
 async def stop(
-    lifecycle: Lifecycle, container: Container, pre_stop: Callable[[], Awaitable[None]]
+    lifecycle: Lifecycle,
+    container: Container,
+    pre_stop: Callable[[], Awaitable[None]],
+    others_serve: Callable[[], bool],
 ) -> None:
     """Stop the container when its connections have ended or their time is over. Idempotent."""
     deadline = asyncio.get_running_loop().time() + grace_period(container) * DRAIN_FRACTION
-    await wait_for_connections(container, deadline)
+    await wait_for_connections(container, deadline, others_serve)
     await pre_stop()
     await lifecycle.stop(container)
 
 
-async def wait_for_connections(container: Container, deadline: float) -> None:
+def has_serving_replica(assignments: Assignments, task: AssignedTask) -> bool:
+    """Whether this node knows another task of the service that takes new connections."""
+    if not task.networks:  # published ports do not name their service, so any may be its own
+        return any(port.backends for port in assignments.ingress.ports)
+    return any(
+        other.serving and other.service_id == task.service_id and other.task_id != task.id
+        for other in assignments.endpoints.values()
+    )
+
+
+async def wait_for_connections(
+    container: Container, deadline: float, others_serve: Callable[[], bool] = lambda: True
+) -> None:
     """Wait until nobody is connected to the container, or until the loop's time is over."""
     loop, pause = asyncio.get_running_loop(), _FIRST_POLL_SECONDS
+    requests = RequestsInProgress()
     while container.state.running and container.record.endpoint is not None:
-        if await asyncio.to_thread(_inbound, container.state.pid) == 0:
+        pid = container.state.pid
+        if await asyncio.to_thread(_inbound, pid) == 0:
+            return
+        if not others_serve() and await asyncio.to_thread(_has_answered_all, pid, requests):
             return
         if loop.time() >= deadline:
             return
         await asyncio.sleep(min(pause, deadline - loop.time()))
         pause = min(pause * 1.03, _LAST_POLL_SECONDS)  # Traefik may wait for days
+
+
+class RequestsInProgress:
+    """Follows the requests that a container had when it began to stop.
+
+    A request is over once the container has answered, and the connection is idle or has carried
+    the client's next request.
+    """
+
+    def __init__(self) -> None:
+        self._received: dict[object, int] = {}
+        self._over: set[object] = set()
+
+    def count(self, connections: Iterable[Connection]) -> int:
+        """Return how many are left, given the connections as they are now."""
+        left = 0
+        for client in connections:
+            if not client.is_from_client or client.key in self._over:
+                continue
+            has_more = client.received > self._received.setdefault(client.key, client.received)
+            is_idle = client.idle_seconds >= _IDLE_SECONDS
+            if client.is_answered and not client.queued and (is_idle or has_more):
+                self._over.add(client.key)
+            else:
+                left += 1
+        return left
+
+
+def _has_answered_all(pid: int, requests: RequestsInProgress) -> bool:
+    try:
+        return requests.count(connections_of(pid)) == 0
+    except OSError as error:  # the process has ended, or the kernel has no sock_diag
+        _log.debug("idle connections not recognized", pid=pid, reason=str(error))
+        return False
 
 
 def _inbound(pid: int) -> int:

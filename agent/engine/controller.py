@@ -15,6 +15,7 @@ from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.from_task import attachments_of, container_of
 from agent.engine.records import MountPoint
+from agent.engine.slow_starts import SlowStarts
 from agent.engine.trusted_images import check_images
 from agent.images.image import Image, Progress
 from agent.images.progress import PullProgress
@@ -81,7 +82,10 @@ class EngineControllers:
         images: ImagePuller,
         credentials: Credentials,
         secrets_and_configs: SecretsAndConfigs,
+        assignments: Callable[[], Assignments],
     ) -> None:
+        self._assignments = assignments
+        self._slow_starts = SlowStarts()
         self._engine = engine
         self._images = images
         self._credentials = credentials
@@ -89,7 +93,13 @@ class EngineControllers:
 
     def make(self, task: AssignedTask) -> "EngineController":
         return EngineController(
-            self._engine, self._images, self._credentials, self._secrets_and_configs, task
+            self._engine,
+            self._images,
+            self._credentials,
+            self._secrets_and_configs,
+            task,
+            assignments=self._assignments,
+            slow_starts=self._slow_starts,
         )
 
     def owned(self) -> Iterable[TaskID]:
@@ -109,7 +119,12 @@ class EngineController:
         credentials: Credentials,
         secrets_and_configs: SecretsAndConfigs,
         task: AssignedTask,
+        *,
+        assignments: Callable[[], Assignments] = Assignments,
+        slow_starts: SlowStarts | None = None,
     ) -> None:
+        self._assignments = assignments
+        self._slow_starts = slow_starts or SlowStarts()
         self._engine = engine
         self._images = images
         self._credentials = credentials
@@ -170,9 +185,10 @@ class EngineController:
         while _is_running(container):
             health = container.health
             if container.state.running and (health is None or health.status == "healthy"):
+                self._slow_starts.forget(self._task)
                 return
             _report_delays(container)
-            await self._check_health(container)
+            await self._check_first_health(container)
             await container.next_change()
         self._check_exit(container)
 
@@ -190,6 +206,16 @@ class EngineController:
         await self._secrets_and_configs.remove(self._task.id)
         self._check_exit(container)
         return True
+
+    async def _check_first_health(self, container: Container) -> None:
+        """As `_check_health`, with more time after a start that never became healthy."""
+        health, started_at = container.health, container.state.started_at
+        if health is None or health.status != "unhealthy" or not health.log or not started_at:
+            return
+        seconds = (health.log[-1].end - started_at).total_seconds()
+        if seconds >= self._slow_starts.allowed_seconds(self._task):
+            self._slow_starts.failed(self._task, seconds)
+            await self._check_health(container)
 
     async def _check_health(self, container: Container) -> None:
         """Stop the container and fail the task if it is unhealthy."""
@@ -224,7 +250,14 @@ class EngineController:
         if container is not None:
             container.task_over = True
             hooks = partial(lifecycle_hooks.pre_stop, self._engine.execs, self._task, container)
-            await connection_draining.stop(self._engine.lifecycle, container, hooks)
+            await connection_draining.stop(
+                self._engine.lifecycle,
+                container,
+                hooks,
+                lambda: connection_draining.has_serving_replica(
+                    self._assignments(), self._task
+                ),
+            )
         await self._secrets_and_configs.remove(self._task.id)
 
     async def kill(self) -> None:

@@ -19,7 +19,7 @@ _TCP_INFO = 2
 _REQUEST = struct.Struct("=BBBxI48s")
 _ANSWER = struct.Struct("=BB2x48s8xI8x")
 _ADDRESSES = struct.Struct("!HH16x16s")
-_ACTIVITY = struct.Struct("=44xI4xI72xQ")  # of `struct tcp_info`
+_ACTIVITY = struct.Struct("=44xI4xI72xQ20xI")  # of `struct tcp_info`
 
 
 class Connection(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,6 +30,7 @@ class Connection(msgspec.Struct, frozen=True, kw_only=True):
         is_inbound: it goes to a port that the container listens on.
         sent_ago: seconds since the container last sent data, or since it was opened.
         received_ago: the same for received data.
+        received: bytes so far.
         queued: bytes that the peer has not acknowledged yet.
     """
 
@@ -40,6 +41,7 @@ class Connection(msgspec.Struct, frozen=True, kw_only=True):
     sent_ago: float
     received_ago: float
     received: int
+    has_sent: bool = True
     queued: int = 0
 
     @property
@@ -54,7 +56,7 @@ class Connection(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_answered(self) -> bool:
         """Whether the container has sent data since it last received any, or received none."""
-        return not self.received or self.sent_ago <= self.received_ago
+        return not self.received or (self.has_sent and self.sent_ago <= self.received_ago)
 
 
 def connections_of(pid: int) -> list[Connection]:
@@ -74,7 +76,8 @@ def connections_of(pid: int) -> list[Connection]:
             continue
         _, peer_port, packed = _ADDRESSES.unpack_from(name)
         peer = ip_address(packed[:4] if family == socket.AF_INET else packed)
-        sent, received, size = _ACTIVITY.unpack_from(attributes(body, _ANSWER.size)[_TCP_INFO])
+        activity = attributes(body, _ANSWER.size)[_TCP_INFO]
+        sent, received, size, packets_sent = _ACTIVITY.unpack_from(activity)
         found.append(
             Connection(
                 key=(family, name),
@@ -84,6 +87,7 @@ def connections_of(pid: int) -> list[Connection]:
                 sent_ago=sent / 1000,
                 received_ago=received / 1000,
                 received=size,
+                has_sent=packets_sent > 0,
                 queued=queued,
             )
         )

@@ -1,0 +1,43 @@
+"""How long a starting task may be unhealthy before it is stopped. Pure.
+
+A database that recovers from a crash can need longer than its health check allows, and would be
+killed at every start. So each start that never became healthy gives the next one in its slot
+twice the time that it had. A changed spec starts with the health check's own time again, so a
+bad update fails as soon as before.
+"""
+
+import hashlib
+
+import msgspec
+
+from shoal.model.assignment import AssignedTask
+
+_MAX_SLOTS = 1000
+
+
+class SlowStarts:
+    """The starts on this host that never became healthy. Kept in memory only."""
+
+    def __init__(self) -> None:
+        self._seconds: dict[tuple[str, int], tuple[bytes, float]] = {}
+
+    def allowed_seconds(self, task: AssignedTask) -> float:
+        """Return how long after its start the task is kept although it is unhealthy."""
+        spec, seconds = self._seconds.get((task.service_id, task.slot), (b"", 0.0))
+        return 2 * seconds if seconds and spec == _digest(task) else 0.0
+
+    def failed(self, task: AssignedTask, seconds: float) -> None:
+        """Record that the task is stopped after this time, without ever being healthy."""
+        self.forget(task)
+        self._seconds[task.service_id, task.slot] = _digest(task), seconds
+        if len(self._seconds) > _MAX_SLOTS:
+            del self._seconds[next(iter(self._seconds))]
+
+    def forget(self, task: AssignedTask) -> None:
+        self._seconds.pop((task.service_id, task.slot), None)
+
+
+def _digest(task: AssignedTask) -> bytes:
+    """Placeholders can put the task's own id into its spec."""
+    spec = msgspec.json.encode(task.container).replace(task.id.encode(), b"")
+    return hashlib.sha256(spec).digest()

@@ -1,0 +1,54 @@
+"""Neither a connection pool nor a slow recovery keeps a database down."""
+
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from tests.e2e.cluster import Cluster, container_of, eventually
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+
+Create = Callable[..., None]
+
+
+@pytest.fixture
+def create(cluster: Cluster) -> Iterator[Create]:
+    """Creates the service `outage-db` on w1, from flags and a shell script."""
+
+    def run(*flags: str, script: str) -> None:
+        cluster.docker(
+            *("m1", "service", "create", "-d", "--no-resolve-image", "--name=outage-db"),
+            *("--network=outage", "--constraint=node.hostname==w1", "--restart-delay=1ms"),
+            *(*flags, "busybox", "sh", "-c", f"trap 'exit 0' TERM; {script} & wait"),
+        )
+
+    cluster.docker("m1", "network", "create", "-d", "overlay", "--attachable", "outage")
+    yield run
+    cluster.run("w1", "rm", "-f", "outage-pool")
+    cluster.docker("m1", "service", "rm", "outage-db")
+    eventually(lambda: cluster.run("m1", "network", "rm", "outage").returncode, (0).__eq__)
+
+
+def test_an_idle_connection_does_not_delay_the_only_task(
+    cluster: Cluster, create: Create
+) -> None:
+    create("--stop-grace-period=1h", script="nc -ll -p 5432 -e cat")
+    cluster.await_running("m1", "outage-db", 1)
+    first = container_of(cluster, "w1", "outage-db")
+    pool = "until (echo query; sleep 3600) | nc outage-db 5432; do sleep 0.2; done"
+    flags = ("-d", "--init", "--name=outage-pool", "--network=outage")
+    cluster.docker("w1", "run", *flags, "busybox", "sh", "-c", pool)
+    eventually(lambda: cluster.docker("w1", "logs", "outage-pool"), lambda log: "query" in log)
+    cluster.docker("m1", "service", "update", "-d", "--force", "outage-db")
+    eventually(lambda: cluster.containers_on("w1", "outage-db"), lambda now: first not in now)
+
+
+def test_a_start_that_outlasts_the_health_check_comes_up(
+    cluster: Cluster, create: Create
+) -> None:
+    check = ("--health-cmd=test -e /ready", "--health-interval=500ms", "--health-retries=2")
+    create(*check, script="{ sleep 3; touch /ready; sleep 3600; }")
+    cluster.await_running("m1", "outage-db", 1, 120)
+    assert "unhealthy container" in cluster.docker(
+        "m1", "service", "ps", "--no-trunc", "outage-db"
+    )

@@ -1,0 +1,74 @@
+"""The kernel's account of TCP connections, and the requests that a stopping task waits for."""
+
+import os
+import socket
+from collections.abc import Iterator
+from ipaddress import ip_address
+
+import pytest
+from msgspec.structs import replace
+
+from agent.engine.connection_draining import RequestsInProgress
+from agent.network.tcp_activity import Connection, connections_of, reset
+from tests.e2e.cluster import eventually
+
+pytestmark = pytest.mark.root
+
+Pair = tuple[socket.socket, socket.socket]
+
+
+@pytest.fixture(params=["IPv4", "IPv4 to a dual-stack port"])
+def pair(request: pytest.FixtureRequest) -> Iterator[Pair]:
+    """A client's socket and the server's."""
+    if request.param == "IPv4":
+        listener = socket.create_server(("127.0.0.1", 0))
+    else:
+        address = ("::ffff:127.0.0.1", 0)
+        listener = socket.create_server(address, family=socket.AF_INET6, dualstack_ipv6=True)
+    with listener, socket.create_connection(("127.0.0.1", listener.getsockname()[1])) as client:
+        server, _ = listener.accept()
+        with server:
+            yield client, server
+
+
+def served(client: socket.socket) -> Connection:
+    port = client.getsockname()[1]
+    (found,) = (c for c in connections_of(os.getpid()) if c.is_inbound and c.peer_port == port)
+    assert found.peer == ip_address("127.0.0.1")
+    return replace(found, peer=ip_address("192.0.2.1"))
+
+
+def send_after_a_pause(pair: Pair, sender: int) -> None:
+    eventually(lambda: served(pair[0]).idle_seconds, lambda idle: idle > 0.02, pause=0.01)
+    pair[sender].sendall(b"data")
+    assert pair[1 - sender].recv(4) == b"data"
+
+
+def test_a_request_counts_until_it_is_answered_and_idle(pair: Pair) -> None:
+    requests = RequestsInProgress()
+    pair[0].sendall(b"data")  # in the kernel's tick in which the connection was opened
+    assert pair[1].recv(4) == b"data"
+    waiting = eventually(lambda: served(pair[0]), lambda seen: seen.idle_seconds > 1)
+    assert (waiting.received, requests.count([waiting])) == (4, 1)
+    send_after_a_pause(pair, 1)
+    eventually(lambda: requests.count([served(pair[0])]), lambda left: left == 0)
+
+
+def test_a_busy_pool_counts_only_for_its_first_request(pair: Pair) -> None:
+    requests = RequestsInProgress()
+    send_after_a_pause(pair, 0)
+    assert requests.count([served(pair[0])]) == 1
+    for sender in (1, 0, 1):
+        send_after_a_pause(pair, sender)
+    answered = eventually(lambda: served(pair[0]), lambda seen: not seen.queued, pause=0.01)
+    assert requests.count([replace(answered, sent_ago=0.0)]) == 0
+    send_after_a_pause(pair, 0)
+    assert requests.count([served(pair[0])]) == 0
+
+
+def test_a_reset_reaches_the_client(pair: Pair) -> None:
+    connection = served(pair[0])
+    reset(os.getpid(), [connection])
+    with pytest.raises(ConnectionResetError):
+        pair[0].recv(1)
+    reset(os.getpid(), [connection])
