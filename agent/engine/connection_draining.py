@@ -32,7 +32,7 @@ async def stop(
     lifecycle: Lifecycle,
     container: Container,
     pre_stop: Callable[[], Awaitable[None]],
-    others_serve: Callable[[], bool],
+    others_serve: Callable[[], bool] = lambda: True,
 ) -> None:
     """Stop the container when its connections have ended or their time is over. Idempotent."""
     deadline = asyncio.get_running_loop().time() + grace_period(container) * DRAIN_FRACTION

@@ -62,7 +62,9 @@ def flags_with(arguments: Sequence[str]) -> tuple[str, ...]:
     The groups are the flags for metrics, and the timeouts for clients.
     """
     given = {each.partition("=")[0].lower() for each in arguments}
-    flags = FLAGS if any(_METRICS in each for each in given) else FLAGS + _METRICS_FLAGS
+    flags: tuple[str, ...] = FLAGS
+    if not any(_METRICS in name for name in given):
+        flags += _METRICS_FLAGS
     if not any(_TIMEOUTS in name for name in given):
         flags += LONG_UPLOAD_FLAGS
     return (*(each for each in flags if each.partition("=")[0] not in given), *arguments)

@@ -100,7 +100,7 @@ def _unrolled_size(pattern: str) -> int:
         counts = (
             10 ** min(len(digits), 9) for digits in _DIGITS.findall(pattern.partition("{")[2])
         )
-        return len(pattern) * math.prod(counts) << min(pattern.count("+"), 64)
+        return len(pattern) * int(math.prod(counts)) << min(pattern.count("+"), 64)
     outer: list[int] = []  # the size before each open group
     size = last = 0
     for token in _TOKEN.finditer(pattern):

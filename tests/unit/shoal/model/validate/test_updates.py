@@ -10,7 +10,11 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.service import check_service
 from shoal.model.validate.updates import check_update
 
-INVALID = {"Hosts": ["nonsense"], "Isolation": "hyperv", "Sysctls": {"vm.swappiness": "1"}}
+INVALID: dict[str, Any] = {
+    "Hosts": ["nonsense"],
+    "Isolation": "hyperv",
+    "Sysctls": {"vm.swappiness": "1"},
+}
 
 
 def spec(replicas: int = 1, memory: int = 1 << 30, **container: Any) -> ServiceSpec:
