@@ -49,6 +49,8 @@ RECONNECT_SPREAD = timedelta(seconds=15)
 LATE_RETURN = timedelta(seconds=0.5)
 """A network that returns this close to the end of the grace period has missed the last probe of
 `manager.membership.restart_grace`."""
+SAME_PROBE = timedelta(seconds=0.1)
+"""Hosts whose sessions ended this close together are probed at the same time."""
 GRACE_GROWS_ABOVE_NODES = 500
 """With more nodes than this, the grace period grows in proportion to their number."""
 
@@ -121,15 +123,29 @@ def _are_most_nodes_silent(view: View, lost_at: datetime, now: datetime) -> bool
     """Whether most nodes that were up are without a session, or were until a moment ago.
 
     Agents that only had to change their manager are back early in the grace period, and do not
-    count. After a forced new cluster the cause is known: the other managers are gone.
+    count; nor do restarting agents whose hosts answer. After a forced new cluster the cause is
+    known: the other managers are gone.
     """
     cluster = view.cluster()
     if cluster and cluster.forced_at and lost_at < cluster.forced_at + FORCED_CLUSTER_GRACE:
         return False
     late = max(lost_at + cluster_grace_period(view) - LATE_RETURN, now - RECONNECT_SPREAD)
     up = [node for node in view.nodes() if node.state is NodeState.READY]
-    silent = sum(not node.is_connected or _connected_between(node, late, now) for node in up)
+    due = lost_at + cluster_grace_period(view)
+    silent = sum(
+        _connected_between(node, late, now)
+        if node.is_connected
+        else not _has_answered_first_probe(node, lost_at, due)
+        for node in up
+    )
     return silent >= 2 and 2 * silent > len(up)
+
+
+def _has_answered_first_probe(node: Node, lost_at: datetime, due: datetime) -> bool:
+    """Whether its host answered while that of a node lost at `lost_at` did not."""
+    if node.lost_since is None or node.lost_since > lost_at + SAME_PROBE:
+        return False
+    return node.lost_since < last_heard(node) <= due
 
 
 def _connected_between(node: Node, start: datetime, end: datetime) -> bool:
