@@ -66,11 +66,13 @@ def parse_port(key: str) -> tuple[Protocol, int]:
 def single_ports(exposed: Mapping[str, Mapping[str, str]]) -> Mapping[str, Mapping[str, str]]:
     """Return exposed ports one by one. Images and clients also say `80-82`, `53/UDP` or `0`."""
     found: dict[str, Mapping[str, str]] = {}
+    in_ranges = 0
     for key, value in exposed.items():
         span, slash, protocol = key.lower().partition("/")
         if "-" in span:
             first, last = (parse_port(end + slash + protocol)[1] for end in span.split("-", 1))
-            if last < first or len(found) + last - first > _MAX_EXPOSED:
+            in_ranges += last - first + 1
+            if last < first or in_ranges > _MAX_EXPOSED:
                 raise InvalidArgument(
                     f'invalid port specification: "{key}": a range goes upwards, and all'
                     f" together have at most {_MAX_EXPOSED} ports"

@@ -58,6 +58,8 @@ class Port:
         ) as answer:
             assert "Set-Cookie" not in answer.headers
             assert "frame-ancestors 'none'" in answer.headers["Content-Security-Policy"]
+            if path.endswith("/attach"):  # as in Docker, errors before a hijack are plain text
+                return answer.status, await answer.text()
             return answer.status, await answer.json(content_type=None)
 
     async def as_root(self, route: str, body: Any = None) -> Any:

@@ -130,8 +130,8 @@ async def test_egress_and_the_tasks_addresses(networks: Networks, managers: Mana
             ADDRESSES["a"],
         )
         assert await ask(one.netns_path, "fd99::9", 7000) == ("outside", "fd99::1")
-    addresses = inner(one, "ip", "-o", "address")
-    assert "fe80" not in addresses
+    link_local = inner(one, "ip", "-o", "-6", "address", "show", "scope", "link")
+    assert "eth0    inet6 fe80::" in link_local
     assert [(each.network, each.name) for each in one.interfaces] == [
         ("red", "eth0"),
         ("mesh", "eth1"),

@@ -12,9 +12,10 @@ from agent.logs.rotation import Rotation, Rotator
 from agent.runtime.oci.runtime import OciRuntime
 from shoal.common.inotify import Inotify
 from tests.contract.busybox import make_bundle, make_request
+from tests.contract.oci_programs import program
 from tests.integration.runtime.test_adoption import Host, host
 
-__all__ = ["host"]
+__all__ = ["host", "program"]
 
 pytestmark = [
     pytest.mark.root,

@@ -45,3 +45,9 @@ def test_each_name_of_a_line_for_the_hosts_file_is_one() -> None:
     spec = ContainerSpec(hosts=("192.0.2.1 db  database", "::1 me"))
     host = container_of(msgspec.structs.replace(task(), container=spec)).host_config
     assert host.extra_hosts == ("db:192.0.2.1", "database:192.0.2.1", "me:::1")
+
+
+def test_a_comment_in_a_line_for_the_hosts_file_is_no_name() -> None:
+    spec = ContainerSpec(hosts=("192.0.2.1 db data/base # the old one",))
+    host = container_of(msgspec.structs.replace(task(), container=spec)).host_config
+    assert host.extra_hosts == ("db:192.0.2.1",)

@@ -75,6 +75,7 @@ def test_exposed_ranges_and_capitals() -> None:
     host = HostConfig(publish_all_ports=True, port_bindings={"53/UDP": (Asked(),)})
     bound = published_ports.port_bindings(ContainerConfig(exposed_ports=exposed), host)
     assert [each.container_port for each in bound] == [53, 80, 81]
-    for wrong in ({"81-80"}, {"80-x"}, {"1-60000", "1-60000/udp"}):
+    assert len(published_ports.single_ports({"1-65535": {}, "1-65535/udp": {}})) == 2 * 65535
+    for wrong in ({"81-80"}, {"80-x"}, {"1-60000", "2-60000", "3-60000", "4-60000"}):
         with pytest.raises(InvalidArgument, match="invalid port specification"):
             published_ports.single_ports({key: {} for key in wrong})

@@ -46,7 +46,7 @@ def spec_with(path: str, value: Any) -> ServiceSpec:
         (f"{C}.Mounts", [{"Type": "tmpfs", "Target": "a"}], f"{C}.Mounts[0].Target"),
         (f"{C}.Mounts", [{"Type": "tmpfs", "Target": "/a"}] * 2, f"{C}.Mounts[1].Target"),
         (f"{C}.Healthcheck", {"Interval": 5}, f"{C}.Healthcheck.Interval"),
-        (f"{C}.Hosts", ["192.0.2.1 db data/base"], f"{C}.Hosts[0]"),
+        (f"{C}.Hosts", ["192.0.2.1 data/base db"], f"{C}.Hosts[0]"),
         (f"{C}.OomScoreAdj", 1001, f"{C}.OomScoreAdj"),
         ("TaskTemplate.Resources.Limits.NanoCPUs", 5, "TaskTemplate.Resources.Limits.NanoCPUs"),
         ("TaskTemplate.RestartPolicy.Condition", "x", "TaskTemplate.RestartPolicy.Condition"),
