@@ -115,7 +115,13 @@ def replaced_secret_or_config(view: View, key: str, now: datetime, ids: IdSource
     found = view.secret(SecretID(key)) or view.config(ConfigID(key))
     if found is None or not found.replaced:
         return NOTHING
-    kept = (spec for one in view.all_keyed(AppVersion) for spec in one.services.values())
+    # `docker stack rm` removes the current secrets, and its users expect the others to go too.
+    kept = (
+        spec
+        for version in view.all_keyed(AppVersion)
+        if version.source != ENGINE_API or view.services_of_app(version.app)
+        for spec in version.services.values()
+    )
     if any(key in secret_and_config_ids(spec.task_template) for spec in kept):
         return NOTHING
     for service in view.services():
