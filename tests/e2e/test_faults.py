@@ -206,27 +206,6 @@ def test_pinned_task_survives_an_outage_and_power_cuts_use_no_attempts(
     eventually(lambda: cluster.containers_of("db"), lambda found: found not in ({}, before))
 
 
-def test_no_task_moves_while_most_nodes_are_silent(cluster: Cluster) -> None:
-    """Of five nodes, one manager and both workers are cut off; the quorum holds."""
-    create(cluster, "web", 5)
-    before, leader = cluster.containers_of("web"), cluster.leader("m1")
-    silent = (other_manager(leader), "w1", "w2")
-    with ThreadPoolExecutor(3) as pool:
-        list(pool.map(lambda host: cluster.sandbox("link", host, "down"), silent))
-    form = "--format={{.Status.Message}}"
-    eventually(
-        lambda: cluster.docker(leader, "node", "inspect", form, *silent, check=False),
-        lambda messages: messages.count("most nodes lost their sessions") == len(silent),
-    )
-    for host in silent:
-        cluster.sandbox("link", host, "up")
-    eventually(
-        lambda: cluster.docker(leader, "node", "inspect", form, *silent, check=False),
-        lambda messages: not messages.strip(),
-    )
-    assert cluster.containers_of("web") == before
-
-
 def test_worker_after_a_power_cut_has_nothing_old(cluster: Cluster) -> None:
     create(cluster, "web", 10)
     old = set(cluster.containers_on("w2", "web"))

@@ -1,6 +1,8 @@
-"""Neither a connection pool nor a slow recovery keeps a database down."""
+"""A connection pool, a slow recovery or a manager without network causes no outage."""
 
+import os
 from collections.abc import Callable, Iterator
+from functools import partial
 
 import pytest
 
@@ -52,3 +54,29 @@ def test_a_start_that_outlasts_the_health_check_comes_up(
     assert "unhealthy container" in cluster.docker(
         "m1", "service", "ps", "--no-trunc", "outage-db"
     )
+
+
+@pytest.fixture
+def one_manager(images: None) -> Iterator[Cluster]:
+    sandbox = Cluster(f"o{os.getpid() % 100000}")
+    try:
+        sandbox.up(1, 2)
+        sandbox.load("demo-sleep-1")
+        yield sandbox
+    finally:
+        sandbox.sandbox("down")
+
+
+def test_no_task_moves_while_the_only_manager_is_cut_off(one_manager: Cluster) -> None:
+    flags = ("-d", "--no-resolve-image", "--name=web", "--replicas=3")
+    one_manager.docker("m1", "service", "create", *flags, "demo/sleep:1")
+    one_manager.await_running("m1", "web", 3)
+    before = one_manager.containers_of("web")
+    messages = partial(
+        one_manager.docker, "m1", "node", "inspect", "--format={{.Status.Message}}", "w1", "w2"
+    )
+    one_manager.sandbox("link", "m1", "down")
+    eventually(messages, lambda text: text.count("most nodes lost their sessions") == 2)
+    one_manager.sandbox("link", "m1", "up")
+    eventually(messages, lambda text: not text)
+    assert one_manager.containers_of("web") == before
