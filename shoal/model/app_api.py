@@ -25,6 +25,7 @@ from msgspec import field
 from shoal.model.app_records import ProjectOrigin
 from shoal.model.compose_files import WrittenProject
 from shoal.model.json_names import SwarmJSON
+from shoal.model.project_binds import LocalBind
 from shoal.model.registry_auth import RegistryAuth
 from shoal.model.risks import RiskyChange
 
@@ -62,6 +63,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         origin: where the project is, to tell it from another one with the same name.
         confirmed: the messages of the risky changes that the user has accepted. Any other one
             stops the deploy before it begins. Without this field, they are only warnings.
+        binds: what the project's folder has at each `BindRoot`, by its path.
     """
 
     document: Mapping[str, Any]
@@ -78,6 +80,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     timeout: int = 0
     origin: ProjectOrigin | None = None
     confirmed: tuple[str, ...] | None = None
+    binds: Mapping[str, LocalBind] = field(default_factory=dict)
 
 
 class RollbackRequest(SwarmJSON, frozen=True, kw_only=True):
