@@ -15,7 +15,7 @@ from manager.apps.external_volumes import missing_volumes
 from manager.apps.forecast import forecast
 from manager.apps.images import AskAgent, ImagePinner, with_credentials
 from manager.apps.kept_files import KeptFiles
-from manager.apps.node_versions import nodes_with_fixed_subnets
+from manager.apps.node_versions import check_node_versions
 from manager.apps.planner import DeployPlan, ObjectStep, Planner
 from manager.apps.risks import deploy_risks
 from manager.apps.rollout import Rollout
@@ -184,14 +184,7 @@ class Deployer:
 
         copy, planned = await asyncio.to_thread(plan)
         await self._operations.writer.admit(planned.all_changes)
-        if planned.extended_networks and (
-            nodes := await nodes_with_fixed_subnets(self._memory, self._ask_agent)
-        ):
-            raise InvalidArgument(
-                f"network {planned.extended_networks[0]} has too few addresses for this app,"
-                f" and can get a further subnet only if all nodes run Shoal 0.3: upgrade"
-                f" {', '.join(nodes)}, or give the network another name to create a larger one"
-            )
+        await check_node_versions(self._memory, planned, self._ask_agent)
         return copy, planned
 
 

@@ -1,28 +1,89 @@
-"""Asks nodes for their version, for what a deploy can do only with upgraded agents."""
+"""Refuses a deploy that needs a feature which the version of some node lacks."""
 
 import asyncio
+from collections.abc import Callable
 
 import msgspec
 
 from manager.apps.images import AskAgent
+from manager.apps.planner import DeployPlan
 from manager.orchestrator.slots import name_of
 from manager.view import View
-from shoal.model.errors import ClusterError
+from shoal.model.apps import short_name
+from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.objects import Node
+from shoal.model.project_binds import has_project_files
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
 
 _SECONDS = 10.0
 _AT_ONCE = 16
-_WITH_FIXED_SUBNETS = ("shoal-0.1.", "shoal-0.2.")
+_BEFORE_0_3 = ("shoal-0.1.", "shoal-0.2.")
+
+
+class Feature(msgspec.Struct, frozen=True):
+    """Something in a service spec that nodes before 0.3 do not implement.
+
+    Attributes:
+        name: completes the sentence "service web uses ...".
+        needs_answer: an old node would do harm with it, such as start a task on empty data. So
+            a node that is up and does not report its version blocks the deploy too.
+    """
+
+    name: str
+    is_used: Callable[[ServiceSpec], bool]
+    needs_answer: bool = False
+
+
+FEATURES = (
+    # One row for each feature.
+    Feature("a bind mount of the project's folder", has_project_files, needs_answer=True),
+)
 
 
 class _Version(msgspec.Struct, frozen=True, rename="pascal"):
     git_commit: str
 
 
-async def nodes_with_fixed_subnets(view: View, ask: AskAgent) -> list[str]:
-    """Return the nodes that may not route running containers to a network's new subnet."""
-    found: list[str] = []
+async def check_node_versions(view: View, plan: DeployPlan, ask: AskAgent) -> None:
+    """Raise `InvalidArgument` if the plan needs newer nodes. Nodes that are down do not count.
+
+    Nodes are asked only if a service begins to use a feature, or a network gets a subnet.
+    """
+    new_uses = [
+        (after, feature)
+        for before, after in (step.spec_change for step in plan.services)
+        for feature in FEATURES
+        if after and feature.is_used(after) and not (before and feature.is_used(before))
+    ]
+    if not new_uses and not plan.extended_networks:
+        return
+    old, silent = await _old_and_silent_nodes(view, ask)
+    if plan.extended_networks and (old or silent):
+        raise InvalidArgument(
+            f"network {plan.extended_networks[0]} has too few addresses for this app,"
+            f" and can get a further subnet only if all nodes run Shoal 0.3: upgrade"
+            f" {', '.join(sorted(old + [f'{name} (no answer)' for name in silent]))}, or give"
+            " the network another name to create a larger one"
+        )
+    advice = (
+        f"upgrade {', '.join(old)}"
+        if old
+        else f"{', '.join(silent)} did not report a version within {_SECONDS:.0f} s, try again"
+    )
+    if refusals := [
+        f"service {short_name(spec)} uses {feature.name}, which needs Shoal 0.3 on all nodes:"
+        f" {advice}"
+        for spec, feature in new_uses
+        if old or (silent and feature.needs_answer)
+    ]:
+        raise InvalidArgument.listing(refusals)
+
+
+async def _old_and_silent_nodes(view: View, ask: AskAgent) -> tuple[list[str], list[str]]:
+    """Return the ready nodes that run a version before 0.3, and those that do not answer."""
+    old: list[str] = []
+    silent: list[Node] = []
     connections = asyncio.Semaphore(_AT_ONCE)
 
     async def check(node: Node) -> None:
@@ -31,12 +92,17 @@ async def nodes_with_fixed_subnets(view: View, ask: AskAgent) -> list[str]:
                 _, body = await ask(node.id, "/version", {})
             version = msgspec.json.decode(body, type=_Version).git_commit
         except (ClusterError, TimeoutError, msgspec.MsgspecError):
-            found.append(f"{name_of(node)} (no answer)")
+            silent.append(node)
             return
-        if version.startswith(_WITH_FIXED_SUBNETS):
-            found.append(name_of(node))
+        if version.startswith(_BEFORE_0_3):
+            old.append(name_of(node))
 
     async with asyncio.TaskGroup() as group:
-        for node in [node for node in view.nodes() if node.state is NodeState.READY]:
+        for node in _ready_nodes(view):
             group.create_task(check(node), name=f"version of {node.id}")
-    return sorted(found)
+    still_ready = {node.id for node in _ready_nodes(view)}
+    return sorted(old), sorted(name_of(node) for node in silent if node.id in still_ready)
+
+
+def _ready_nodes(view: View) -> list[Node]:
+    return [node for node in view.nodes() if node.state is NodeState.READY]

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from manager.compose.document import Document, is_external, note_settings_of_external
 from manager.compose.element import Element
+from manager.compose.host_binds import bind_options, host_bind
 from manager.compose.secrets_and_configs import config_of_bind
-from shoal.model.container import BindOptions, DriverConfig, Mount, TmpfsOptions, VolumeOptions
-from shoal.model.data_mounts import is_data_path
+from shoal.model.container import DriverConfig, Mount, TmpfsOptions, VolumeOptions
 from shoal.model.plugins import is_volume_plugin
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.task import ConfigReference
@@ -84,7 +84,7 @@ def _mount(document: Document, item: Element) -> Mount:
         item["consistency"].notice("has no effect on Linux")
     if item["bind"]["selinux"].choice("z"):
         item.notice("nothing is relabelled (:z), because containers get no SELinux labels")
-    bind, tmpfs = _bind_options(item["bind"]), item["tmpfs"]
+    bind, tmpfs = bind_options(item["bind"]), item["tmpfs"]
     given = {"bind": bind, **{key: item[key].value for key in ("volume", "tmpfs", "image")}}
     for other, options in given.items():
         if options and other != kind:
@@ -92,33 +92,13 @@ def _mount(document: Document, item: Element) -> Mount:
     if kind == "volume":
         return _volume(document, item, mount)
     if kind == "bind":
-        _note_host_path(item, mount)
+        if mount.source.startswith("/"):
+            return host_bind(item, mount)
         return replace(mount, bind_options=bind)
     limits = TmpfsOptions(
         size_bytes=tmpfs["size"].size() or 0, mode=tmpfs["mode"].file_mode() or 0
     )
     return replace(mount, tmpfs_options=limits if tmpfs.is_given else None)
-
-
-def _note_host_path(item: Element, mount: Mount) -> None:
-    is_data = is_data_path(mount.source)
-    if is_data and not mount.read_only and not item["bind"]["create_host_path"].is_given:
-        item.notice(
-            f"{mount.source!r} must exist on the task's host: choose the host with"
-            " deploy.placement.constraints; bind.create_host_path: true creates the directory"
-        )
-
-
-def _bind_options(bind: Element) -> BindOptions | None:
-    recursive = bind["recursive"].choice("enabled", "disabled", "writable", "readonly")
-    options = BindOptions(
-        propagation=bind["propagation"].text(),
-        create_mountpoint=bind["create_host_path"].flag(),
-        non_recursive=recursive == "disabled",
-        read_only_non_recursive=recursive == "writable",
-        read_only_force_recursive=recursive == "readonly",
-    )
-    return None if options == BindOptions() else options
 
 
 def _volume(document: Document, item: Element, mount: Mount) -> Mount:

@@ -14,6 +14,7 @@ from enum import StrEnum
 
 from shoal.model.container import Mount
 from shoal.model.json_names import FullJSON, SwarmJSON
+from shoal.model.spec.service import ServiceSpec
 
 FILES_PATH = "/shoal/v1/files"
 SEED_PATH = "/shoal/v1/volume/seed"
@@ -139,3 +140,25 @@ def seed_images(mount: Mount) -> Iterator[str]:
     """Yield the images from which a mount's volume is seeded, the tracked files first."""
     labels = mount.volume_options.labels if mount.volume_options is not None else {}
     yield from (labels[name] for name in (TRACKED_LABEL, UNTRACKED_LABEL) if labels.get(name))
+
+
+def file_images(spec: ServiceSpec) -> Iterator[str]:
+    """Yield the uploaded images that a service mounts, or seeds its volumes from."""
+    container = spec.task_template.container_spec
+    for mount in container.mounts if container is not None else ():
+        if mount.type == "image" and content_digest(mount.source):
+            yield mount.source
+        yield from seed_images(mount)
+
+
+def has_project_files(spec: ServiceSpec) -> bool:
+    """Whether a service has a mount that stands for a bind of the project's folder."""
+    container = spec.task_template.container_spec
+    return any(file_images(spec)) or any(
+        bind_path(mount) for mount in (container.mounts if container is not None else ())
+    )
+
+
+def bind_path(mount: Mount) -> str:
+    """Return the path in the project that a volume stands for; empty for other mounts."""
+    return mount.volume_options.labels.get(PATH_LABEL, "") if mount.volume_options else ""
