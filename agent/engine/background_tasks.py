@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
 import structlog
@@ -14,8 +15,9 @@ from agent.engine.log_forwarding import LogForwarding
 from agent.engine.log_settings import rotation
 from agent.health import health_check
 from agent.health.health_check import Health
-from agent.health.prober import Prober, ProbeRunner, Trial
+from agent.health.prober import EarlyProbes, Prober, ProbeRunner, Trial
 from agent.logs.rotation import Rotator
+from agent.network.listeners import listens_only_locally
 from agent.runtime.oci import conmon
 from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Runtime
@@ -136,7 +138,10 @@ class BackgroundTasks:
                 )
 
         runner = _ProbesWithEvents(self._runtime, self._events, container, " ".join(command))
-        prober = Prober(runner, self._clock, container.id)
+        early = EarlyProbes(self._runtime, partial(_runs_setup_server, container))
+        prober = Prober(
+            runner, self._clock, container.id, early if container.record.owner else None
+        )
         unseen = Prober(self._runtime, self._clock, container.id)
         trial = container.health_trial = Trial()
         while True:
@@ -151,6 +156,17 @@ class BackgroundTasks:
                 group.stop()  # a paused container cannot answer, but is not unhealthy
             while container.state.status == "paused":
                 await container.next_change()
+
+
+async def _runs_setup_server(container: Container) -> bool:
+    """Whether a container that exposes ports listens only on a Unix socket or loopback address.
+
+    Images of PostgreSQL, MySQL and MongoDB run such a server during their first start. It
+    passes the usual checks, but other services cannot connect yet.
+    """
+    return bool(container.record.config.exposed_ports) and await asyncio.to_thread(
+        listens_only_locally, container.state.pid
+    )
 
 
 class _ProbesWithEvents:

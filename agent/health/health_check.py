@@ -2,6 +2,9 @@
 
 Failures during the start period do not count, unless a probe has already succeeded. While the
 status is "starting", probes in that period follow each other by the start interval.
+
+A task also gets early probes between these, until its first success. One that passes makes it
+healthy. Otherwise they change nothing: the regular probes keep their times and their rules.
 """
 
 from datetime import datetime, timedelta
@@ -19,6 +22,8 @@ OUTPUT_LIMIT = 4096
 _SECOND = 1_000_000_000
 _INTERVAL, _TIMEOUT, _RETRIES, _START_INTERVAL = 30 * _SECOND, 30 * _SECOND, 3, 5 * _SECOND
 _SHELL = ("/bin/sh", "-c")
+_SHORTEST_PAUSE, _LONGEST_PAUSE = 0.2, 5.0
+_PAUSE_PER_AGE, _PAUSE_PER_PROBE_TIME = 0.1, 3
 
 
 class ProbeResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,11 +36,12 @@ class ProbeResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Health(msgspec.Struct, frozen=True, kw_only=True):
-    """The health status of a container."""
+    """The health status of a container. `is_early`: only an early probe has passed so far."""
 
     status: Status = "starting"
     failing_streak: int = 0
     log: tuple[ProbeResult, ...] = ()
+    is_early: bool = False
 
 
 def ended_health(last: Health | None) -> Health | None:
@@ -61,9 +67,25 @@ def seconds_until_next(
     config: HealthConfig, health: Health, started: datetime, now: datetime
 ) -> float:
     """Return the seconds until the next probe."""
-    if health.status == "starting" and _in_start_period(config, started, now):
+    if _is_starting(health) and _in_start_period(config, started, now):
         return (config.start_interval or _START_INTERVAL) / _SECOND
     return (config.interval or _INTERVAL) / _SECOND
+
+
+def seconds_until_early(config: HealthConfig, age: float, probe_seconds: float) -> float:
+    """Return the pause before an early probe of a container that started `age` seconds ago.
+
+    A start takes a tenth longer than it must, and probes run for a quarter of the time at most.
+    """
+    if config.start_interval:
+        return config.start_interval / _SECOND
+    pause = min(max(age * _PAUSE_PER_AGE, _SHORTEST_PAUSE), _LONGEST_PAUSE)
+    return max(pause, probe_seconds * _PAUSE_PER_PROBE_TIME)
+
+
+def add_early_success(health: Health, result: ProbeResult) -> Health:
+    """Return the health status after an early probe has passed; the start period goes on."""
+    return Health(status="healthy", log=(*health.log, result)[-LOG_LENGTH:], is_early=True)
 
 
 def add_result(
@@ -73,12 +95,16 @@ def add_result(
     log = (*health.log, result)[-LOG_LENGTH:]
     if result.exit_code == 0:
         return Health(status="healthy", failing_streak=0, log=log)
-    if health.status == "starting" and _in_start_period(config, started, result.start):
+    if _is_starting(health) and _in_start_period(config, started, result.start):
         return replace(health, log=log)
     streak = health.failing_streak + 1
     bad = streak >= (config.retries or _RETRIES)
     status: Status = "unhealthy" if bad else health.status
-    return Health(status=status, failing_streak=streak, log=log)
+    return replace(health, status=status, failing_streak=streak, log=log)
+
+
+def _is_starting(health: Health) -> bool:
+    return health.status == "starting" or health.is_early
 
 
 def _in_start_period(config: HealthConfig, started: datetime, at: datetime) -> bool:

@@ -1,0 +1,54 @@
+"""The sockets on which a container listens, from its `/proc/PID/net` (proc(5)). Blocking."""
+
+import struct
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from pathlib import Path
+
+import msgspec
+
+_LISTEN, _ACCEPTS_CONNECTIONS = "0A", "00010000"
+_OWN_DNS = IPv4Address("127.0.0.11")
+
+
+class Listener(msgspec.Struct, frozen=True):
+    """A listening TCP socket."""
+
+    address: IPv4Address | IPv6Address
+    port: int
+
+    def __str__(self) -> str:
+        host = f"[{self.address}]" if isinstance(self.address, IPv6Address) else self.address
+        return f"{host}:{self.port}"
+
+
+def tcp_listeners(pid: int) -> list[Listener]:
+    """Return the listeners in a process's network namespace, without the agent's DNS server."""
+    rows = (*_rows(pid, "tcp"), *_rows(pid, "tcp6"))
+    found = {_listener(row[1]) for row in rows if row[3] == _LISTEN}
+    return sorted(
+        (listener for listener in found if listener.address != _OWN_DNS),
+        key=lambda listener: (listener.port, listener.address.packed),
+    )
+
+
+def listens_only_locally(pid: int) -> bool:
+    """Whether it listens on a Unix socket or a loopback address, and on no other address."""
+    if listeners := tcp_listeners(pid):
+        return all(listener.address.is_loopback for listener in listeners)
+    return any(row[3] == _ACCEPTS_CONNECTIONS for row in _rows(pid, "unix"))
+
+
+def _rows(pid: int, table: str) -> list[list[str]]:
+    try:
+        text = Path(f"/proc/{pid}/net/{table}").read_text(errors="replace")
+    except (FileNotFoundError, ProcessLookupError):  # it has ended, or there is no IPv6
+        return []
+    return [row for row in map(str.split, text.splitlines()[1:]) if len(row) > 3]
+
+
+def _listener(text: str) -> Listener:
+    """Parse `0100007F:0050`: an address is hexadecimal words in the host's byte order."""
+    host, _, port = text.partition(":")
+    words = (int(host[start : start + 8], 16) for start in range(0, len(host), 8))
+    address = ip_address(b"".join(struct.pack("=I", word) for word in words))
+    return Listener(getattr(address, "ipv4_mapped", None) or address, int(port, 16))
