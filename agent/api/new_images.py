@@ -1,4 +1,4 @@
-"""Handles `/commit` and imports (`/images/create?fromSrc=`)."""
+"""Handles `/commit`, imports (`/images/create?fromSrc=`) and uploads of project files."""
 
 from aiohttp import web
 
@@ -8,12 +8,14 @@ from agent.engine.engine import Engine
 from agent.images.catalog import familiar, new_tag
 from agent.images.image import Image
 from agent.images.new_image import Draft, ImageMaker
+from agent.images.project_files import store_files
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.model.container import ContainerConfig
 from shoal.model.dockerfile.changes import apply_changes
 from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.project_binds import FILES_PATH, UploadedFiles
 from shoal.model.reference import with_tag
 
 _CHUNK = 1 << 18
@@ -29,6 +31,12 @@ class NewImageHandlers:
 
     def add_routes(self, router: Router) -> None:
         router.add("POST", "/commit", self.commit, json=True)
+        router.add("POST", FILES_PATH, self.upload_files)
+
+    async def upload_files(self, call: Call) -> web.StreamResponse:
+        archive = call.request.content.iter_chunked(_CHUNK)
+        image = await store_files(self._maker, call.text("name"), archive)
+        return call.json(UploadedFiles(image=image), 201)
 
     async def commit(self, call: Call) -> web.StreamResponse:
         data = await call.json_body()

@@ -24,6 +24,7 @@ _NAMED = {
     "POST /commit": ("container", "commit"),
     "POST /build": ("image", "build"),
     "POST /grpc": ("build", "connect"),
+    "POST /shoal/v1/files": ("files", "upload"),
     "POST /shoal/v1/restore": ("backup", "restore"),
     "GET /shoal/v1/volume/archive": ("volume", "backup"),
     "POST /shoal/v1/volume/archive": ("volume", "restore"),

@@ -7,7 +7,8 @@ comes from the registry.
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractAsyncContextManager, contextmanager, suppress
+from pathlib import Path
 
 import msgspec
 import structlog
@@ -18,6 +19,7 @@ from agent.cluster.manager_calls import Request, Response, ask_in_turn
 from agent.cluster.reachable_hosts import ReachableHosts
 from agent.images.image import Image, Origin, Progress, RemoteDescriptor
 from agent.images.other_hosts import LastCopies
+from agent.images.project_files import unpacked_files
 from agent.images.registry.endpoints import NO_PEERS, Endpoint, Peers
 from agent.images.store import ImageStore
 from proto import images_pb2, images_pb2_grpc
@@ -34,6 +36,7 @@ from shoal.model.errors import (
     Unavailable,
     Unimplemented,
 )
+from shoal.model.project_binds import is_uploaded
 from shoal.model.reference import parse_reference
 from shoal.model.registry_auth import RegistryAuth
 
@@ -91,7 +94,7 @@ class _SharedPulls:
 
 
 class NodeImages:
-    """Implements `agent.engine.controller.ImagePuller` for a node of a cluster."""
+    """Implements `agent.engine.task_images.ImagePuller` for a node of a cluster."""
 
     def __init__(
         self,
@@ -109,6 +112,12 @@ class NodeImages:
 
     async def check(self, text: str) -> None:
         await self._images.trust.check(text)
+
+    async def check_mounted(self, text: str) -> None:
+        await self._images.trust.check_mounted(text)
+
+    def unpacked_files(self, name: str) -> AbstractAsyncContextManager[Path]:
+        return unpacked_files(self._images, name)
 
     async def pull(
         self,
@@ -133,7 +142,8 @@ class NodeImages:
                     raise shared.error
                 if parse_reference(name).digest is not None:
                     with suppress(NotFound, PermissionDenied):  # or its signatures are missing
-                        await self.check(name)
+                        if not is_uploaded(name):
+                            await self.check(name)
                         return self._images.find(name)
                 try:
                     return await self._pull(name, auth, platform, shared.report)
@@ -148,6 +158,8 @@ class NodeImages:
         platform: str | None,
         progress: Callable[[Progress], None],
     ) -> Image:
+        if is_uploaded(name):
+            return await self._pull_uploaded(name, progress)
         holders = await self._find_holders(name)
         if not holders.peers.endpoints:
             try:
@@ -163,6 +175,14 @@ class NodeImages:
         if reference.digest is None:
             await self._images.tag(image.id, reference.full, Origin.PEER)
         return image
+
+    async def _pull_uploaded(self, name: str, progress: Callable[[Progress], None]) -> Image:
+        """Get files of a project from other hosts; no registry has them."""
+        holders = await self._ask_for_holders(name)
+        if not holders.peers.endpoints:
+            raise Unavailable(holders.hint.removeprefix("; "))
+        peers = replace(holders.peers, made_here=True)
+        return await self._images.pull(name, None, None, progress, peers)
 
     async def describe(self, name: str) -> RemoteDescriptor | None:
         """Implement `agent.images.other_hosts.ClusterImages`."""
@@ -276,15 +296,18 @@ class NodeImages:
     async def _find_holders(self, name: str) -> _Holders:
         """Ask a manager; no peers if no host has the image, or no manager can tell."""
         try:
-            reply = await self._find(name)
-            reachable = await self._reachable.among(reply.addresses)
-            if not reachable:
-                reply = await self._find(name, needs_relay=True)
+            return await self._ask_for_holders(name)
         except NotFound as error:
             return _Holders(hint=f"; {error}{_ON_A_MANAGER}")
         except ClusterError as error:  # a manager of an earlier version does not know the call
             _log.info("managers do not tell who has an image", image=name, reason=str(error))
             return _Holders()
+
+    async def _ask_for_holders(self, name: str) -> _Holders:
+        reply = await self._find(name)
+        reachable = await self._reachable.among(reply.addresses)
+        if not reachable:
+            reply = await self._find(name, needs_relay=True)
         if reply.relay:
             _log.info("image comes through a manager", image=name, relay=reply.relay)
         sources = reply.addresses if reply.relay else reachable

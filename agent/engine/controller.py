@@ -7,7 +7,6 @@ creates a controller for each task of the worker.
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Protocol
 
 from agent.delays import report_delay
 from agent.engine import connection_draining, lifecycle_hooks, task_volumes
@@ -16,40 +15,16 @@ from agent.engine.engine import Engine
 from agent.engine.from_task import attachments_of, container_of
 from agent.engine.records import MountPoint
 from agent.engine.slow_starts import SlowStarts
-from agent.engine.trusted_images import check_images
-from agent.images.image import Image, Progress
-from agent.images.progress import PullProgress
+from agent.engine.task_images import ImagePuller, TaskImages
 from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
 from agent.runtime.task_controller import ContainerState, RuntimeFailure
 from agent.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAndConfigs
 from shoal.model.assignment import AssignedTask, Assignments
-from shoal.model.errors import (
-    ClusterError,
-    InvalidArgument,
-    NotFound,
-    PermissionDenied,
-    Unavailable,
-)
+from shoal.model.errors import InvalidArgument, NotFound, Unavailable
 from shoal.model.ids import TaskID
 from shoal.model.registry_auth import RegistryAuth, decode_auth
 from shoal.model.run_options import PUBLISH
 from shoal.model.states import ENDED_BY_SHUTDOWN, EXIT_CODE_LOST
-
-
-class ImagePuller(Protocol):
-    """Checks images of this host, and pulls those that are missing."""
-
-    async def check(self, text: str) -> None:
-        """Refuse an image that the trust policy does not accept: see `TrustPolicy`."""
-        ...
-
-    async def pull(
-        self,
-        name: str,
-        auth: RegistryAuth | None = None,
-        platform: str | None = None,
-        progress: Callable[[Progress], None] = ...,
-    ) -> Image: ...
 
 
 class Credentials:
@@ -126,11 +101,9 @@ class EngineController:
         self._assignments = assignments
         self._slow_starts = slow_starts or SlowStarts()
         self._engine = engine
-        self._images = images
-        self._credentials = credentials
+        self._task_images = TaskImages(images, lambda: credentials.of(task.id))
         self._secrets_and_configs = secrets_and_configs
         self._task = task
-        self._pull_progress = PullProgress()
         self._is_counted = False
 
     async def prepare(self) -> None:
@@ -138,9 +111,7 @@ class EngineController:
             return
         task_volumes.check_not_outdated(self._engine, self._task)
         files = await self._secrets_and_configs.provide(self._task)
-        request = container_of(self._task)
-        await self._ensure_image(request.image)
-        await check_images(self._images, request)
+        await self._task_images.fetch(container_of(self._task))
         await self.create(files)
 
     async def create(self, files: Iterable[ProvidedFile] = ()) -> None:
@@ -277,7 +248,7 @@ class EngineController:
             return
 
     def progress(self) -> str:
-        return str(self._pull_progress)
+        return str(self._task_images.progress)
 
     def state(self) -> ContainerState:
         container = self.find_container()
@@ -327,26 +298,6 @@ class EngineController:
             elif state.error == EXIT_CODE_LOST:
                 reason += f": {state.error}"
             raise RuntimeFailure(reason, exit_code=state.exit_code)
-
-    async def _ensure_image(self, name: str) -> None:
-        """Pull the image if this host does not have it, or not the signatures that it needs."""
-        refusal = None
-        try:
-            await self._images.check(name)
-        except NotFound:
-            pass
-        except PermissionDenied as error:
-            refusal = error
-        else:
-            return
-        try:
-            auth = self._credentials.of(self._task.id)
-            await self._images.pull(name, auth, progress=self._pull_progress.add)
-        except PermissionDenied as error:
-            raise RuntimeFailure(str(error)) from error
-        except ClusterError as error:
-            reason = refusal or f"No such image: {name}: {error}"
-            raise RuntimeFailure(str(reason)) from error
 
 
 def _report_delays(container: Container) -> None:

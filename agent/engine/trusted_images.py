@@ -23,6 +23,10 @@ class TrustPolicy(Protocol):
         """
         ...
 
+    async def check_mounted(self, text: str) -> None:
+        """As `check`, for an image that is only mounted."""
+        ...
+
 
 async def check_images(policy: TrustPolicy, request: ContainerCreate) -> None:
     """Refuse a container if its image, or one that it mounts, is not accepted."""
@@ -30,4 +34,4 @@ async def check_images(policy: TrustPolicy, request: ContainerCreate) -> None:
     for mount in request.host_config.mounts:
         if mount.type == "image":
             with contextlib.suppress(NotFound):  # the container's creation says where it lacks
-                await policy.check(mount.source)
+                await policy.check_mounted(mount.source)

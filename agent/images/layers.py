@@ -31,8 +31,8 @@ _GZIP = b"\x1f\x8b"
 class LayerLimits(msgspec.Struct, frozen=True, kw_only=True):
     """Limits for one layer: sizes in bytes, `cpu` in seconds, `memory` of the child process."""
 
-    bytes: int = 64 * _GIB
-    file: int = 32 * _GIB
+    bytes: int = 128 * _GIB  # above `project_binds.MAX_CONTENT_BYTES`
+    file: int = 128 * _GIB
     members: int = 2_000_000
     path: int = 4000
     memory: int = _GIB // 2

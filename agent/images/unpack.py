@@ -27,6 +27,8 @@ import zlib
 from collections.abc import Iterator
 from typing import IO, Any, Final, NoReturn, cast
 
+PROJECT_FILES_HEADER: Final = "SHOAL.project-files"
+"""Marks an archive of a project's files: it has no whiteouts, and must have its end blocks."""
 _CHUNK: Final = 1 << 18
 _COPY: Final = 1 << 20
 _MAX_DEPTH: Final = 200
@@ -67,7 +69,7 @@ class LayerStream:
         self._max_bytes = max_bytes
         self._diff = hashlib.sha256()
         self._buffer = memoryview(b"")
-        self._total = 0
+        self.total = 0
         self._first = self._next_chunk()
         self._chunks = self._gunzip() if self._first.startswith(_GZIP) else self._plain()
         if self._first.startswith(_ZSTD):
@@ -79,8 +81,8 @@ class LayerStream:
             chunk = next(self._chunks, None)
             if chunk is None:
                 return b""
-            self._total += len(chunk)
-            if self._total > self._max_bytes:
+            self.total += len(chunk)
+            if self.total > self._max_bytes:
                 raise Refused(f"it unpacks to more than {self._max_bytes} bytes")
             self._diff.update(chunk)
             self._buffer = memoryview(chunk)
@@ -183,7 +185,7 @@ class Unpacker:
             return
         directory, name = self._parent_directory(parts), parts[-1]
         path = f"{directory}/{name}"
-        if name.startswith(_WHITEOUT):
+        if name.startswith(_WHITEOUT) and PROJECT_FILES_HEADER not in archive.pax_headers:
             self._whiteout(directory, name)
         elif member.isdir():
             self._directory(path, member)
@@ -440,6 +442,8 @@ def unpack(source: IO[bytes], limits: dict[str, Any]) -> dict[str, Any]:
     except tarfile.TarError as error:
         raise Refused(f"it is not a sound tar archive: {error}") from error
     stream.finish()
+    if PROJECT_FILES_HEADER in archive.pax_headers and stream.total <= archive.offset:
+        raise Refused("its archive is incomplete: the end blocks are missing")
     unpacker.finish()
     _sync()
     return {"size": unpacker.size, "members": unpacker.members, "diff_id": stream.diff_id()}

@@ -23,11 +23,11 @@ from shoal.common.image_tickets import Instant
 from shoal.common.pacing import paced
 from shoal.model.apps import AppVersion, app_of
 from shoal.model.built_steps import STEPS_PATH, BuiltStep
-from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.reference import Reference
+from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeRole, NodeState, TaskState
 
@@ -193,7 +193,7 @@ class ImageHosts:
         specs = self._specs_of_apps()
         async for service in paced(self._view.services()):
             specs += self._specs_of(service)
-        names = {name for spec in specs for name in _image_names(spec)}
+        names = {name for spec in specs for name in image_names(spec)}
         named = {name.partition("@")[2] for name in names}
         id_prefixes = tuple(
             f"sha256:{found[1]}" for name in names if (found := _IMAGE_ID.fullmatch(name))
@@ -312,7 +312,7 @@ class ImageHosts:
             for service in self._view.services()
             if digest in self.digests_of(service)
             for task in self._view.tasks_of_service(service.id)
-            if image_of(task.service_spec).endswith(digest)
+            if digest in _digests([task.service_spec])
         ]
 
     def _nodes_of(self, tasks: Iterable[Task]) -> Sequence[Node]:
@@ -353,12 +353,6 @@ def _is_worker(node: Node) -> bool:
     return node.spec.role != NodeRole.MANAGER.value
 
 
-def _image_names(spec: ServiceSpec) -> list[str]:
-    """Return the image that a service runs, and those that it mounts."""
-    container = spec.task_template.container_spec
-    mounts = container.mounts if container is not None else ()
-    return [image_of(spec), *(mount.source for mount in mounts if mount.type == "image")]
-
-
 def _digests(specs: Iterable[ServiceSpec]) -> dict[str, str]:
-    return {name.partition("@")[2]: name for name in map(image_of, specs) if "@" in name}
+    names = (name for spec in specs for name in image_names(spec))
+    return {name.partition("@")[2]: name for name in names if "@" in name}

@@ -9,6 +9,7 @@ starts.
     GET  /shoal/v1/volume/seed?name=   SeedState of a volume on one host
 """
 
+import re
 from collections.abc import Iterator
 from enum import StrEnum
 
@@ -34,6 +35,8 @@ UNTRACKED_LABEL = "io.shoal.bind.untracked"
 
 _FILES_REPOSITORY = "shoal.invalid/files"
 _DATA_REPOSITORY = "shoal.invalid/data"
+_UPLOAD_NAME = re.compile(r"shoal\.invalid/(files|data):[0-9a-f]{64}")
+_MANIFEST_DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 
 
 class PathKind(StrEnum):
@@ -129,6 +132,17 @@ def content_digest(image: str) -> str:
     """Return the `Content.digest` in the name of an uploaded image; empty for other images."""
     repository, _, tag = image.partition("@")[0].partition(":")
     return tag if repository in (_FILES_REPOSITORY, _DATA_REPOSITORY) else ""
+
+
+def is_upload_name(name: str) -> bool:
+    """Whether `image_name` can have returned this name."""
+    return _UPLOAD_NAME.fullmatch(name) is not None
+
+
+def is_uploaded(image: str) -> bool:
+    """Whether this has the form of `UploadedFiles.image`: its digest alone identifies it."""
+    name, _, digest = image.partition("@")
+    return is_upload_name(name) and _MANIFEST_DIGEST.fullmatch(digest) is not None
 
 
 def is_data_image(image: str) -> bool:

@@ -21,6 +21,7 @@ from agent.images.trust.policy import Policy, Reject, Rule, find_rule, parse_pol
 from agent.images.trust.signatures import Evidence, Signature
 from shoal.common.synced_files import replace_synced
 from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied
+from shoal.model.project_binds import is_uploaded
 from shoal.model.reference import Reference, parse_reference
 
 DEFAULT_POLICY = "/etc/containers/policy.json"
@@ -62,6 +63,19 @@ class ImageTrust:
                 None
             ]
         await asyncio.to_thread(self._check, record, names, text)
+
+    async def check_mounted(self, text: str) -> None:
+        """As `check`, for an image that is only mounted.
+
+        Uploaded files of a project have no signatures, like configs and bind mounts. Only a
+        rule for their own name refuses them.
+        """
+        if is_uploaded(text):
+            self._catalog().find(text)
+            rule = await asyncio.to_thread(self._rule, parse_reference(text), text)
+            if rule is None or not rule.scope.startswith(parse_reference(text).domain):
+                return
+        await self.check(text)
 
     async def check_before_pull(self, reference: Reference) -> None:
         """Refuse an image that no signature could make acceptable.

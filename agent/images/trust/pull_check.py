@@ -11,6 +11,7 @@ from agent.images.trust.attachments import read_referring, read_tagged
 from agent.images.trust.image_trust import ImageTrust, Signatures
 from agent.images.trust.lookaside import read_lookaside
 from agent.images.trust.signatures import Evidence
+from shoal.model.project_binds import is_uploaded
 from shoal.model.reference import Reference
 
 OpenRepository = Callable[[], AbstractAsyncContextManager[Repository]]
@@ -38,10 +39,13 @@ class PullCheck:
         self._repository = repository
         self._registry = registry
         self._lookaside = lookaside
+        # Files of a project are checked when they are used: mounting is allowed, running not.
+        self._is_checked = registry is not None or not is_uploaded(reference.full)
 
     async def begin(self) -> None:
         """Refuse what no signature could make acceptable, before a registry is asked."""
-        await self._trust.check_before_pull(self._reference)
+        if self._is_checked:
+            await self._trust.check_before_pull(self._reference)
 
     async def check(self, image_id: str, digests: Sequence[str]) -> Evidence:
         """Refuse an image that is not accepted; return the evidence to keep beside it.
@@ -49,6 +53,8 @@ class PullCheck:
         Raises:
             PermissionDenied: says what is missing.
         """
+        if not self._is_checked:
+            return Evidence()
         sources = (self._attachments(digests), self._simple_signatures(digests))
         return await self._trust.check_pull(self._reference, image_id, digests, sources)
 

@@ -10,9 +10,10 @@ import msgspec
 from msgspec.structs import replace
 
 from shoal.model.errors import InvalidArgument
+from shoal.model.project_binds import is_uploaded
 from shoal.model.reference import Reference, parse_reference
+from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.spec.task import ContainerSpec
 
 NAME_CHECK_PATH = "/internal/image-names"
 
@@ -43,9 +44,9 @@ class NameChanges(msgspec.Struct, frozen=True, kw_only=True):
 
 def images_of(spec: ServiceSpec) -> Iterator[Reference]:
     """Yield the images that a service runs or mounts by a name."""
-    container = spec.task_template.container_spec or ContainerSpec()
-    mounted = (one.source for one in container.mounts if one.type == "image")
-    for image in (container.image, *mounted):
+    for image in image_names(spec):
+        if is_uploaded(image):
+            continue  # nothing ever looks up its tag
         try:
             yield parse_reference(image).tagged()
         except InvalidArgument:

@@ -96,6 +96,7 @@ TABLE = (
     *_rows(DEPLOYER, "GET", "/distribution/{name*}/json"),
     *_rows(DEPLOYER, "POST", "/images/create|load|prune", "/images/{name*}/push|tag"),
     *_rows(DEPLOYER, "DELETE", "/images/{name*}"),
+    *_rows(DEPLOYER, "POST", _V1 + "/files"),
     *_rows(DEPLOYER, "POST", "/auth", "/build/cancel|prune"),
     *_rows(DEPLOYER, "POST", "/build", check=Check.BUILD),
     *_rows(DEPLOYER, "POST", "/grpc|session", hijacks=True),

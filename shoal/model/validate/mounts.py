@@ -8,7 +8,7 @@ import posixpath
 from collections.abc import Sequence
 
 from shoal.model.container import Mount
-from shoal.model.validate.spec_errors import ENGINE_WORDING, Wording
+from shoal.model.validate.spec_errors import Wording
 
 PROPAGATIONS = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
 _TYPES = ("bind", "volume", "tmpfs", "image")
@@ -34,10 +34,6 @@ def check_mounts(mounts: Sequence[Mount], path: str, wording: Wording) -> None:
 def _check_mount(mount: Mount, path: str, wording: Wording) -> None:
     if mount.type in _UNSUPPORTED_TYPES:
         raise wording.unimplemented(f"{path}.Type", _UNSUPPORTED_TYPES[mount.type])
-    if mount.type == "image" and wording is not ENGINE_WORDING:
-        raise wording.unimplemented(
-            f"{path}.Type", "mounts of type image are for containers, not for services"
-        )
     if mount.type not in _TYPES:
         raise wording.invalid(
             f"{path}.Type",

@@ -1,6 +1,8 @@
 """The image of a task: used, pulled, or refused with what the task then says."""
 
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
 from typing import cast
 
 import pytest
@@ -8,16 +10,18 @@ from msgspec.structs import replace
 
 from agent.engine.controller import Credentials, EngineController
 from agent.engine.engine import Engine
+from agent.engine.task_images import FilesMissing, TaskImages
 from agent.images.image import Image, ImageConfig, Progress
 from agent.runtime.task_controller import RuntimeFailure
 from agent.secrets_and_configs import SecretsAndConfigs
 from shoal.model.assignment import AssignedTask
-from shoal.model.container import ContainerCreate, Mount
+from shoal.model.container import ContainerCreate, HostConfig, Mount
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied
 from shoal.model.ids import ServiceID, TaskID
 from shoal.model.registry_auth import RegistryAuth
 
 TASK = AssignedTask(id=TaskID("t"), service_id=ServiceID("s"), service_name="web", name="web.1")
+FILES = f"shoal.invalid/files:{'a' * 64}@sha256:{'b' * 64}"
 IMAGE = Image(id="", manifest_digest="", config=ImageConfig(), architecture="", os="")
 
 
@@ -28,11 +32,18 @@ class Images:
         self.checks = checks
         self.pull_error: ClusterError | None = None
         self.pulled: list[str] = []
+        self.logins: dict[str, RegistryAuth | None] = {}
 
     async def check(self, text: str) -> None:
         error = self.checks.get(text, NotFound(f"No such image: {text}"))
         if error is not None:
             raise error
+
+    async def check_mounted(self, text: str) -> None:
+        await self.check(text)
+
+    def unpacked_files(self, name: str) -> AbstractAsyncContextManager[Path]:
+        raise NotImplementedError(name)
 
     async def pull(
         self,
@@ -42,6 +53,7 @@ class Images:
         progress: Callable[[Progress], None] = lambda _: None,
     ) -> Image:
         self.pulled.append(name)
+        self.logins[name] = auth
         if self.pull_error is not None:
             raise self.pull_error
         self.checks[name] = None
@@ -102,5 +114,31 @@ async def test_a_refusal_is_the_tasks_message() -> None:
 
 async def test_images_that_are_mounted_are_checked_too() -> None:
     mount = Mount(type="image", source="y", target="/y")
-    with pytest.raises(PermissionDenied, match="refused"):
-        await prepare(Images(x=None, y=PermissionDenied("refused")), mount)
+    images = Images(x=None, y=PermissionDenied("refused"))
+    images.pull_error = NotFound("no registry has it")
+    with pytest.raises(RuntimeFailure, match="refused"):
+        await prepare(images, mount)
+
+
+async def test_mounted_images_are_pulled_once_each() -> None:
+    mounts = [Mount(type="image", source=name, target="/m") for name in ("y", FILES, FILES)]
+    images = Images(x=None)
+    assert (await prepare(images, *mounts), images.pulled) == (["x"], ["y", FILES])
+
+
+async def test_lost_project_files_say_how_to_upload_them_again() -> None:
+    images = Images(x=None)
+    images.pull_error = NotFound("no host of the cluster has the image")
+    with pytest.raises(FilesMissing, match="Run shoal deploy in the project's folder"):
+        await prepare(images, Mount(type="image", source=FILES, target="/m"))
+
+
+@pytest.mark.parametrize(("mounted", "is_sent"), [("r.example/y", True), ("y", False)])
+async def test_login_goes_only_to_the_registry_of_the_tasks_image(
+    mounted: str, is_sent: bool
+) -> None:
+    images, login = Images(), RegistryAuth(username="me", password="secret")
+    host = HostConfig(mounts=(Mount(type="image", source=mounted, target="/m"),))
+    request = ContainerCreate(image="r.example/x", host_config=host)
+    await TaskImages(images, lambda: login).fetch(request)
+    assert images.logins == {"r.example/x": login, mounted: login if is_sent else None}

@@ -1,0 +1,123 @@
+"""Brings a task's images to this host: its own, those it mounts, and the seeds of volumes."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from pathlib import Path
+from typing import Protocol
+
+from agent.engine.trusted_images import TrustPolicy, check_images
+from agent.images.image import Image, Progress
+from agent.images.progress import PullProgress, run_concurrently
+from agent.runtime.task_controller import RuntimeFailure
+from shoal.model.container import ContainerCreate
+from shoal.model.errors import ClusterError, NotFound, PermissionDenied
+from shoal.model.project_binds import is_uploaded
+from shoal.model.reference import parse_reference
+from shoal.model.registry_auth import RegistryAuth
+
+
+class ImagePuller(TrustPolicy, Protocol):
+    """Checks images of this host, and pulls those that are missing."""
+
+    async def pull(
+        self,
+        name: str,
+        auth: RegistryAuth | None = None,
+        platform: str | None = None,
+        progress: Callable[[Progress], None] = ...,
+    ) -> Image: ...
+
+    def unpacked_files(self, name: str) -> AbstractAsyncContextManager[Path]:
+        """As `agent.images.project_files.unpacked_files`."""
+        ...
+
+
+class FilesMissing(RuntimeFailure):
+    """No node that can be reached has an uploaded image."""
+
+
+class TaskImages:
+    """The images of one task. `auth` returns the login for the registry of its own image."""
+
+    def __init__(self, images: ImagePuller, auth: Callable[[], RegistryAuth | None]) -> None:
+        self._images = images
+        self._auth = auth
+        self.progress = PullProgress()
+
+    async def fetch(self, request: ContainerCreate) -> None:
+        """Get the container's image and those that it mounts, and check the trust policy."""
+        mounts = request.host_config.mounts
+        mounted = dict.fromkeys(mount.source for mount in mounts if mount.type == "image")
+        await run_concurrently(
+            [
+                self._ensure(request.image, self._images.check, self._auth),
+                *(self._fetch_mounted(name, request.image) for name in mounted),
+            ]
+        )
+        await check_images(self._images, request)
+
+    async def fetch_files(self, name: str) -> None:
+        """Get an uploaded image, unless this host has it.
+
+        Raises:
+            FilesMissing: no node has it.
+            RuntimeFailure: it cannot be transferred, or the trust policy refuses it.
+        """
+        if not is_uploaded(name):
+            raise RuntimeFailure(f"{name!r} is not an image that shoal deploy has uploaded")
+        try:
+            await self._images.pull(name, progress=self.progress.add)
+            await self._images.check_mounted(name)
+        except NotFound as error:
+            raise FilesMissing(
+                f"the project's files are missing: {error}. Run shoal deploy in the project's"
+                " folder to upload them again"
+            ) from error
+        except ClusterError as error:
+            raise RuntimeFailure(f"cannot get the project's files: {error}") from error
+
+    @asynccontextmanager
+    async def unpacked(self, name: str) -> AsyncIterator[Path]:
+        """Fetch an uploaded image, and yield its file or directory, which is read-only."""
+        await self.fetch_files(name)
+        async with self._images.unpacked_files(name) as path:
+            yield path
+
+    async def _fetch_mounted(self, name: str, own_image: str) -> None:
+        if is_uploaded(name):
+            await self.fetch_files(name)
+            return
+
+        def auth() -> RegistryAuth | None:  # another registry must not get the login
+            login = self._auth()
+            return login if login and _registry(name) == _registry(own_image) else None
+
+        await self._ensure(name, self._images.check_mounted, auth)
+
+    async def _ensure(
+        self,
+        name: str,
+        check: Callable[[str], Awaitable[None]],
+        auth: Callable[[], RegistryAuth | None],
+    ) -> None:
+        """Pull the image if this host does not have it, or not the signatures that it needs."""
+        refusal = None
+        try:
+            await check(name)
+        except NotFound:
+            pass
+        except PermissionDenied as error:
+            refusal = error
+        else:
+            return
+        try:
+            await self._images.pull(name, auth(), progress=self.progress.add)
+        except PermissionDenied as error:
+            raise RuntimeFailure(str(error)) from error
+        except ClusterError as error:
+            reason = refusal or f"No such image: {name}: {error}"
+            raise RuntimeFailure(str(reason)) from error
+
+
+def _registry(image: str) -> str:
+    return parse_reference(image).domain

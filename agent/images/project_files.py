@@ -1,0 +1,100 @@
+"""Stores uploaded files of a project as a one-layer image, and gives access to them.
+
+Such an image has no name on any host. Services name it by its digest, so no later upload or
+`docker tag` changes what they get. The requested name is the comment of its only step.
+"""
+
+import asyncio
+import gzip
+import stat
+import tarfile
+from collections.abc import AsyncIterable, AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from agent.images.image import Image
+from agent.images.new_image import Draft, ImageMaker
+from agent.images.store import ImageStore
+from agent.images.unpack import PROJECT_FILES_HEADER
+from shoal.common.engine_http.error_responses import disk_full_error
+from shoal.common.random_values import new_hex_id
+from shoal.common.uninterrupted import uninterrupted
+from shoal.model.container import ContainerConfig
+from shoal.model.errors import InvalidArgument, ResourceExhausted
+from shoal.model.project_binds import CONTENT_ROOT, is_upload_name
+
+_GZIP = b"\x1f\x8b"
+
+
+async def store_files(maker: ImageMaker, name: str, archive: AsyncIterable[bytes]) -> str:
+    """Store a plain or gzipped tar stream, and return `name` with the manifest's digest.
+
+    Raises:
+        InvalidArgument: the name or the archive is invalid, or the archive is incomplete.
+        ResourceExhausted: the disk is full.
+    """
+    if not is_upload_name(name):
+        raise InvalidArgument(
+            f"invalid name {name!r}: expected shoal.invalid/files:HEX or"
+            " shoal.invalid/data:HEX, with a SHA-256 of 64 digits",
+            field="name",
+        )
+    draft = Draft(config=ContainerConfig(), platform=maker.platform(""), comment=name)
+    try:
+        image = await maker.make(draft, _with_header(archive))
+    except (OSError, ResourceExhausted) as error:
+        reason = disk_full_error(error) if isinstance(error, OSError) else error
+        if reason is None:
+            raise
+        raise ResourceExhausted(
+            "the node has no room for the project's files, which need twice their size on its"
+            f" disk: {reason}"
+        ) from error
+    except InvalidArgument as error:
+        raise InvalidArgument(f"cannot store the project's files: {error}") from error
+    return f"{name}@{image.manifest_digest}"
+
+
+def holds_project_files(image: Image) -> bool:
+    """Whether `store_files` made the image, on this host or another."""
+    return len(image.history) == 1 and is_upload_name(image.history[0].comment or "")
+
+
+@asynccontextmanager
+async def unpacked_files(store: ImageStore, name: str) -> AsyncIterator[Path]:
+    """Yield the file or directory in an uploaded image. The image stays until the block ends.
+
+    Raises:
+        NotFound: this host does not have the image.
+        InvalidArgument: it is another kind of image.
+    """
+    image, owner = store.find(name), new_hex_id()
+    store.acquire(image.id, owner)
+    try:
+        layers = await store.layers(image.id)
+        # A deployer can load any image, and a symlink here would point into the host.
+        if len(layers) != 1 or not await asyncio.to_thread(_has_content_root, layers[0]):
+            raise InvalidArgument(f"image {name} does not hold files of a project")
+        yield layers[0] / CONTENT_ROOT
+    finally:
+        await uninterrupted(store.release(owner))
+
+
+def _has_content_root(layer: Path) -> bool:
+    try:
+        mode = (layer / CONTENT_ROOT).lstat().st_mode
+    except FileNotFoundError:
+        return False
+    return stat.S_ISDIR(mode) or stat.S_ISREG(mode)
+
+
+async def _with_header(archive: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
+    """Yield the archive behind the header that makes the unpacker treat it as plain files."""
+    header = tarfile.TarInfo.create_pax_global_header({PROJECT_FILES_HEADER: "1"})
+    chunks, start = aiter(archive), b""
+    while len(start) < len(_GZIP) and (chunk := await anext(chunks, None)) is not None:
+        start += chunk
+    yield gzip.compress(header) if start.startswith(_GZIP) else header
+    yield start
+    async for chunk in chunks:
+        yield chunk

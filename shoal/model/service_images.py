@@ -1,0 +1,13 @@
+"""The images that a service needs on its nodes. Pure."""
+
+from shoal.model.project_binds import seed_images
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ContainerSpec
+
+
+def image_names(spec: ServiceSpec) -> list[str]:
+    """Return the image that a service runs, those it mounts, and the seeds of its volumes."""
+    container = spec.task_template.container_spec or ContainerSpec()
+    mounted = (mount.source for mount in container.mounts if mount.type == "image")
+    seeds = (image for mount in container.mounts for image in seed_images(mount))
+    return list(dict.fromkeys((container.image, *mounted, *seeds)))
