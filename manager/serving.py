@@ -1,8 +1,10 @@
 """Which tasks get requests: by name, at published ports and through the ingress. Pure."""
 
 from manager.view import View
-from shoal.model.objects import Node, Task
-from shoal.model.states import NodeState, TaskState
+from shoal.model.objects import Node, Service, Task
+from shoal.model.states import NodeState, TaskState, UpdateState
+
+_PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
 
 
 def gets_requests(view: View, task: Task) -> bool:
@@ -18,6 +20,15 @@ def gets_requests(view: View, task: Task) -> bool:
 def is_wanted_and_running(task: Task) -> bool:
     """Whether the task runs (healthy, if it has a health check) and is not to stop."""
     return task.status.state is TaskState.RUNNING and task.wanted
+
+
+def holds_requests(service: Service) -> bool:
+    """Whether requests wait while the service has no task, because one is about to come.
+
+    That is so during an update or rollback. It is on record before its first task stops.
+    """
+    status = service.update_status
+    return service.update is not None and (status is None or status.state not in _PAUSED)
 
 
 def is_down(node: Node) -> bool:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from agent.ingress.holding import HOLD_PORT, hold_addresses
 from shoal.model.ingress.certificates import CHALLENGE_PATH, KeyPair
 from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT, LOCAL_PORT, Routing
 from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE
@@ -82,6 +83,7 @@ def configuration_of(
         dict(routing.http.get(section, {}))
         for section in ("routers", "services", "middlewares")
     )
+    services |= _held_backends(routing)
     middlewares["close"] = {"headers": {"customResponseHeaders": {"Connection": "close"}}}
     if stopping:
         for name, router in routers.items():
@@ -108,6 +110,19 @@ def configuration_of(
     return Configuration(_as_yaml(file), probe)
 
 
+def _held_backends(routing: Routing) -> Options:
+    """Return the held backends with the agent as their server; it answers no health check."""
+    services = routing.http.get("services", {})
+    found: Options = {}
+    for name, address in hold_addresses(services if routing.held else ()).items():
+        if scheme := routing.held.get(name):
+            balancer = dict(services[name]["loadBalancer"])
+            balancer.pop("healthCheck", None)
+            servers = [{"url": f"{scheme}://{address}:{HOLD_PORT}"}]
+            found[name] = {"loadBalancer": balancer | {"servers": servers}}
+    return found
+
+
 def with_servers_of(newer: Routing, older: Routing) -> Routing:
     """Return the older routes, leading to the tasks of the newer ones."""
     services, present = dict(older.http.get("services", {})), newer.http.get("services", {})
@@ -118,7 +133,7 @@ def with_servers_of(newer: Routing, older: Routing) -> Routing:
                 balancer["servers"] = servers
             services[name] = service | {"loadBalancer": balancer}
     http = older.http | {"services": services}
-    return msgspec.structs.replace(older, http=http, backends=newer.backends)
+    return msgspec.structs.replace(older, http=http, backends=newer.backends, held=newer.held)
 
 
 def _router(entry_point: str, path: str, service: str) -> Options:

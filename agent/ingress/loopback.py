@@ -1,20 +1,24 @@
 """The agent's end of the loopback interface in Traefik's network namespace.
 
-There it asks Traefik what it has loaded and counted, and serves the responses to HTTP-01
-challenges, which Traefik cannot do from a file. No host or container can reach these ports.
+There it asks Traefik what it has loaded and counted, holds requests, and serves the responses
+to HTTP-01 challenges, which Traefik cannot do from a file. No host or container can reach these
+ports.
 """
 
+import asyncio
 import contextlib
 import os
 import re
 import socket
 from collections.abc import AsyncIterator, Callable, Mapping
+from functools import partial
 from http import HTTPStatus
 
 import aiohttp
 from aiohttp import web
 
 from agent.ingress.configuration import CHALLENGE_PORT, VERSION_PATH
+from agent.ingress.holding import HOLD_PORT, HeldConnections
 from agent.network.netns import in_namespace
 from shoal.model.ingress.certificates import CHALLENGE_PATH
 from shoal.model.ingress.delivery import LOCAL_PORT
@@ -45,9 +49,9 @@ class TraefikClient:
 
 @contextlib.asynccontextmanager
 async def open_loopback(
-    netns: str, challenges: Callable[[], Mapping[str, str]]
+    netns: str, challenges: Callable[[], Mapping[str, str]], held: HeldConnections
 ) -> AsyncIterator[TraefikClient]:
-    """Serve challenges in the namespace at the path `netns` until the block ends."""
+    """Serve challenges and hold requests in the namespace at `netns` until the block ends."""
 
     async def respond(request: web.BaseRequest) -> web.Response:
         text = challenges().get(request.path.removeprefix(CHALLENGE_PATH))
@@ -63,8 +67,15 @@ async def open_loopback(
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
         await web.SockSite(runner, listener).start()
-        async with _session(descriptor) as session:
+        holder = stack.enter_context(_new_socket(descriptor))
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")
+        holder.bind(("", HOLD_PORT))  # all of 127.0.0.0/8
+        async with _session(descriptor) as session, asyncio.TaskGroup() as group:
+            serving = held.serve(holder, partial(_new_socket, descriptor))
+            holding = group.create_task(serving, name="held requests")
             yield TraefikClient(session)
+            holding.cancel()
 
 
 async def read_metrics(netns: str) -> str:
@@ -85,6 +96,6 @@ def _session(namespace: int) -> aiohttp.ClientSession:
     )
 
 
-def _new_socket(namespace: int) -> socket.socket:
+def _new_socket(namespace: int, family: socket.AddressFamily = socket.AF_INET) -> socket.socket:
     with in_namespace(namespace):
-        return socket.socket()
+        return socket.socket(family)

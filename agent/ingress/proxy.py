@@ -16,6 +16,7 @@ import structlog
 from agent.engine.container import Container
 from agent.ingress.configuration import LONG_UPLOAD_FLAGS, configuration_of, with_servers_of
 from agent.ingress.default_certificate import self_signed
+from agent.ingress.holding import HeldConnections
 from agent.ingress.loopback import TraefikClient, open_loopback
 from agent.ingress.stalled_clients import drop_stalled_clients
 from agent.network.desired_state import GWBRIDGE
@@ -69,6 +70,7 @@ class Proxy:
         # The file differs from `_loaded`, even if that is wanted again.
         self._is_loading = False
         self._accepted: Wanted | None = None
+        self._held = HeldConnections()
         self._open: Backends = frozenset()
         self._closing: dict[tuple[str, int], float] = {}
         self._changed = asyncio.Event()  # replaced after each change
@@ -162,16 +164,16 @@ class Proxy:
                 continue
             try:
                 await self._serve(self._container, pid)
-            except (OSError, ClusterError, aiohttp.ClientError) as error:
+            except* (OSError, ClusterError, aiohttp.ClientError) as errors:
                 await asyncio.sleep(_LAST_POLL_SECONDS)
                 if pid == self._pid:  # else the reason is that it has ended
-                    _log.warning("Traefik not configured yet", reason=str(error))
+                    _log.warning("Traefik not configured yet", reason=str(errors.exceptions[0]))
 
     async def _serve(self, container: Container, pid: int) -> None:
         netns, endpoint = f"/proc/{pid}/ns/net", container.record.endpoint
         if endpoint is not None and (interface := endpoint.on(GWBRIDGE)) is not None:
             await asyncio.to_thread(route_through_gateway, netns, interface)
-        async with open_loopback(netns, self._challenges) as traefik:
+        async with open_loopback(netns, self._challenges, self._held) as traefik:
             while pid == self._pid:
                 if self.wanted is not None and self.is_behind:
                     await self._load(container.id, pid, traefik, self.wanted)
@@ -194,6 +196,7 @@ class Proxy:
         tasks instead, it is not stuck, and its replacement would not even start.
         """
         await self._update_firewall(container, wanted.routing.backends)
+        self._held.update(wanted.routing)
         self._is_loading = True
         probe = await asyncio.to_thread(self._write, wanted)
         now = asyncio.get_running_loop().time

@@ -12,7 +12,7 @@ from manager.certificates.delivery import certificate_delivery
 from manager.ingress.claims import names_for_certificates
 from manager.ingress.proxy_service import is_proxy_spec, proxy_service
 from manager.ingress.table import RoutingTable, routing_table
-from manager.serving import is_down, is_wanted_and_running
+from manager.serving import holds_requests, is_down, is_wanted_and_running
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.assignment import Assignments, Payload
@@ -55,7 +55,8 @@ class IngressDelivery:
             case Task() if self._table is not None and obj.service_id in self._table.used:
                 return obj.status.addresses if is_wanted_and_running(obj) else None
             case Service():
-                return obj.spec
+                is_used = self._table is not None and obj.id in self._table.used
+                return obj.spec, is_used and holds_requests(obj)
             case Node():
                 return is_down(obj), obj.addr
             case Certificate() | CertificateOrder() | ExposedPorts() | IngressSettings():

@@ -10,12 +10,13 @@ from urllib.parse import urlsplit
 
 from manager.ingress.claims import Routed
 from manager.ingress.servers import servers_of
+from manager.serving import holds_requests
 from manager.view import View
 from shoal.model.apps import app_of
 from shoal.model.ids import ServiceID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT, LOCAL_PORT
-from shoal.model.ingress.routes import NO_SERVICE, reference
+from shoal.model.ingress.routes import HTTP, NO_SERVICE, reference
 from shoal.model.ingress.traefik_options import Options
 from shoal.model.objects import Service
 
@@ -35,6 +36,7 @@ class Definitions:
 
     Attributes:
         used: the services whose tasks are in it.
+        holding: the scheme of each backend whose requests wait while it has no server.
     """
 
     def __init__(self, view: View, routed: Sequence[Routed]) -> None:
@@ -56,6 +58,7 @@ class Definitions:
         }
         self.reachable: set[tuple[str, int]] = set()
         self.used: set[ServiceID] = set()
+        self.holding: dict[str, str] = {}
         self.problems: list[RouteProblem] = []
 
     def report(self, service: Service, message: str) -> None:
@@ -115,6 +118,8 @@ class Definitions:
             self.used.add(service.id)
             if found.problem:
                 self.report(service, found.problem)
+            elif holds_requests(service):
+                self.holding[key] = options.get("server", {}).get("scheme", HTTP)
         return key
 
     def add_servers(self, backend: str, servers: Sequence[Options]) -> None:

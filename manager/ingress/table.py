@@ -59,8 +59,9 @@ class _TableWriter:
             "services": http.services,
             "middlewares": http.middlewares,
         }
+        held = {name: scheme for name, scheme in http.holding.items() if not http.servers(name)}
         return RoutingTable(
-            routing=Routing(http=sections, backends=frozenset(http.reachable)),
+            routing=Routing(http=sections, backends=frozenset(http.reachable), held=held),
             routes=tuple(
                 RouteStatus(url=url, service=service, tasks=tasks)
                 for (url, service), tasks in sorted(self._routes.items())

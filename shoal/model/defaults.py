@@ -28,6 +28,8 @@ DEFAULT_REPLICAS = 1
 DEFAULT_RESTART_DELAY = timedelta(seconds=5)
 DEFAULT_MONITOR = timedelta(seconds=5)
 DEFAULT_STOP_GRACE = timedelta(seconds=10)
+HOLD_SECONDS = 30.0
+"""How long a request waits for a service whose only task is being replaced."""
 DRAIN_FRACTION = 0.5
 """The open connections of a stopping task may go on for this part of its grace period.
 

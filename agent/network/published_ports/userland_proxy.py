@@ -105,16 +105,21 @@ class UserlandProxy:
         if backend is None:
             _reset(client)
             return
-        try:
-            async with asyncio.TaskGroup() as group:
-                group.create_task(_copy(client, backend))
-                group.create_task(_copy(backend, client))
-        except* OSError:
-            _reset(backend)
-            _reset(client)
-        finally:
-            backend.close()
-            client.close()
+        await relay(client, backend)
+
+
+async def relay(client: socket.socket, backend: socket.socket) -> None:
+    """Copy both directions until they end, and close both sockets."""
+    try:
+        async with asyncio.TaskGroup() as group:
+            group.create_task(_copy(client, backend))
+            group.create_task(_copy(backend, client))
+    except* OSError:
+        _reset(backend)
+        _reset(client)
+    finally:
+        backend.close()
+        client.close()
 
 
 async def _copy(source: socket.socket, sink: socket.socket) -> None:

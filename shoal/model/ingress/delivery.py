@@ -24,6 +24,8 @@ class Routing(msgspec.Struct, frozen=True, kw_only=True):
         certificates: ids of the secrets that each have a `KeyPair`.
         default_certificate: which of them is for clients that send no host name.
         challenges: responses to HTTP-01 challenges, by token.
+        held: backends without a task whose requests wait for one, each with its URL scheme.
+            Agents before 0.3 answer 503.
     """
 
     on: bool = True
@@ -32,3 +34,4 @@ class Routing(msgspec.Struct, frozen=True, kw_only=True):
     certificates: tuple[str, ...] = ()
     default_certificate: int | None = None
     challenges: dict[str, str] = {}
+    held: dict[str, str] = {}

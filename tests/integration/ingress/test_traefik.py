@@ -17,6 +17,7 @@ from aiohttp import web
 
 from agent.ingress.configuration import configuration_of, flags_with
 from agent.ingress.default_certificate import self_signed
+from agent.ingress.holding import HOLD_PORT
 from agent.ingress.loopback import TraefikClient
 from agent.ingress.proxy import MOUNTED, Proxy, Wanted
 from shoal.model.ingress.delivery import LOCAL_PORT
@@ -45,11 +46,13 @@ class Traefik:
         while len(ports) < 3:
             ports.add(free_port())
         self.ports = dict(zip(("http", "https", "local"), ports, strict=True))
+        self.hold_port = HOLD_PORT
 
     async def load(self, apps: Apps, *, stopping: bool = False) -> None:
         deadline = asyncio.get_running_loop().time() + 90
         file = configuration_of(apps.table().routing, (), self_signed(), stopping=stopping)
         content = file.content.replace(b":%d/" % LOCAL_PORT, b":%d/" % self.ports["local"])
+        content = content.replace(b':%d"' % HOLD_PORT, b':%d"' % self.hold_port)
         (self.directory / "next").write_bytes(content)
         (self.directory / "next").replace(self.directory / "watched" / "ingress.yml")
         async with aiohttp.ClientSession(f"http://127.0.0.1:{self.ports['local']}") as session:

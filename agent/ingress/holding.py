@@ -1,0 +1,179 @@
+"""Holds Traefik's connections to a backend that has no task at the moment.
+
+While managers name a backend in `Routing.held`, its only server is a loopback address on which
+the agent listens. The agent reads nothing: it waits for a task, connects to it and copies
+bytes. So Traefik handles each request once, as it would without holding, whatever the protocol.
+"""
+
+import asyncio
+import contextlib
+import hashlib
+import random
+import select
+import socket
+from collections import Counter
+from collections.abc import Callable, Iterable
+from ipaddress import IPv4Address, ip_address
+
+import structlog
+from yarl import URL
+
+from agent.network.published_ports.userland_proxy import relay
+from shoal.model.defaults import HOLD_SECONDS
+from shoal.model.ingress.delivery import Routing
+
+_log = structlog.get_logger(__name__)
+
+HOLD_PORT = 18084
+MAX_HELD = 1000
+_CHECK_SECONDS, _CONNECT_SECONDS, _RETRY_SECONDS, _REFUSE_SECONDS = 1.0, 2.0, 0.1, 5.0
+_RELEASE_SECONDS = 0.003
+"""Between two connections to tasks, so that they do not overflow a short listen queue."""
+_UNAVAILABLE = (
+    b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: text/plain; charset=utf-8\r\n"
+    b"Content-Length: 20\r\nConnection: close\r\n\r\nno available server\n"
+)
+_TLS_OR_HTTP_2 = (b"\x16", b"PRI * ")
+
+NewSocket = Callable[[socket.AddressFamily], socket.socket]
+"""Opens a TCP socket in Traefik's network namespace."""
+
+
+def hold_addresses(backends: Iterable[str]) -> dict[str, str]:
+    """Return the backends' loopback addresses, which stay the same after an agent's restart.
+
+    Backends whose addresses collide get none: a request must never reach another backend.
+    """
+    found = {name: _address(name) for name in backends}
+    uses = Counter(found.values())
+    return {name: address for name, address in found.items() if uses[address] == 1}
+
+
+def _address(backend: str) -> str:
+    first, second, third = hashlib.sha256(backend.encode()).digest()[:3]
+    return str(IPv4Address(bytes((127, 1 + first % 254, second, third))))
+
+
+class HeldConnections:
+    """The connections that wait for a task, on one Traefik's host."""
+
+    def __init__(self, seconds: float = HOLD_SECONDS, limit: int = MAX_HELD) -> None:
+        self._seconds = seconds
+        self._limit = limit
+        self._routing: Routing | None = None
+        self._backends: dict[str, str] | None = None
+        self._changed = asyncio.Event()  # replaced after each change
+        self._next_release = 0.0
+        self.count = 0
+
+    def update(self, routing: Routing) -> None:
+        """Take new routes; the firewall must be open for their tasks."""
+        self._routing, self._backends = routing, None
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    async def serve(self, listener: socket.socket, new_socket: NewSocket) -> None:
+        """Accept connections until cancelled."""
+        listener.setblocking(False)
+        listener.listen(MAX_HELD)
+        async with asyncio.TaskGroup() as group:
+            while True:
+                try:
+                    client, _ = await asyncio.get_running_loop().sock_accept(listener)
+                except OSError as error:
+                    _log.warning("request not held", reason=str(error))
+                    await asyncio.sleep(_CHECK_SECONDS)
+                else:
+                    group.create_task(self._handle(client, new_socket), name="held request")
+
+    async def _handle(self, client: socket.socket, new_socket: NewSocket) -> None:
+        with client, contextlib.suppress(OSError):  # Traefik has closed the connection
+            client.setblocking(False)
+            task = await self._hold(client, new_socket) if self.count < self._limit else None
+            if task is None:
+                await _refuse(client)
+                return
+            with task:
+                for end in (client, task):
+                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                await relay(client, task)
+
+    async def _hold(self, client: socket.socket, new_socket: NewSocket) -> socket.socket | None:
+        """Return a connection to a task; None if none comes, or if the visitor has left."""
+        now, address = asyncio.get_running_loop().time, client.getsockname()[0]
+        deadline = now() + self._seconds
+        self.count += 1
+        try:
+            while now() < deadline and not _is_closed(client):
+                servers, is_held = self._state_of(address)
+                if servers:
+                    self._next_release = max(now(), self._next_release + _RELEASE_SECONDS)
+                    await asyncio.sleep(self._next_release - now())
+                    if _is_closed(client):
+                        break
+                    server = random.choice(servers)  # noqa: S311 - load balancing
+                    if (task := await _connect(server, new_socket)) is not None:
+                        return task
+                    await asyncio.sleep(_RETRY_SECONDS)
+                elif is_held:
+                    with contextlib.suppress(TimeoutError):
+                        async with asyncio.timeout_at(min(deadline, now() + _CHECK_SECONDS)):
+                            await self._changed.wait()
+                else:
+                    break
+        finally:
+            self.count -= 1
+        return None
+
+    def _state_of(self, address: str) -> tuple[list[tuple[str, int]], bool]:
+        """Return the tasks of the backend with this address, and whether to wait for one."""
+        if self._routing is None:  # the agent has restarted, and no manager has spoken yet
+            return [], True
+        services = self._routing.http.get("services", {})
+        if self._backends is None:
+            self._backends = {at: name for name, at in hold_addresses(services).items()}
+        name = self._backends.get(address, "")
+        servers = services.get(name, {}).get("loadBalancer", {}).get("servers", ())
+        tasks = filter(None, (_task_at(server["url"]) for server in servers))
+        return list(tasks), name in self._routing.held
+
+
+def _task_at(text: str) -> tuple[str, int] | None:
+    """Return None for a URL from a label that names a host, or that leads back here."""
+    try:
+        url = URL(text)
+        address = ip_address(url.host or "")
+    except ValueError:
+        return None
+    is_loop = address.is_loopback and url.port == HOLD_PORT
+    return None if is_loop or not url.port else (str(address), url.port)
+
+
+def _is_closed(client: socket.socket) -> bool:
+    """Whether Traefik has given up on the request, which then must not reach a task."""
+    poll = select.poll()
+    poll.register(client, select.POLLRDHUP)
+    return bool(poll.poll(0))
+
+
+async def _connect(server: tuple[str, int], new_socket: NewSocket) -> socket.socket | None:
+    with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
+        family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
+        task = stack.enter_context(new_socket(family))
+        task.setblocking(False)
+        async with asyncio.timeout(_CONNECT_SECONDS):
+            await asyncio.get_running_loop().sock_connect(task, server)
+        stack.pop_all()
+        return task
+    return None
+
+
+async def _refuse(client: socket.socket) -> None:
+    """Answer 503, and read the rest of the request: closing earlier would lose the answer."""
+    loop = asyncio.get_running_loop()
+    async with asyncio.timeout(_REFUSE_SECONDS):
+        start = await loop.sock_recv(client, 4096)
+        if start and not start.startswith(_TLS_OR_HTTP_2):
+            await loop.sock_sendall(client, _UNAVAILABLE)
+            while await loop.sock_recv(client, 65536):
+                continue
