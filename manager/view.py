@@ -96,6 +96,10 @@ class View(Protocol):
 
     def services_of_app(self, app: str) -> Sequence[Service]: ...
 
+    def sidecars_of(self, owner: str) -> Sequence[Service]:
+        """Return the services that join a namespace of the service with this name."""
+        ...
+
     def versions_of_service(self, service: ServiceID) -> Sequence[ServiceVersion]:
         """Return the stored specs of a service, also after the service was deleted."""
         ...

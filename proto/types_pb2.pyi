@@ -1124,6 +1124,26 @@ class AssignedTask(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class NamespaceOwnersEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     ID_FIELD_NUMBER: _builtins.int
     SERVICE_ID_FIELD_NUMBER: _builtins.int
     SERVICE_NAME_FIELD_NUMBER: _builtins.int
@@ -1143,6 +1163,7 @@ class AssignedTask(_message.Message):
     RUN_OPTIONS_FIELD_NUMBER: _builtins.int
     ROUTED_FIELD_NUMBER: _builtins.int
     RESTART_CONDITION_FIELD_NUMBER: _builtins.int
+    NAMESPACE_OWNERS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     service_id: _builtins.str
     service_name: _builtins.str
@@ -1169,6 +1190,8 @@ class AssignedTask(_message.Message):
     def networks(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskNetwork]: ...
     @_builtins.property
     def run_options(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    @_builtins.property
+    def namespace_owners(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     def __init__(
         self,
         *,
@@ -1191,10 +1214,11 @@ class AssignedTask(_message.Message):
         run_options: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         routed: _builtins.bool = ...,
         restart_condition: _builtins.str = ...,
+        namespace_owners: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["container", b"container", "log_driver", b"log_driver", "resources", b"resources"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "container", b"container", "desired_state", b"desired_state", "drained", b"drained", "host_network", b"host_network", "id", b"id", "labels", b"labels", "log_driver", b"log_driver", "name", b"name", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "routed", b"routed", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "container", b"container", "desired_state", b"desired_state", "drained", b"drained", "host_network", b"host_network", "id", b"id", "labels", b"labels", "log_driver", b"log_driver", "name", b"name", "namespace_owners", b"namespace_owners", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "routed", b"routed", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

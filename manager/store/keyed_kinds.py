@@ -25,6 +25,7 @@ from shoal.model.network_demand import NetworkDemand
 from shoal.model.objects import KeyedObject
 from shoal.model.plugins import ClusterPlugin
 from shoal.model.releases import ClusterFormat
+from shoal.model.sidecars import NamespaceOwners
 from shoal.model.volume_locations import (
     AnonymousVolumes,
     HostMountVolume,
@@ -56,6 +57,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     ConstraintWaivers,  # constraint-waivers/<node>
     VolumeHold,  # volume-hold/<id>
     NetworkDemand,  # network-demand/<network id>
+    NamespaceOwners,  # namespace-owners/<task>
     NodeVolumes,  # node-volumes/<node>
     NodeVolumeDetails,  # node-volume-details/<node>
     AnonymousVolumes,  # anonymous-volumes/<service>

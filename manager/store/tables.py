@@ -27,6 +27,7 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
+from shoal.model.sidecars import owner_names
 from shoal.model.states import TaskState
 
 T = TypeVar("T")
@@ -71,6 +72,7 @@ def _index_keys(obj: StoredObject) -> list[tuple[str, str]]:
             on = [("service on", one.target) for one in networks]
             if app := app_of(obj.spec.labels):
                 on.append(("app", app))
+            on.extend(("sidecar of", owner) for owner in owner_names(obj.spec))
             return [("service", ""), ("name", obj.spec.name), *on]
         case KeyedObject():
             parent = obj.id.partition("/")[2].rpartition("/")[0]
@@ -159,6 +161,9 @@ class Tables:
 
     def services_of_app(self, app: str) -> Sequence[Service]:
         return self.bucket("app", app)
+
+    def sidecars_of(self, owner: str) -> Sequence[Service]:
+        return self.bucket("sidecar of", owner)
 
     def versions_of_service(self, service: ServiceID) -> Sequence[ServiceVersion]:
         return self.bucket("version of", service)

@@ -43,6 +43,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         host_network: the task shares this node's network namespace.
         run_options: see `shoal.model.run_options`.
         restart_condition: only for counting restarts; earlier managers send none.
+        namespace_owners: for a sidecar, the task to join, by the name of its service.
     """
 
     id: TaskID
@@ -64,6 +65,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     run_options: Mapping[str, str] = field(default_factory=dict)
     routed: bool = False
     restart_condition: str = ""
+    namespace_owners: Mapping[str, str] = field(default_factory=dict)
 
 
 class Payload(msgspec.Struct, frozen=True, kw_only=True, gc=False):

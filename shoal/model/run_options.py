@@ -31,6 +31,11 @@ from shoal.model.units import parse_size
 PREFIX = "shoal.run."
 DOMAINNAME = "domainname"
 PUBLISH = "publish"
+NETWORK = "network"
+AFTER_HEALTHY = "after-healthy"
+SERVICE_MODE = "service:"
+"""Begins the value of a namespace that is another service's: see `shoal.model.sidecars`."""
+_SERVICE_NAME = re.compile(r"[a-zA-Z0-9][\w-]*", re.ASCII)
 _PORT = re.compile(r"\[?([0-9a-fA-F.:]+)\]?:(\d{0,5}):(\d{1,5})(?:/(tcp|udp|sctp))?", re.ASCII)
 _DOMAIN = re.compile(r"[\w.-]{1,64}", re.ASCII)
 _MAX_PORT = 65535
@@ -124,6 +129,28 @@ def _string_flag(name: str, *known: str) -> Change:
         return replace(host, **{name: value})
 
     return change
+
+
+def _namespace_flag(name: str, *known: str) -> Change:
+    def change(host: HostConfig, value: str) -> HostConfig:
+        if value.startswith(SERVICE_MODE):
+            _check_service_name(value.removeprefix(SERVICE_MODE))
+        elif value not in known:
+            choices = " or ".join((*known, f"{SERVICE_MODE}NAME"))
+            raise InvalidArgument(f"give {choices}, not {value!r}")
+        return replace(host, **{name: value})
+
+    return change
+
+
+def _check_service_name(text: str) -> None:
+    if not _SERVICE_NAME.fullmatch(text):
+        raise InvalidArgument(f"{text!r} is not the name of a service")
+
+
+def _check_service_names(text: str) -> None:
+    for name in text.split(","):
+        _check_service_name(name)
 
 
 def _number_flag(name: str, read: Callable[[str], int | None]) -> Change:
@@ -251,8 +278,10 @@ _FLAGS: Mapping[str, Change] = {
     "blkio-weight": _number_flag("blkio_weight", parse_integer),
     "cpuset-cpus": _string_flag("cpuset_cpus"),
     "cpuset-mems": _string_flag("cpuset_mems"),
-    "pid": _string_flag("pid_mode", "host"),
-    "ipc": _string_flag("ipc_mode", "host", "private", "shareable", "none"),
+    NETWORK: _namespace_flag("network_mode"),
+    AFTER_HEALTHY: _outside_host_config(_check_service_names),
+    "pid": _namespace_flag("pid_mode", "host"),
+    "ipc": _namespace_flag("ipc_mode", "host", "private", "shareable", "none"),
     "uts": _string_flag("uts_mode", "host"),
     "cgroupns": _string_flag("cgroupns_mode", "host", "private"),
     "cgroup-parent": _string_flag("cgroup_parent"),

@@ -1,0 +1,55 @@
+"""Sidecars: services whose tasks run in namespaces of another service's tasks. Pure.
+
+The labels `shoal.run.network`, `shoal.run.pid` and `shoal.run.ipc` name that service, the
+*owner*, as `service:NAME`. An agent before 0.3 rejects a task with such a label.
+"""
+
+from collections.abc import Mapping
+
+from shoal.model.ids import TaskID
+from shoal.model.objects import KeyedObject
+from shoal.model.run_options import AFTER_HEALTHY, NETWORK, PREFIX, SERVICE_MODE
+from shoal.model.spec.service import ServiceSpec
+
+NAMESPACES = (NETWORK, "pid", "ipc")
+_LABELS = {namespace: PREFIX + namespace for namespace in NAMESPACES}
+
+
+class NamespaceOwners(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The tasks whose namespaces a sidecar's task joins; its name is that task's id.
+
+    The scheduler writes it together with the task's node, and it never changes.
+    """
+
+    table = "namespace-owners"
+
+    by_service: Mapping[str, TaskID]
+
+
+def joined_namespaces(spec: ServiceSpec) -> dict[str, str]:
+    """Return the owner's name for each namespace that the service joins."""
+    return {
+        namespace: value.removeprefix(SERVICE_MODE)
+        for namespace, label in _LABELS.items()
+        if (value := spec.labels.get(label, "")).startswith(SERVICE_MODE)
+    }
+
+
+def owner_names(spec: ServiceSpec) -> tuple[str, ...]:
+    """Return the names of the service's owners, each once."""
+    return tuple(dict.fromkeys(joined_namespaces(spec).values()))
+
+
+def network_owner(spec: ServiceSpec) -> str:
+    """Return the name of the service whose network this one uses; "" if it has its own."""
+    return joined_namespaces(spec).get(NETWORK, "")
+
+
+def is_sidecar(spec: ServiceSpec) -> bool:
+    """Whether the service joins a namespace of another service."""
+    return bool(joined_namespaces(spec))
+
+
+def awaits_health_of(spec: ServiceSpec, owner: str) -> bool:
+    """Whether the service's tasks start only once this owner's task is healthy."""
+    return owner in spec.labels.get(PREFIX + AFTER_HEALTHY, "").split(",")
