@@ -12,6 +12,7 @@ from agent.api.cluster import Cluster, ManagerClient
 from agent.api.cluster_networks import ClusterNetworks
 from agent.api.containers import ContainerHandlers
 from agent.api.events import EventHandlers
+from agent.api.host_paths import add_host_paths_route
 from agent.api.image_sharing import ImageSharingHandlers
 from agent.api.images import ImageHandlers
 from agent.api.local_networks import LocalNetworks
@@ -80,5 +81,6 @@ def build(
     NetworkHandlers(local, cluster_networks).add_routes(router)
     NetworkConnectHandlers(engine, gateway).add_routes(router)
     usage.add_health_trial_route(router, engine)
+    add_host_paths_route(router, engine.plugins)
     cluster.add_routes(router, gateway)
     return router

@@ -99,6 +99,17 @@ def is_on_local_disk(driver: str, options: Mapping[str, str]) -> bool:
     return {kind, *words}.isdisjoint((*_IN_MEMORY, *_ON_SERVERS))
 
 
+def is_network_filesystem(filesystem: str) -> bool:
+    """Whether a mount's type, such as `nfs4` or `fuse.sshfs`, is that of a file server."""
+    return filesystem.removeprefix("fuse.") in (
+        *_ON_SERVERS,
+        "afs",
+        "beegfs",
+        "gpfs",
+        "juicefs",
+    )
+
+
 def volume_warnings(spec: ServiceSpec) -> list[str]:
     """Return a sentence for each setting that has no effect because of a local volume."""
     if not (volumes := local_volumes(spec)):

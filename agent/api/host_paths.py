@@ -1,0 +1,86 @@
+"""`/shoal/host-paths`: tells a deploy what this host has at the sources of its binds."""
+
+import asyncio
+import os
+import stat
+from functools import partial
+from pathlib import Path
+
+from aiohttp import web
+
+from agent.plugins.host import HostPlugins
+from agent.plugins.remote_mounts import RemoteMounts
+from shoal.common.dedicated_thread import run_in_dedicated_thread
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.common.mountinfo import filesystem_at, mounts
+from shoal.model.errors import InvalidArgument, Unavailable
+from shoal.model.host_path_api import HOST_PATHS_PATH, MAX_PATHS, PathKind, PathState
+from shoal.model.local_volumes import is_network_filesystem
+
+_SECONDS = 6.0
+"""For a file system to answer; managers wait longer for the whole request."""
+
+
+def add_host_paths_route(router: Router, plugins: HostPlugins) -> None:
+    """Add it before the route that forwards all other paths below `/shoal/`."""
+
+    async def serve(call: Call) -> web.StreamResponse:
+        paths = call.texts("path")
+        if len(paths) > MAX_PATHS or any(path[:1] != "/" or "\0" in path for path in paths):
+            raise InvalidArgument(
+                f"path: give at most {MAX_PATHS} absolute paths", field="path"
+            )
+        remote = await plugins.remote_mounts()
+        async with asyncio.TaskGroup() as group:
+            states = {path: group.create_task(_state(plugins, remote, path)) for path in paths}
+        return call.json({path: state.result() for path, state in states.items()})
+
+    router.add("GET", HOST_PATHS_PATH, serve)
+
+
+async def _state(plugins: HostPlugins, remote: RemoteMounts, path: str) -> PathState:
+    """Only a child process touches a remote mount, so its content is taken for granted."""
+    try:
+        async with asyncio.timeout(_SECONDS):
+            if not await run_in_dedicated_thread(partial(remote.hold, path)):
+                return await run_in_dedicated_thread(partial(local_path_state, Path(path)))
+            exists = await plugins.children.exists(path)
+            return PathState(
+                kind=PathKind.DIRECTORY if exists else PathKind.MISSING,
+                is_on_network=await run_in_dedicated_thread(
+                    lambda: is_network_filesystem(filesystem_at(remote.resolve(path), mounts()))
+                ),
+            )
+    except (TimeoutError, Unavailable):
+        return PathState(kind=PathKind.UNKNOWN, error="its file system does not answer")
+    except OSError as error:
+        return PathState(kind=PathKind.UNKNOWN, error=error.strerror or str(error))
+
+
+def local_path_state(path: Path) -> PathState:
+    """Look at a path outside remote mounts. Blocking."""
+    try:
+        mode = path.stat().st_mode
+    except (FileNotFoundError, NotADirectoryError):
+        return PathState(kind=PathKind.MISSING, error=_why_not_creatable(path))
+    if stat.S_ISDIR(mode):
+        with os.scandir(path) as entries:
+            is_empty = all(entry.name == "lost+found" for entry in entries)
+        return PathState(kind=PathKind.EMPTY_DIRECTORY if is_empty else PathKind.DIRECTORY)
+    if stat.S_ISREG(mode):
+        return PathState(kind=PathKind.FILE)
+    is_device = stat.S_ISCHR(mode) or stat.S_ISBLK(mode)
+    return PathState(kind=PathKind.DEVICE if is_device else PathKind.SOCKET)
+
+
+def _why_not_creatable(path: Path) -> str:
+    nearest = next(parent for parent in (path, *path.parents) if os.path.lexists(parent))
+    if not nearest.exists():
+        return f"{nearest} is a broken symbolic link"
+    if not nearest.is_dir():
+        return f"{nearest} is not a directory"
+    is_virtual = filesystem_at(nearest.resolve(), mounts()) in ("proc", "sysfs")
+    if is_virtual or os.statvfs(nearest).f_flag & os.ST_RDONLY:
+        return f"{nearest} is read-only"
+    return ""

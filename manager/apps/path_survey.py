@@ -1,0 +1,75 @@
+"""Asks nodes what they have at host paths. Only admins may learn that."""
+
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+from urllib.parse import urlencode
+
+import msgspec
+
+from manager.apps.images import AskAgent
+from manager.view import View
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.errors import ClusterError, PermissionDenied
+from shoal.model.host_path_api import (
+    HOST_PATHS_PATH,
+    MAX_PATHS,
+    OLD_VERSION,
+    PathKind,
+    PathState,
+    PathSurvey,
+)
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.states import NodeState
+
+_SECONDS = 10.0
+_AT_ONCE = 16
+
+
+async def survey_paths(view: View, ask: AskAgent, paths: Iterable[str]) -> PathSurvey:
+    """Return the state of each absolute path on each node; `UNKNOWN` where there is no answer.
+
+    Raises:
+        PermissionDenied: the caller is a deployer.
+    """
+    wanted = sorted(set(paths))
+    if not wanted:
+        return {}
+    if caller_is_limited():
+        raise PermissionDenied(f"the host path {wanted[0]} needs the role admin, not deployer")
+    survey: dict[str, dict[NodeID, PathState]] = {path: {} for path in wanted}
+    connections = asyncio.Semaphore(_AT_ONCE)
+
+    async def add(node: Node, some: Sequence[str]) -> None:
+        async with connections:
+            states = await _states(node, some, ask)
+        for path in some:
+            survey[path][node.id] = states[path]
+
+    async with asyncio.TaskGroup() as group:
+        for node in list(view.nodes()):
+            for start in range(0, len(wanted), MAX_PATHS):
+                some = wanted[start : start + MAX_PATHS]
+                group.create_task(add(node, some), name=f"host paths of {node.id}")
+    return survey
+
+
+async def _states(node: Node, paths: Sequence[str], ask: AskAgent) -> Mapping[str, PathState]:
+    def unknown(why: str) -> dict[str, PathState]:
+        return dict.fromkeys(paths, PathState(kind=PathKind.UNKNOWN, error=why))
+
+    if node.state is NodeState.DOWN:
+        return unknown("it is down")
+    query = urlencode([("path", path) for path in paths])
+    try:
+        async with asyncio.timeout(_SECONDS):
+            status, body = await ask(node.id, f"{HOST_PATHS_PATH}?{query}", {})
+    except (ClusterError, TimeoutError):
+        return unknown("it does not answer")
+    if status != 200:  # a worker of version 0.2 refuses what it takes for a manager's route
+        return unknown(OLD_VERSION if status in (404, 501, 503) else f"status {status}")
+    try:
+        states = msgspec.json.decode(body, type=dict[str, PathState])
+    except msgspec.MsgspecError:
+        states = {}
+    return unknown("its answer is invalid") | states
