@@ -63,6 +63,7 @@ from agent.runtime.oci.capabilities import from_mask
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
 from agent.state_files import StateFiles, replace
 from agent.tcp_access import TcpAccess
+from agent.unused_project_files import UnusedProjectFiles
 from agent.volumes import Volumes
 from shoal.common import log as logging
 from shoal.common import oci_runtimes
@@ -189,6 +190,7 @@ async def _serve(
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
     RestoreHandlers(membership, engine.volumes, config.manager_socket).add_routes(router)
     server, activity = await _api_server(config, engine, images, network, router, stack)
+    removal = ImageRemoval(images, engine.events)
     coroutines = {
         "membership": membership.run(),
         "state files": files.run(),
@@ -198,7 +200,8 @@ async def _serve(
         "network endpoints": endpoints.run(engine.network_endpoints),
         "API for managers": ManagersApi(membership, server).run(),
         "image garbage collection": _garbage_collector(config, images, engine, builds).run(),
-        "old images": OldDeployImages(images, ImageRemoval(images, engine.events)).run(),
+        "old images": OldDeployImages(images, removal).run(),
+        "project files": UnusedProjectFiles(images, removal, clock).run(),
         **observe_host(config, engine, gateway, router, activity, clock),
     }
     running = _start_background(coroutines, background, stack)

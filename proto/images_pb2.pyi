@@ -313,16 +313,26 @@ class FindNeededResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     DIGESTS_FIELD_NUMBER: _builtins.int
+    SEEDED_FIELD_NUMBER: _builtins.int
+    KNOWS_SEEDS_FIELD_NUMBER: _builtins.int
+    knows_seeds: _builtins.bool
+    """False from version 0.2.0, which overlooks the images that volumes are seeded from."""
     @_builtins.property
     def digests(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def seeded(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Those of `digests` that are data images whose volumes have been seeded."""
+
     def __init__(
         self,
         *,
         digests: _abc.Iterable[_builtins.str] | None = ...,
+        seeded: _abc.Iterable[_builtins.str] | None = ...,
+        knows_seeds: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["digests", b"digests"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["digests", b"digests", "knows_seeds", b"knows_seeds", "seeded", b"seeded"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

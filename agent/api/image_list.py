@@ -12,6 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from agent.images.image import Image, parse_rfc3339, unix_seconds
+from agent.images.project_files import holds_project_files
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.timestamps import parse_datetime
 from shoal.common.engine_http.versions import Version
@@ -31,7 +32,7 @@ def select(
     """Return the images that match, with their matching names.
 
     `find` looks up the images that the filters `before` and `since` name. `include_steps` adds
-    the images of build steps.
+    the images of build steps, and the uploaded files of projects.
     """
     created_before = [parse_rfc3339(find(text).created) for text in filters.get("before")]
     created_before += [parse_datetime(text, "until", now) for text in filters.get("until")]
@@ -52,8 +53,8 @@ def select(
         if dangling is not None and dangling == bool(shown.repo_tags):
             continue
         is_named = bool(shown.repo_tags or shown.repo_digests)
-        is_step = image.is_cache or has_children(image)
-        if is_named or not is_step or (include_steps and not dangling):
+        is_internal = image.is_cache or has_children(image) or holds_project_files(image)
+        if is_named or not is_internal or (include_steps and not dangling):
             found.append(shown)
     return found
 

@@ -17,6 +17,7 @@ from agent.image_removal import ImageRemoval
 from agent.images.image import Image, parse_rfc3339, unix_seconds
 from agent.images.new_image import image_config
 from agent.images.platforms import Platform
+from agent.images.project_files import holds_project_files
 from agent.images.pull import check_platform
 from agent.images.repository_check import find_in_repository
 from agent.images.store import ImageStore
@@ -180,6 +181,8 @@ class ImageHandlers:
                 is_step = not image.names and self._store.has_children(image)
                 if is_step or (only_dangling and image.repo_tags):
                     continue
+                if holds_project_files(image) and not image.repo_tags:
+                    continue  # a deploy may be about to name it; see `unused_project_files`
                 if chosen.matches(image.config.labels or {}, _made_at(image)):
                     removed += await self._removal.remove_unused(image)
         await self._store.puller.remove_unfinished()

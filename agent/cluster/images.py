@@ -209,6 +209,14 @@ class NodeImages:
         request = images_pb2.FindNeededRequest(digests=digests)
         return set((await self._ask(lambda stub: stub.FindNeeded, request)).digests)
 
+    async def named_uploads(self, digests: Collection[str]) -> dict[str, bool]:
+        """Implement `agent.images.other_hosts.ClusterImages`."""
+        request = images_pb2.FindNeededRequest(digests=digests)
+        reply = await self._ask(lambda stub: stub.FindNeeded, request)
+        if not reply.knows_seeds:
+            raise Unimplemented("the manager has a version that knows no uploaded files")
+        return {digest: digest not in reply.seeded for digest in reply.digests}
+
     async def is_elsewhere(self, digest: str) -> bool:
         """Implement `agent.images.other_hosts.ClusterImages`."""
         try:

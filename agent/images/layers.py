@@ -8,7 +8,8 @@ id; `<hex>.json` beside the directory holds the layer's size.
 import asyncio
 import os
 import weakref
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
@@ -26,6 +27,7 @@ from shoal.model.errors import Internal, InvalidArgument, ResourceExhausted
 _PROGRAM = Path(__file__).with_name("unpack.py")
 _GIB = 1 << 30
 _GZIP = b"\x1f\x8b"
+_PROGRESS_SECONDS = 1.0
 
 
 class LayerLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,15 +100,20 @@ class LayerStore:
             remove_tree(trash)
         self._size_file(diff_id).unlink(missing_ok=True)
 
-    async def ensure_unpacked(self, diff_id: str, blob: str) -> None:
-        """Unpack a layer if necessary. Concurrent calls for the same layer share the work."""
+    async def ensure_unpacked(
+        self, diff_id: str, blob: str, on_read: Callable[[int], None] = lambda _: None
+    ) -> None:
+        """Unpack a layer if necessary. Concurrent calls for the same layer share the work.
+
+        `on_read` gets the number of bytes that are read, while the blob has more.
+        """
         if self.has(diff_id):
             return
         lock = self._locks.setdefault(diff_id, asyncio.Lock())
         # Held while unpacking: other callers need the same layer and wait for it.
         async with lock, self._slots:
             if not self.has(diff_id):
-                await self._unpack(diff_id, blob)
+                await self._unpack(diff_id, blob, on_read)
 
     async def adopt(self, written: Mapping[str, WrittenFiles]) -> None:
         """Take files as the layers with these diff ids, where that can replace unpacking."""
@@ -128,7 +135,7 @@ class LayerStore:
                 target, diff_id, Unpacked(size=size, members=members, diff_id=diff_id)
             )
 
-    async def _unpack(self, diff_id: str, blob: str) -> None:
+    async def _unpack(self, diff_id: str, blob: str, on_read: Callable[[int], None]) -> None:
         async with temporary_directory(self._tmp) as work:
             target = work / "layer"
             target.mkdir(mode=0o755)
@@ -138,7 +145,7 @@ class LayerStore:
                 async with zstd.decompressed(file) as plain:
                     unpacked = await self._run_unpacker(blob, plain, target)
             else:
-                with file.open("rb") as content:
+                with file.open("rb") as content, _reporting_offset(content.fileno(), on_read):
                     unpacked = await self._run_unpacker(blob, content.fileno(), target)
             # Docker gives plugins the digest of their gzip file, which has its own checksum.
             is_plugin = diff_id == blob and head.startswith(_GZIP)
@@ -170,6 +177,24 @@ class LayerStore:
 
     def _size_file(self, diff_id: str) -> Path:
         return self._root / f"{diff_id.removeprefix('sha256:')}.json"
+
+
+@contextmanager
+def _reporting_offset(descriptor: int, on_read: Callable[[int], None]) -> Iterator[None]:
+    """Report how far the child process has read: it shares the file's offset."""
+    loop, size = asyncio.get_running_loop(), os.fstat(descriptor).st_size
+
+    def report() -> None:
+        nonlocal timer
+        timer = loop.call_later(_PROGRESS_SECONDS, report)
+        if (offset := os.lseek(descriptor, 0, os.SEEK_CUR)) < size:
+            on_read(offset)
+
+    timer = loop.call_later(_PROGRESS_SECONDS, report)
+    try:
+        yield
+    finally:
+        timer.cancel()
 
 
 def _parse_outcome(name: str, code: int | None, stdout: bytes, stderr: bytes) -> Unpacked:

@@ -39,6 +39,10 @@ class ClusterImages(Protocol):
         """
         ...
 
+    async def named_uploads(self, digests: Collection[str]) -> Mapping[str, bool]:
+        """As `needed_digests`, for uploaded files, each with whether it is still needed."""
+        ...
+
     async def is_elsewhere(self, digest: str) -> bool:
         """Whether another host has an image."""
         ...

@@ -10,6 +10,7 @@ from agent.images.image import Progress
 from shoal.model.errors import ClusterError
 
 T = TypeVar("T")
+EXTRACTING = "Extracting"
 
 
 async def run_with_progress(
@@ -43,17 +44,21 @@ class PullProgress:
 
     def __init__(self) -> None:
         self._layers: dict[str, int] = {}
+        self._extracted: dict[str, int] = {}
         self._unpacked = 0
 
     def add(self, step: Progress) -> None:
         """Add a step of the pull."""
-        self._layers[step.layer] = max(self._layers.get(step.layer, 0), step.current)
+        sizes = self._extracted if step.status == EXTRACTING else self._layers
+        sizes[step.layer] = max(sizes.get(step.layer, 0), step.current)
         self._unpacked += step.status == "Pull complete"
 
     @override
     def __str__(self) -> str:
         size = sum(self._layers.values()) / 1e6
-        return f"{size:.1f} MB of its image have come, {self._unpacked} layers are unpacked"
+        extracted = sum(self._extracted.values()) / 1e6
+        text = f"{size:.1f} MB of its image have come, {self._unpacked} layers are unpacked"
+        return f"{text}, {extracted:.1f} MB extracted" if extracted else text
 
 
 def wait_reporter(

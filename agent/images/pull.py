@@ -26,7 +26,7 @@ from agent.images.downloads import Downloads, OnProgress
 from agent.images.image import Image, Origin, Progress, RemoteDescriptor, platform_of
 from agent.images.manifest import Descriptor
 from agent.images.platforms import Platform, fits
-from agent.images.progress import run_concurrently, wait_reporter
+from agent.images.progress import EXTRACTING, run_concurrently, wait_reporter
 from agent.images.pulls_under_way import PartialImage
 from agent.images.registry import errors
 from agent.images.registry.endpoints import (
@@ -276,9 +276,14 @@ class Pull:
             origin=Origin.PEER if self.is_made_here else Origin.REGISTRY,
         )
 
-    def report_unpacked(self, layer: Descriptor) -> None:
-        """Report the last step of a layer."""
-        self._on_progress(Progress(status="Pull complete", layer=layer.short))
+    def report_unpacked(self, layer: Descriptor, done: int) -> None:
+        """Report how many bytes of a layer are unpacked."""
+        step = Progress(status="Pull complete", layer=layer.short)
+        if done < layer.size:
+            step = Progress(
+                status=EXTRACTING, layer=layer.short, current=done, total=layer.size
+            )
+        self._on_progress(step)
 
     async def finish(self, target: PullTarget) -> None:
         """Keep the signatures of an image that is in the store now; remove its downloads."""

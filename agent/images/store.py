@@ -15,6 +15,7 @@ import builtins  # the class has a method `list`
 import tempfile
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -63,7 +64,7 @@ from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.reference import Reference, parse_reference
 from shoal.model.registry_auth import RegistryAuth
 
-OnLayer = Callable[[documents.Descriptor], None]
+OnLayer = Callable[[documents.Descriptor, int], None]  # with the bytes that are unpacked
 
 
 class ImageStore:
@@ -347,7 +348,7 @@ class ImageStore:
         return image
 
     async def add(
-        self, incoming: IncomingImage, on_unpacked: OnLayer = lambda _: None
+        self, incoming: IncomingImage, on_unpacked: OnLayer = lambda *_: None
     ) -> Image:
         """Add an image: first its blobs, then the unpacked layers, at last the record."""
         document = documents.parse_config(incoming.config)
@@ -384,11 +385,13 @@ class ImageStore:
         self,
         manifest: documents.Manifest,
         diff_ids: tuple[str, ...],
-        on_unpacked: OnLayer = lambda _: None,
+        on_unpacked: OnLayer = lambda *_: None,
     ) -> None:
         async def unpack(diff_id: str, layer: documents.Descriptor) -> None:
-            await self._layers.ensure_unpacked(diff_id, layer.digest)
-            on_unpacked(layer)
+            await self._layers.ensure_unpacked(
+                diff_id, layer.digest, partial(on_unpacked, layer)
+            )
+            on_unpacked(layer, layer.size)
 
         pairs = zip(diff_ids, manifest.layers, strict=True)
         missing = {one: layer for one, layer in pairs if not self._layers.has(one)}

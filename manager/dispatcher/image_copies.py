@@ -19,6 +19,7 @@ from shoal.common.pacing import paced
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service
+from shoal.model.project_binds import is_data_image
 from shoal.model.reference import parse_reference
 
 _log = structlog.get_logger(__name__)
@@ -76,6 +77,8 @@ class ImageCopies:
 
     async def keep(self, name: str) -> bool:
         """Copy an image to where it is missing. Return False if that has to be tried again."""
+        if is_data_image(name):  # it is deleted soon, and the user's folder has the files
+            return True
         reference = parse_reference(name)
         asked = [*self._hosts.managers(), *self._hosts.workers_with(reference.digest or "")]
         copies = await self._hosts.ask(asked, reference)

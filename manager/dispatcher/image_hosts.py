@@ -7,7 +7,7 @@ the host of an image that is lost.
 import asyncio
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from datetime import datetime
 from typing import TypeVar, cast
 from urllib.parse import urlencode
@@ -18,6 +18,7 @@ import structlog
 
 from manager.api import agent_http
 from manager.api.backend import AgentConnector
+from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
 from manager.view import View, nodes_without_image_sharing
 from shoal.common.image_tickets import Instant
 from shoal.common.pacing import paced
@@ -26,6 +27,7 @@ from shoal.model.built_steps import STEPS_PATH, BuiltStep
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
+from shoal.model.project_binds import SEED_PATH, SeedState, is_data_image
 from shoal.model.reference import Reference
 from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
@@ -190,15 +192,43 @@ class ImageHosts:
 
     async def needed(self, digests: Iterable[str]) -> list[str]:
         """Return the digests and image ids that a service or a kept version of an app names."""
-        specs = self._specs_of_apps()
-        async for service in paced(self._view.services()):
-            specs += self._specs_of(service)
-        names = {name for spec in specs for name in image_names(spec)}
+        names = {name for spec in await self._all_specs() for name in image_names(spec)}
         named = {name.partition("@")[2] for name in names}
         id_prefixes = tuple(
             f"sha256:{found[1]}" for name in names if (found := _IMAGE_ID.fullmatch(name))
         )
         return [each for each in digests if each in named or each.startswith(id_prefixes)]
+
+    async def seeded(self, digests: Collection[str]) -> list[str]:
+        """Return the digests of data images that no volume needs any more."""
+        specs = await self._all_specs() if digests else []
+        images = {
+            digest: name
+            for digest, name in _digests(specs).items()
+            if digest in digests and is_data_image(name)
+        }
+        async with asyncio.TaskGroup() as group:
+            asked = {
+                digest: [
+                    group.create_task(self._seed_state(node, volume))
+                    for node, volume in volumes_to_ask(self._view, specs, name)
+                ]
+                for digest, name in images.items()
+            }
+        return [
+            digest
+            for digest, tasks in asked.items()
+            if tasks and all(is_done_with(task.result(), images[digest]) for task in tasks)
+        ]
+
+    async def _seed_state(self, node: Node, volume: str) -> SeedState | None:
+        return await self._get(node, f"{SEED_PATH}?{urlencode({'name': volume})}", SeedState)
+
+    async def _all_specs(self) -> list[ServiceSpec]:
+        specs = self._specs_of_apps()
+        async for service in paced(self._view.services()):
+            specs += self._specs_of(service)
+        return specs
 
     def digests_of_apps(self) -> dict[str, str]:
         """Return the images of all kept versions of apps: digest to name."""

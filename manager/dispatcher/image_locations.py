@@ -130,6 +130,8 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
     ) -> images_pb2.FindLastCopiesResponse:
         node = NodeID(peer_of_call(context).node_id)
         needed = {each: self._hosts.services_with(each) for each in request.digests}
+        for digest in await self._hosts.seeded([each for each in needed if needed[each]]):
+            del needed[digest]
         copies = [
             images_pb2.LastCopy(digest=digest, services=services)
             for digest, services in needed.items()
@@ -142,7 +144,10 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
         self, request: images_pb2.FindNeededRequest, context: Any
     ) -> images_pb2.FindNeededResponse:
         await self._catch_up()  # the caller deletes the others, so stale memory must not answer
-        return images_pb2.FindNeededResponse(digests=await self._hosts.needed(request.digests))
+        needed = await self._hosts.needed(request.digests)
+        return images_pb2.FindNeededResponse(
+            digests=needed, seeded=await self._hosts.seeded(needed), knows_seeds=True
+        )
 
     @override
     async def CheckSharing(

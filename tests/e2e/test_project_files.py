@@ -7,7 +7,7 @@ import pytest
 
 from shoal.model.project_binds import FILES_PATH
 from tests.e2e.cluster import Cluster, container_of, eventually
-from tests.e2e.test_kept_images import hosts_with
+from tests.e2e.test_kept_images import hosts_with, image_id
 from tests.unit.agent.images.crafting import entry, folder, tar
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
@@ -28,6 +28,10 @@ def upload(cluster: Cluster, archive: bytes) -> str:
 def test_task_on_a_worker_mounts_uploaded_files(cluster: Cluster) -> None:
     directory = upload(cluster, tar(folder("files"), entry("files/.wh.a", b"directory\n")))
     file = upload(cluster, tar(entry("files", b"file\n")))
+    identity = image_id(cluster, "m1", file)
+    cluster.docker("m1", "image", "prune", "-f", "--filter", "label!=made")
+    assert identity not in cluster.docker("m1", "images", "-q", "--no-trunc")
+    assert identity in cluster.docker("m1", "images", "-qa", "--no-trunc")
     mounts = [
         {
             "Type": "image",

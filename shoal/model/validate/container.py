@@ -22,7 +22,7 @@ CONTAINER = "TaskTemplate.ContainerSpec"
 
 def check_container(spec: ContainerSpec, service_name: str, labels: Mapping[str, str]) -> None:
     """Refuse a container that is invalid or not supported."""
-    _check_image(spec.image)
+    _check_image(spec.image, f"{CONTAINER}.Image")
     container_settings.check_environment(spec.env, f"{CONTAINER}.Env", SWARM_WORDING)
     try:
         expanded = expand_container(
@@ -32,6 +32,9 @@ def check_container(spec: ContainerSpec, service_name: str, labels: Mapping[str,
         raise invalid(CONTAINER, str(error)) from error
     container_settings.check_hostname(expanded.hostname, f"{CONTAINER}.Hostname", SWARM_WORDING)
     check_mounts(expanded.mounts, f"{CONTAINER}.Mounts", SWARM_WORDING)
+    for position, mount in enumerate(spec.mounts):
+        if mount.type == "image":
+            _check_image(mount.source, f"{CONTAINER}.Mounts[{position}].Source")
     _check_process(spec)
     _check_name_resolution(spec)
     if spec.privileges is not None:
@@ -40,15 +43,13 @@ def check_container(spec: ContainerSpec, service_name: str, labels: Mapping[str,
     check_references(spec)
 
 
-def _check_image(image: str) -> None:
+def _check_image(image: str, path: str) -> None:
     if not image:
-        raise invalid(f"{CONTAINER}.Image", "image reference must be provided")
+        raise invalid(path, "image reference must be provided")
     try:
         parse_reference(image)
     except InvalidArgument as error:
-        raise invalid(
-            f"{CONTAINER}.Image", f'"{image}" is not a valid repository/tag: {error}'
-        ) from error
+        raise invalid(path, f'"{image}" is not a valid repository/tag: {error}') from error
 
 
 def _check_process(spec: ContainerSpec) -> None:

@@ -40,6 +40,9 @@ class Cluster:
     async def needed_digests(self, digests: Collection[str]) -> set[str]:
         return set(digests)
 
+    async def named_uploads(self, digests: Collection[str]) -> dict[str, bool]:
+        return dict.fromkeys(digests, True)
+
     async def is_elsewhere(self, digest: str) -> bool:
         return digest in self.elsewhere
 

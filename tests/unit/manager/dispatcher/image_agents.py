@@ -11,6 +11,7 @@ import msgspec
 
 from manager.api.backend import AgentConnection
 from shoal.model.ids import NodeID
+from shoal.model.project_binds import SEED_PATH, SeedState
 
 
 class Agents:
@@ -19,12 +20,14 @@ class Agents:
     Attributes:
         images: for each node, the images it has: digest to whether no registry has it.
         asked: nodes that were asked for an image, in order.
+        seeds: the states of volumes, by node and name.
     """
 
     def __init__(self, directory: Path, images: dict[str, dict[str, bool]]) -> None:
         self._directory = directory
         self.images = images
         self.asked: list[str] = []
+        self.seeds: dict[tuple[str, str], SeedState] = {}
 
     async def connect(self, node: NodeID) -> AgentConnection:
         path = self._directory / node
@@ -53,6 +56,8 @@ class Agents:
 
     def _answer(self, node: str, method: str, target: str) -> bytes:
         query = parse_qs(urlsplit(target).query)
+        if target.startswith(SEED_PATH):
+            return _json(self.seeds.get((node, query["name"][0]), SeedState()))
         digest = query["image"][0].partition("@")[2]
         if method == "POST":
             self.images[node][digest] = True
@@ -61,8 +66,12 @@ class Agents:
         if digest not in self.images[node]:
             return b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"
         told = {"Digest": digest, "TaggedAt": "", "MadeHere": self.images[node][digest]}
-        body = msgspec.json.encode(told)
-        return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body) + body
+        return _json(told)
+
+
+def _json(answer: object) -> bytes:
+    body = msgspec.json.encode(answer)
+    return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body) + body
 
 
 def nodes_with(agents: Agents, digest: str) -> Sequence[str]:

@@ -1,0 +1,104 @@
+"""Managers keep the images that services mount or seed volumes from."""
+
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from manager.dispatcher.image_copies import ImageCopies
+from manager.dispatcher.image_hosts import ImageHosts
+from manager.store.memory import Memory
+from shoal.model.container import Mount, VolumeOptions
+from shoal.model.ids import NodeID
+from shoal.model.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, SeedState
+from shoal.model.service_images import image_names
+from shoal.model.spec.service import Global, ServiceMode, ServiceSpec
+from shoal.model.spec.task import ContainerSpec
+from shoal.model.states import NodeRole, NodeState, TaskState
+from shoal.model.volume_locations import NodeVolumes, OutdatedCopy, VolumeReport, copy_name
+from tests.builders import make_node, make_service, make_spec, make_task
+from tests.unit.manager.dispatcher.image_agents import Agents, nodes_with
+
+MOUNTED, TRACKED, DATA = DIGESTS = [f"sha256:{digit * 64}" for digit in "abc"]
+CONTENT = "d" * 64
+FILES = f"shoal.invalid/files:{CONTENT}"
+DATA_IMAGE = f"shoal.invalid/data:{CONTENT}@{DATA}"
+APPLIED = SeedState(exists=True, applied=(CONTENT,))
+
+
+def spec_with(*volumes: str, tracked: str = f"{FILES}@{TRACKED}") -> ServiceSpec:
+    options = VolumeOptions(labels={TRACKED_LABEL: tracked, UNTRACKED_LABEL: DATA_IMAGE})
+    mounts = (
+        Mount(type="image", source=f"{FILES}@{MOUNTED}", target="/conf"),
+        *(Mount(type="volume", source=name, volume_options=options) for name in volumes),
+    )
+    spec, container = make_spec(), ContainerSpec(image="app:1", mounts=mounts)
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))
+
+
+def cluster(spec: ServiceSpec) -> Memory:
+    """A manager, and a worker with the volume `data`."""
+    view = Memory()
+    view.put(replace(make_node("m1", role=NodeRole.MANAGER), shares_images=True))
+    view.put(replace(make_node("w1"), shares_images=True))
+    view.put(NodeVolumes(id=NodeVolumes.id_for("w1"), report=VolumeReport(local=("data",))))
+    view.put(make_service(spec=spec))
+    return view
+
+
+async def test_mounted_and_seed_images_are_needed_and_copied_except_data(
+    tmp_path: Path,
+) -> None:
+    view = cluster(spec_with("data"))
+    images = {"m1": dict.fromkeys(DIGESTS, True), "w1": {}}
+    async with Agents(tmp_path, images).serving() as agents:
+        hosts = ImageHosts(view, agents, 7946)
+        assert await hosts.needed([*DIGESTS, f"sha256:{'e' * 64}"]) == DIGESTS
+        assert [hosts.services_with(digest) for digest in DIGESTS] == [["web"]] * 3
+        for name in hosts.digests_of(view.services()[0]).values():
+            assert await ImageCopies(view, hosts, agents).keep(name)
+    copies = [nodes_with(agents, digest) for digest in DIGESTS]
+    assert copies == [["m1", "w1"], ["m1", "w1"], ["m1"]]
+
+
+def test_label_that_names_no_uploaded_image_is_ignored() -> None:
+    assert "not@valid" not in image_names(spec_with("data", tracked="not@valid"))
+
+
+@pytest.mark.parametrize(
+    ("state", "expected"),
+    [
+        (APPLIED, [DATA]),
+        (SeedState(exists=True, is_written=True), [DATA]),
+        (SeedState(exists=True, applied=("e" * 64,)), []),
+        (SeedState(), []),
+    ],
+)
+async def test_data_image_is_released_once_its_volume_has_no_use_for_it(
+    tmp_path: Path, state: SeedState, expected: list[str]
+) -> None:
+    async with Agents(tmp_path, {"w1": {}}).serving() as agents:
+        agents.seeds["w1", "data"] = state
+        hosts = ImageHosts(cluster(spec_with("data")), agents, 7946)
+        assert await hosts.seeded(DIGESTS) == expected
+
+
+@pytest.mark.parametrize("case", ["second volume", "global", "starting", "down", "outdated"])
+async def test_data_image_stays_while_a_volume_may_need_it(tmp_path: Path, case: str) -> None:
+    spec = spec_with("data", "new") if case == "second volume" else spec_with("data")
+    if case == "global":
+        spec = replace(spec, mode=ServiceMode(global_=Global()))
+    view = cluster(spec)
+    if case == "starting":
+        view.put(make_task(service=view.services()[0], state=TaskState.PREPARING, node="m1"))
+    if case == "down":
+        view.put(make_node("w1", state=NodeState.DOWN))
+    if case == "outdated":
+        node = NodeID("w1")
+        key = OutdatedCopy.id_for(copy_name(node, "data"))
+        view.put(
+            OutdatedCopy(id=key, volume="data", node_id=node, hostname="w1", service="web")
+        )
+    async with Agents(tmp_path, {"w1": {}}).serving() as agents:
+        agents.seeds["w1", "data"] = APPLIED
+        assert await ImageHosts(view, agents, 7946).seeded(DIGESTS) == []
