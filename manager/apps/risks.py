@@ -7,6 +7,7 @@ from manager.apps.planner import Action, ServiceStep
 from manager.apps.service_risks import adopted_paths, service_risks
 from manager.apps.target import Target
 from manager.view import View
+from shoal.model.app_names import built_image_name, service_key
 from shoal.model.apps import app_of, short_name
 from shoal.model.data_mounts import Storage, data_mounts
 from shoal.model.defaults import image_of, is_job
@@ -70,7 +71,8 @@ def _image_change(
         return
     (old_tag, _, old_digest), (new_tag, _, new_digest) = old.partition("@"), new.partition("@")
     if target.restores:
-        is_built = old_tag == new_tag == f"{target.app.name}-{short_name(after)}:latest"
+        built = built_image_name(target.app.name, short_name(after))
+        is_built = old_tag == new_tag and service_key(new_tag) == f"{service_key(built)}:latest"
         if not is_built:
             text = (
                 f"it goes back from image {_short(old)} to {_short(new)}, which may not be able"

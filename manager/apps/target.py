@@ -13,6 +13,7 @@ from manager.compose.app_spec import AppService, AppSpec, Condition, Dependency
 from manager.control.lookup import visible_networks
 from manager.view import View
 from shoal.model.app_api import DeployRequest
+from shoal.model.app_names import service_key
 from shoal.model.app_records import ProjectOrigin
 from shoal.model.apps import AppVersion, app_of, short_name
 from shoal.model.compose_files import WrittenProject
@@ -68,10 +69,11 @@ def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
         for key, service in app.services.items()
         if key in chosen
     }
+    inactive = set(map(service_key, request.inactive_services))
     orphans = tuple(
         name
         for name, spec in sorted(current_specs(view, app.name).items())
-        if name not in names.values() and short_name(spec) not in request.inactive_services
+        if name not in names.values() and short_name(spec) not in inactive
     )
     notices = app.notices + tuple(
         f"service {short_name(service.spec)}: {warning}"

@@ -5,7 +5,11 @@ from collections.abc import Mapping
 import msgspec
 
 from manager.compose.element import Element, did_you_mean
+from shoal.model.app_names import object_name
 from shoal.model.stack_labels import APP_LABEL
+from shoal.model.validate.network import NAME_LENGTH
+
+_NAME_LENGTHS = {"networks": NAME_LENGTH, "secrets": 64, "configs": 64}
 
 
 class Document(msgspec.Struct, frozen=True):
@@ -28,7 +32,8 @@ class Document(msgspec.Struct, frozen=True):
         name, external = declared["name"].text(), declared["external"]
         if isinstance(external.value, Mapping):
             name = external["name"].text() or name
-        return name or (key if is_external(declared) or not self.app else f"{self.app}_{key}")
+        name = name or (key if is_external(declared) or not self.app else f"{self.app}_{key}")
+        return object_name(name, _NAME_LENGTHS[section]) if section in _NAME_LENGTHS else name
 
     def check_declared(self, section: str, key: str, user: Element) -> bool:
         """Whether a top-level section has the key; if not, `user` is refused."""

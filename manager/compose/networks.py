@@ -1,5 +1,6 @@
 """Converts networks, the place of services on them, and the names that they answer to. Pure."""
 
+import re
 from collections import defaultdict
 from collections.abc import Mapping
 
@@ -21,6 +22,7 @@ from shoal.model.stack_labels import APP_LABEL
 from shoal.model.validate.network import network_warnings
 
 DEFAULT = "default"
+_CONTAINER_NAME = re.compile(r"[\w.-]+", re.ASCII)
 _BINDING_ADDRESS = "com.docker.network.bridge.host_binding_ipv4"
 _ISOLATING_OPTIONS = {
     "com.docker.network.bridge.enable_icc": "put the services on separate networks",
@@ -118,14 +120,30 @@ def attachments_of(
     for network, given in (networks.entries() or {DEFAULT: networks[DEFAULT]}).items():
         for name, sentence in _REFUSED_KEYS.items():
             given[name].refuse_if_set(sentence)
-        aliases, options = given["aliases"].texts(), given["driver_opts"].text_map()
+        aliases, options = _aliases(given["aliases"]), given["driver_opts"].text_map()
         if network == DEFAULT or document.check_declared("networks", network, given):
             target = document.name_of("networks", network)
-            aliases += () if target in PREDEFINED_IDS else (key,)
+            if target not in PREDEFINED_IDS and _is_resolvable(key, service):
+                aliases += (key,)
             found.append(
                 NetworkAttachmentConfig(target=target, aliases=aliases, driver_opts=options)
             )
     return tuple(sorted(found, key=lambda one: one.target))
+
+
+def _aliases(given: Element) -> tuple[str, ...]:
+    return tuple(alias for alias in given.texts() if _is_resolvable(alias, given))
+
+
+def _is_resolvable(name: str, element: Element) -> bool:
+    """Whether DNS can carry the name. Compose accepts others too, and they do not resolve."""
+    if is_alias(name):
+        return True
+    element.notice(
+        f"{name!r} does not resolve: a DNS name has letters, digits, '_' and inner '-', and at"
+        " most 63 of them between dots. Add a shorter name under networks.NAME.aliases"
+    )
+    return False
 
 
 def _predefined(mode: Element) -> str:
@@ -163,10 +181,12 @@ def further_names(document: Document) -> Mapping[str, list[str]]:
         for element, owner, name in wanted:
             if name in ("", owner):
                 continue
-            if not is_alias(name):
+            if not _CONTAINER_NAME.fullmatch(name):
                 element.refuse(
                     f"{name!r} is no host name: use letters, digits, '-', '_' and '.'"
                 )
+            elif not _is_resolvable(name, element):
+                continue
             elif (first := owners.setdefault(name.lower(), owner)) != owner:
                 element.refuse(f"{name!r} already leads to {first}: choose another name")
             else:

@@ -15,6 +15,7 @@ from manager.compose.networks import attachments_of, binding_address, isolated_n
 from manager.compose.ports import ingress_hosts, ports_of
 from manager.compose.run_labels import run_labels
 from manager.compose.security_options import security_options
+from shoal.model.app_names import KEY_LABEL, built_image_name, service_key, service_name
 from shoal.model.defaults import is_job
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.host_label import HOST_LABEL
@@ -65,16 +66,18 @@ def convert_service(
 ) -> ConvertedService:
     """Convert a service; `aliases` are its names beside the key."""
     service = document.root["services"][key]
-    deploy, name = service["deploy"], f"{document.app}_{key.replace('.', '-')}"
+    deploy, name = service["deploy"], service_name(document.app, key)
     _check_elements_outside_specs(service)
     image = _image(document, key, built_image)
     mounts = mounts_of(document, service)
     ports = ports_of(service, binding_address(document, service))
     isolated = isolated_network(document, service, name)
     privileges, other_options = security_options(document, service["security_opt"])
+    is_shortened = bool(document.app) and name != f"{document.app}_{service_key(key)}"
     derived = {
         **run_labels(service, ports.of_addresses, other_options),
         ALIASES: ",".join(aliases),
+        KEY_LABEL: service_key(key) if is_shortened else "",
         HOST_LABEL: ingress_hosts(service, ports),
     }
     spec = ServiceSpec(
@@ -153,7 +156,7 @@ def _image(document: Document, key: str, built: str) -> str:
     named = service["image"].text()
     if not (built or named or service["build"].is_given or service["provider"].value):
         service.refuse("give image or build")
-    return built or named or f"{document.app}-{key}".lower()
+    return built or named or built_image_name(document.app, key)
 
 
 def _tagged(given: Element, image: str) -> str:

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 from manager.ingress.claims import Routed, routed_services
 from manager.ingress.definitions import Definitions
 from manager.view import View
+from shoal.model.app_names import service_name
 from shoal.model.apps import app_of
 from shoal.model.ingress.host_label import wildcard_of
 from shoal.model.ingress.routes import NO_ROUTES, Routes, routes_of
@@ -74,7 +75,7 @@ def _shadowed_auth_services(new: Service, others: Sequence[Routed]) -> Iterator[
     for service, routes in others:
         for options in filter(None, routes.middlewares.values()):
             host = _hostname(options.get("forwardAuth", {}).get("address", ""))
-            if host and new.spec.name in (host, f"{_app(service)}_{host}"):
+            if host and new.spec.name in (host, service_name(_app(service), host)):
                 yield service, "the name of the forwardauth service of"
 
 

@@ -5,6 +5,7 @@ from enum import StrEnum
 
 from msgspec import field
 
+from shoal.model.app_names import KEY_LABEL, service_key, service_name
 from shoal.model.objects import KeyedObject
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.service import ServiceSpec
@@ -12,6 +13,8 @@ from shoal.model.stack_labels import APP_LABEL
 
 ENGINE_API = "docker"
 """The source of the versions that clients of the Engine API make."""
+SHOAL_DEPLOY = "shoal deploy"
+"""The source of the versions that a deploy of a project makes."""
 
 
 class VersionState(StrEnum):
@@ -55,4 +58,12 @@ def app_of(labels: Mapping[str, str]) -> str:
 
 def short_name(spec: ServiceSpec) -> str:
     """Return the name that a service has in its project: `web` for `shop_web`."""
-    return spec.name.removeprefix(f"{app_of(spec.labels)}_")
+    app, key = app_of(spec.labels), spec.labels.get(KEY_LABEL)
+    if key and service_name(app, key) == spec.name:
+        return service_key(key)
+    return spec.name.removeprefix(f"{app}_")
+
+
+def has_shortened_name(spec: ServiceSpec) -> bool:
+    """Whether the service is not named `APP_KEY`, because that is no valid name."""
+    return KEY_LABEL in spec.labels and not spec.name.endswith(short_name(spec))

@@ -15,6 +15,7 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.timestamps import parse_datetime
 from shoal.model.app_api import ServiceStatus
+from shoal.model.app_names import service_name
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.log_search import LogPage
 
@@ -71,7 +72,7 @@ async def _show_removed(client: Client, arguments: argparse.Namespace) -> bool:
     app, _, rest = arguments.target.partition("/")
     name = rest.partition(".")[0]
     printer = _LogPrinter(client, Target([], rest if "." in rest else ""), [], arguments)
-    await printer.print_kept(f"{app}_{name}" if name else app, name or app)
+    await printer.print_kept(service_name(app, name) if name else app, name or app)
     return printer.has_printed
 
 

@@ -1,7 +1,6 @@
 """A service's `build`, checked: each key takes effect or is refused with a sentence. Pure."""
 
 import csv
-import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -10,6 +9,7 @@ from msgspec.structs import replace
 
 from shoal.cli.compose.project import Project
 from shoal.common.compose.file_paths import SERVICE_PREFIX, is_remote
+from shoal.model.app_names import built_image_name
 from shoal.model.compose.key_paths import WrongValue, check_keys, errors_at
 from shoal.model.numbers import parse_bool
 from shoal.model.reference import parse_reference
@@ -101,7 +101,7 @@ def build_settings(project: Project, name: str) -> BuildSettings:
 def image_names(project: Project, name: str) -> tuple[str, ...]:
     """Return the names that the project gives the image of a service with `build`."""
     service = project.services.get(name) or project.inactive_services[name]
-    own = service.get("image") or _image_name(project.name, name)
+    own = service.get("image") or built_image_name(project.name, name)
     return (own, *service["build"].get("tags", ()))
 
 
@@ -144,11 +144,6 @@ def _check_secret(secret: Mapping[str, Any], project: Project) -> None:
         raise ValueError(
             f"define {secret['source']} under the top-level `secrets`, with file or environment"
         )
-
-
-def _image_name(app: str, service: str) -> str:
-    """Return Compose's name for the image, without what no image name can have."""
-    return re.sub(r"[._-]{2,}", "-", f"{app}-{service}".lower()).strip("._-")
 
 
 def parse_cache(entry: str) -> dict[str, str]:

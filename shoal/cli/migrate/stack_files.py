@@ -15,7 +15,8 @@ from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.migrate.inventory import Inventory, container_of, placement_of
 from shoal.cli.migrate.translation import DOCKER_SOCKETS, new_network
 from shoal.model import constraints, shoal_labels
-from shoal.model.apps import app_of, short_name
+from shoal.model.app_names import KEY_LABEL
+from shoal.model.apps import app_of, has_shortened_name, short_name
 from shoal.model.compose.compose_settings import own_labels
 from shoal.model.compose.compose_text import compose_document, document_text, given
 from shoal.model.defaults import is_job
@@ -81,7 +82,7 @@ class _Writer:
             [] if prefix else [f"services without a stack are named {stack}_NAME in the Swarm"]
         )
         for spec in specs:
-            service = document["services"][short_name(spec)]
+            service = document["services"][short_name(self._portable(spec))]
             _declare_implied_networks(service, spec, document["networks"])
             notes += [
                 f"{spec.name}: {one}" for one in (*_to_old_format(service), *_notes(spec))
@@ -124,7 +125,10 @@ class _Writer:
                 for one in spec.task_template.networks
             ),
         )
-        return replace(spec, task_template=template)
+        labels = dict(spec.labels)
+        if has_shortened_name(spec):  # the key stays as an alias
+            del labels[KEY_LABEL]
+        return replace(spec, labels=labels, task_template=template)
 
     def _by_hostname(self, text: str) -> str:
         rule = constraints.parse(text)

@@ -7,6 +7,8 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from shoal.model.app_names import KEY_LABEL
+from shoal.model.apps import has_shortened_name
 from shoal.model.container import HealthConfig
 from shoal.model.defaults import Mode, job_size, mode_of, replicas_of
 from shoal.model.spec.service import ServiceSpec, UpdateConfig
@@ -104,7 +106,11 @@ def deploy_settings(spec: ServiceSpec) -> dict[str, Any]:
         "mode": mode is not Mode.REPLICATED and mode.value,
         "replicas": counts.get(mode),
         "endpoint_mode": spec.endpoint_spec and spec.endpoint_spec.mode == "dnsrr" and "dnsrr",
-        "labels": own_labels(spec.labels),
+        "labels": {
+            name: value
+            for name, value in own_labels(spec.labels).items()
+            if name != KEY_LABEL or not has_shortened_name(spec)
+        },
         "placement": {
             "constraints": placement.constraints,
             "preferences": [{"spread": one} for one in spreads],

@@ -8,6 +8,7 @@ import re
 from collections import Counter
 
 from shoal.model import shoal_labels
+from shoal.model.app_names import SERVICE_NAME_LENGTH
 from shoal.model.defaults import Mode, is_job, mode_of
 from shoal.model.spec.service import (
     EndpointSpec,
@@ -22,7 +23,6 @@ from shoal.model.validate.limits import check_limits
 from shoal.model.validate.spec_errors import SWARM_WORDING, invalid
 from shoal.model.validate.task import check_networks, check_task
 
-NAME_LENGTH = 63
 MAX_REPLICAS = 1_000_000
 _NAME = re.compile(r"[a-zA-Z0-9](?:[\w-]*[A-Za-z0-9])?", re.ASCII)
 _MODES = ("Replicated", "Global", "ReplicatedJob", "GlobalJob")
@@ -67,9 +67,9 @@ def check_service_name(name: str) -> None:
     """Refuse a name that could not be a host name."""
     if not name:
         raise invalid("Name", "a name must be given")
-    if len(name) > NAME_LENGTH:
+    if len(name) > SERVICE_NAME_LENGTH:
         raise invalid(
-            "Name", f"name must be {NAME_LENGTH} characters or fewer, not {len(name)}"
+            "Name", f"name must be {SERVICE_NAME_LENGTH} characters or fewer, not {len(name)}"
         )
     if not _NAME.fullmatch(name):
         raise invalid(
