@@ -1,6 +1,8 @@
 """Which tasks get requests: by name, at published ports and through the ingress. Pure."""
 
 from manager.view import View
+from shoal.model.app_records import AppOrigin
+from shoal.model.apps import SHOAL_DEPLOY, AppVersion
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import NodeState, TaskState, UpdateState
 
@@ -29,6 +31,19 @@ def holds_requests(service: Service) -> bool:
     """
     status = service.update_status
     return service.update is not None and (status is None or status.state not in _PAUSED)
+
+
+def is_wanted_and_starting(task: Task) -> bool:
+    """Whether the task's container is started but not ready yet, and is not to stop."""
+    return task.status.state is TaskState.STARTING and task.wanted
+
+
+def is_deployed_app(view: View, app: str) -> bool:
+    """Whether `shoal deploy` has deployed the app, and not only `docker stack deploy`."""
+    return bool(app) and (
+        view.keyed(AppOrigin, app) is not None
+        or any(version.source == SHOAL_DEPLOY for version in view.all_keyed(AppVersion, app))
+    )
 
 
 def is_down(node: Node) -> bool:

@@ -1482,6 +1482,8 @@ class NetworkEndpoint(_message.Message):
     NAMES_FIELD_NUMBER: _builtins.int
     SERVICE_ID_FIELD_NUMBER: _builtins.int
     SERVING_FIELD_NUMBER: _builtins.int
+    STARTING_FIELD_NUMBER: _builtins.int
+    SLOT_FIELD_NUMBER: _builtins.int
     network_id: _builtins.str
     task_id: _builtins.str
     node_id: _builtins.str
@@ -1489,6 +1491,8 @@ class NetworkEndpoint(_message.Message):
     mac: _builtins.str
     service_id: _builtins.str
     serving: _builtins.bool
+    starting: _builtins.bool
+    slot: _builtins.int
     @_builtins.property
     def addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -1505,10 +1509,12 @@ class NetworkEndpoint(_message.Message):
         names: _abc.Iterable[_builtins.str] | None = ...,
         service_id: _builtins.str = ...,
         serving: _builtins.bool = ...,
+        starting: _builtins.bool = ...,
+        slot: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "mac", b"mac", "names", b"names", "network_id", b"network_id", "node_id", b"node_id", "service_id", b"service_id", "serving", b"serving", "task_id", b"task_id", "underlay", b"underlay"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "mac", b"mac", "names", b"names", "network_id", b"network_id", "node_id", b"node_id", "service_id", b"service_id", "serving", b"serving", "slot", b"slot", "starting", b"starting", "task_id", b"task_id", "underlay", b"underlay"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1526,15 +1532,20 @@ class NetworkService(_message.Message):
     ALIASES_FIELD_NUMBER: _builtins.int
     VIRTUAL_IPS_FIELD_NUMBER: _builtins.int
     PORTS_FIELD_NUMBER: _builtins.int
+    APP_FIELD_NUMBER: _builtins.int
+    FIXED_ADDRESSES_FIELD_NUMBER: _builtins.int
     network_id: _builtins.str
     service_id: _builtins.str
     name: _builtins.str
+    app: _builtins.str
     @_builtins.property
     def aliases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def virtual_ips(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def ports(self) -> _containers.RepeatedCompositeFieldContainer[Global___PortConfig]: ...
+    @_builtins.property
+    def fixed_addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -1544,10 +1555,12 @@ class NetworkService(_message.Message):
         aliases: _abc.Iterable[_builtins.str] | None = ...,
         virtual_ips: _abc.Iterable[_builtins.str] | None = ...,
         ports: _abc.Iterable[Global___PortConfig] | None = ...,
+        app: _builtins.str = ...,
+        fixed_addresses: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "app", b"app", "fixed_addresses", b"fixed_addresses", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -6,7 +6,7 @@ packets that are being handled still find the old backends. The next change dele
 `nftables.vip_rules` turns the changes into rules.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from ipaddress import ip_address
 
@@ -53,14 +53,20 @@ def virtual_ips(
     service: NetworkService, endpoints: Iterable[NetworkEndpoint]
 ) -> dict[str, Backends]:
     """Return a service's virtual IPs on a network, each with its serving backends."""
+    return virtual_ips_to(service, [each for each in endpoints if each.serving])
+
+
+def virtual_ips_to(
+    service: NetworkService, endpoints: Sequence[NetworkEndpoint]
+) -> dict[str, Backends]:
+    """Return a service's virtual IPs on a network, each with these endpoints as backends."""
     found: dict[str, Backends] = {}
-    serving = [each for each in endpoints if each.serving]
     for address in service.virtual_ips:
         own = canonical(address)
         wanted = family(own)
         backends = {
             canonical(each)
-            for endpoint in serving
+            for endpoint in endpoints
             for each in endpoint.addresses
             if family(each) == wanted
         }

@@ -32,7 +32,7 @@ from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
 from manager.view import View
-from shoal.model.apps import AppVersion, VersionState, app_of, short_name
+from shoal.model.apps import SHOAL_DEPLOY, AppVersion, VersionState, app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.data_mounts import Storage, data_mounts
 from shoal.model.defaults import is_job, job_schedule, mode_of
@@ -331,7 +331,7 @@ class Planner:
 
     def _new_version(self) -> AppVersion:
         restores = self._target.restores
-        source = "edit" if self._target.is_edit else "shoal deploy"
+        source = "edit" if self._target.is_edit else SHOAL_DEPLOY
         source = f"rollback to {restores}" if restores else source
         version = versions.next_version(self._draft, self._target.app.name, source, self._now)
         before = versions.current_specs(self._view, version.app)

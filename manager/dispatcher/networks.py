@@ -9,10 +9,18 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from manager.serving import gets_requests, is_down, is_wanted_and_running
+from manager.serving import (
+    gets_requests,
+    is_deployed_app,
+    is_down,
+    is_wanted_and_running,
+    is_wanted_and_starting,
+)
 from manager.view import View
 from shoal.model import shoal_labels
 from shoal.model.addresses import mac_of_endpoint, without_prefix
+from shoal.model.app_records import AppOrigin
+from shoal.model.apps import AppVersion, app_of
 from shoal.model.assignment import (
     AssignedNetwork,
     NetworkEndpoint,
@@ -70,7 +78,7 @@ class NetworkAssignments:
 
     def note(self, event: Event, view: View) -> frozenset[NetworkID]:
         """Record a change; return the known networks that it may affect."""
-        found = _affected_networks(event)
+        found = _affected_networks(event, view)
         obj = event.object
         if found is None:
             affected = set(self._assignments)
@@ -194,7 +202,7 @@ def _is_listed_for_tasks_only(view: View, identity: ServiceID, network: NetworkI
     return all(one.target != network for one in service.spec.task_template.networks)
 
 
-def _affected_networks(event: Event) -> Iterable[NetworkID] | None:
+def _affected_networks(event: Event, view: View) -> Iterable[NetworkID] | None:
     """Return the networks that a change may affect; None for all."""
     before, after = event.before, event.after
     match event.object:
@@ -208,6 +216,11 @@ def _affected_networks(event: Event) -> Iterable[NetworkID] | None:
             return {*_networks_of_service(before), *_networks_of_service(after)}
         case Node():
             return () if _visible_of_node(before) == _visible_of_node(after) else None
+        case AppVersion() | AppOrigin() if before is None or after is None:
+            services = view.services_of_app(event.object.id.split("/")[1])
+            return {
+                network for service in services for network in _networks_of_service(service)
+            }
         case _:
             return ()
 
@@ -221,6 +234,7 @@ def _visible_of_task(obj: StoredObject | None) -> object:
         obj.networks,
         obj.node_id,
         is_wanted_and_running(obj),
+        is_wanted_and_starting(obj),
         _container_id(obj),
         obj.attached,
     )
@@ -349,6 +363,8 @@ def _network_endpoint(
         names=tuple(dict.fromkeys(names)),
         service_id=task.service_id,
         serving=gets_requests(view, task),
+        starting=is_wanted_and_starting(task) and not is_down(node),
+        slot=task.slot,
     )
 
 
@@ -366,10 +382,11 @@ def _services(
         if service is not None:
             listed_for_tasks[identity] = service
     for service in (*named.values(), *listed_for_tasks.values()):
-        yield network_service(service, network.id)
+        app = app_of(service.spec.labels)
+        yield network_service(service, network.id, app if is_deployed_app(view, app) else "")
 
 
-def network_service(service: Service, network: NetworkID) -> NetworkService:
+def network_service(service: Service, network: NetworkID, app: str = "") -> NetworkService:
     """Return a service as it is known on one network."""
     aliases = [
         alias
@@ -385,6 +402,7 @@ def network_service(service: Service, network: NetworkID) -> NetworkService:
         aliases=tuple(dict.fromkeys(aliases)),
         virtual_ips=_virtual_ips(service.endpoint, network),
         ports=endpoint_of(service.spec).ports,
+        app=app,
     )
 
 

@@ -145,6 +145,8 @@ class NetworkEndpoint(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         serving: DNS and virtual IPs send new requests to it: the task runs, is healthy and is
             not about to stop. A stopping task stays reachable by its address until it has
             ended.
+        starting: its container is started, but it does not serve yet.
+        slot: 0 for the task of a global service.
     """
 
     network_id: NetworkID
@@ -156,6 +158,8 @@ class NetworkEndpoint(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     names: tuple[str, ...] = ()
     service_id: ServiceID = ServiceID("")
     serving: bool = False
+    starting: bool = False
+    slot: int = 0
 
     @property
     def key(self) -> str:
@@ -168,6 +172,10 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     `virtual_ips` have no prefix length and are at most one per IP version; none in mode
     `dnsrr`. `aliases` resolve like `name`.
+
+    Attributes:
+        app: set if it belongs to an app of `shoal deploy`, whose tasks reach starting ones.
+        fixed_addresses: of its one task; it has no virtual IP of their IP versions.
     """
 
     network_id: NetworkID
@@ -176,6 +184,8 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     aliases: tuple[str, ...] = ()
     virtual_ips: tuple[str, ...] = ()
     ports: tuple[PortConfig, ...] = ()
+    app: str = ""
+    fixed_addresses: tuple[str, ...] = ()
 
     @property
     def key(self) -> str:

@@ -29,6 +29,7 @@ class Zone(msgspec.Struct, frozen=True, kw_only=True):
         aliases: names that stand for other names; only used in a container's first zone.
         subnets: first address and prefix length; reverse lookups in them are never forwarded.
         final: a name without addresses is not looked up in later zones.
+        ordered: addresses are answered in their order, not shuffled.
     """
 
     network: str
@@ -38,6 +39,7 @@ class Zone(msgspec.Struct, frozen=True, kw_only=True):
     aliases: Mapping[str, tuple[str, ...]] = {}
     subnets: tuple[tuple[bytes, int], ...] = ()
     final: bool = False
+    ordered: bool = False
 
     def matching_names(self, name: str) -> Iterator[str]:
         """Yield the forms in which this zone may have the name."""
@@ -81,7 +83,8 @@ def answer(
                 return messages.services(query, query_id, ports, max_size)
             if found or (zone.final and found is not None):
                 chosen = _of_type(found, query.type)
-                shuffle(chosen)
+                if not zone.ordered:
+                    shuffle(chosen)
                 return messages.addresses(query, query_id, chosen, max_size)
     return messages.addresses(query, query_id, (), max_size) if known else None
 

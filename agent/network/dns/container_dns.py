@@ -36,7 +36,7 @@ from agent.network.dns.namespace_sockets import (
     open_socket_beside,
     run_beside,
 )
-from agent.network.dns.network_views import NetworkView, lookup_order
+from agent.network.dns.network_views import NetworkView, lookup_order, virtual_ip_overrides
 from agent.network.dns.server import DnsServer, Sockets, Upstream
 from agent.network.dns.upstream import HostServers, open_here
 from agent.network.load_balancing import Backends, changed_backends
@@ -85,6 +85,8 @@ class _Container:
 
     Attributes:
         app: whose names it resolves first.
+        addresses: its IPv4 addresses, by which views know the task.
+        overrides: virtual IPs whose backends in its rules differ from those of the views.
         sockets: of its DNS server; None while they cannot be opened.
         rules_applied: its virtual IPs are those of its networks.
         rules_changed: somebody else changed rules since the last check.
@@ -96,6 +98,8 @@ class _Container:
     ) -> None:
         self.name = name
         self.app = ""
+        self.addresses: Sequence[str] = ()
+        self.overrides: Mapping[str, Backends] = {}
         self.networks = networks
         self.forwarding = forwarding
         channel = open_rules_channel(descriptor)
@@ -177,6 +181,7 @@ class ContainerDns:
         networks: Sequence[str],
         forwarding: DnsForwarding = LIKE_HOST,
         app: str = "",
+        addresses: Sequence[str] = (),
     ) -> None:
         """Give a container DNS and virtual IPs.
 
@@ -186,6 +191,7 @@ class ContainerDns:
             networks: the keys of its networks' views, in the order of lookup.
             forwarding: name servers for all other names.
             app: the app that it is a task of.
+            addresses: its IPv4 addresses on those networks.
 
         Raises:
             AlreadyExists: it is open.
@@ -197,7 +203,7 @@ class ContainerDns:
             opened = await self._call(
                 _Container, container, descriptor, tuple(networks), forwarding
             )
-            opened.app = app
+            opened.app, opened.addresses = app, addresses
             self._containers[container] = opened
             self._listen(opened)
             try:
@@ -339,7 +345,8 @@ class ContainerDns:
         failed = await self._call(self._apply_rules, changed_vips, chosen)
         for each in chosen:
             keys = (each.name, *each.networks)  # its own aliases (links) come first
-            zones = lookup_order([self._views[n] for n in keys if n in self._views], each.app)
+            views = [self._views[n] for n in keys if n in self._views]
+            zones = lookup_order(views, each.app, each.addresses)
             if each.sockets is not None and (each.rules_applied or each.served):
                 self._server.serve(each.name, each.sockets, zones, self._upstream(each))
                 each.served = True
@@ -354,8 +361,7 @@ class ContainerDns:
         for each in chosen:
             try:
                 if each.rules_applied:
-                    own = [changed_vips[n] for n in each.networks if n in changed_vips]
-                    each.rules.update(dict(pair for part in own for pair in part.items()))
+                    self._update_rules(each, changed_vips)
                 elif all(n in self._views for n in each.networks):
                     each.rules.replace_all(self._virtual_ips(each))
                     each.rules_applied, each.problem = True, ""
@@ -365,9 +371,26 @@ class ContainerDns:
                 failed.append(f"container {each.name}: {each.problem}")
         return failed
 
+    def _update_rules(self, container: _Container, changed_vips: _ChangedVips) -> None:
+        views = self._views_of(container)
+        wanted: dict[str, Backends | None] = {}
+        for view in views if container.overrides else ():
+            shared = view.virtual_ips
+            wanted.update({a: shared[a] for a in container.overrides if a in shared})
+        for network in container.networks:
+            wanted.update(changed_vips.get(network, {}))
+        container.overrides = virtual_ip_overrides(views, container.app, container.addresses)
+        container.rules.update({**wanted, **container.overrides})
+
     def _virtual_ips(self, container: _Container) -> dict[str, Backends]:
-        views = [self._views[n] for n in container.networks if n in self._views]
-        return {a: backends for view in views for a, backends in view.virtual_ips.items()}
+        """Return all that the container's rules should have, and note its overrides."""
+        views = self._views_of(container)
+        container.overrides = virtual_ip_overrides(views, container.app, container.addresses)
+        shared = {a: backends for view in views for a, backends in view.virtual_ips.items()}
+        return {**shared, **container.overrides}
+
+    def _views_of(self, container: _Container) -> list[NetworkView]:
+        return [self._views[n] for n in container.networks if n in self._views]
 
     def _upstream(self, container: _Container) -> Upstream | None:
         servers = tuple(each for each in container.forwarding.servers if each != RESOLVER)

@@ -11,17 +11,19 @@ import msgspec
 
 from agent.network.desired_state import ClusterNetworks, Endpoint
 from agent.network.dns.answers import Zone
+from agent.network.dns.task_views import TaskView, reachable_in_app, task_views
 from agent.network.dns.zones import (
     NamedContainer,
     ZonePart,
     app_zone,
     cluster_zone,
     local_zone,
+    service_names,
     zone_part,
 )
-from agent.network.load_balancing import Backends, virtual_ips
+from agent.network.load_balancing import Backends, virtual_ips, virtual_ips_to
 from shoal.model.assignment import AssignedNetwork, NetworkEndpoint, NetworkService
-from shoal.model.ids import NetworkID, ServiceID
+from shoal.model.ids import NetworkID, NodeID, ServiceID
 from shoal.model.stack_labels import APP_LABEL
 
 
@@ -31,25 +33,49 @@ class NetworkView(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         app: the app or stack that created the network; "" for none.
         app_zones: by app, the names of its services alone.
+        app_virtual_ips: by app, the virtual IPs that lead its tasks to starting ones.
+        tasks: the views of this node's tasks, by their IPv4 addresses.
     """
 
     zone: Zone
     virtual_ips: Mapping[str, Backends] = {}
     app: str = ""
     app_zones: Mapping[str, Zone] = {}
+    app_virtual_ips: Mapping[str, Mapping[str, Backends]] = {}
+    tasks: Mapping[str, TaskView] = {}
 
 
-def lookup_order(views: Sequence[NetworkView], app: str) -> list[Zone]:
+def lookup_order(
+    views: Sequence[NetworkView], app: str, addresses: Sequence[str] = ()
+) -> list[Zone]:
     """Return the zones that answer a container of an app ("" for none), in order.
 
     The app's services come first and its networks next, so that another app on a shared network
-    cannot take over a name such as `db`.
+    cannot take over a name such as `db`. Before both come the names of the container's own
+    service, which its `addresses` identify.
     """
     if not app:
         return [view.zone for view in views]
     own_first = sorted(views, key=lambda view: view.app != app)
     services = [view.app_zones[app] for view in own_first if app in view.app_zones]
-    return services + [view.zone for view in own_first]
+    itself = [task.zone for task in _task_views(own_first, addresses) if task.zone is not None]
+    return itself + services + [view.zone for view in own_first]
+
+
+def virtual_ip_overrides(
+    views: Sequence[NetworkView], app: str, addresses: Sequence[str]
+) -> dict[str, Backends]:
+    """Return the virtual IPs that have other backends in this container than in the rest."""
+    found: dict[str, Backends] = {}
+    for view in views:
+        found.update(view.app_virtual_ips.get(app, {}))
+    for task in _task_views(views, addresses):
+        found.update(task.virtual_ips)
+    return found
+
+
+def _task_views(views: Sequence[NetworkView], addresses: Sequence[str]) -> list[TaskView]:
+    return [view.tasks[a] for view in views for a in addresses if a in view.tasks]
 
 
 def app_of_container(endpoint: Endpoint, networks: ClusterNetworks) -> str:
@@ -64,10 +90,12 @@ def app_of_container(endpoint: Endpoint, networks: ClusterNetworks) -> str:
 def _app_of(service: NetworkService | None) -> str:
     """Return a service's app: `shoal deploy` and `docker stack` give `APP_KEY` the alias `KEY`.
 
-    Assignments have no labels of services, and this also works with older managers.
+    Managers name the app only for `shoal deploy`, and those before 0.3 never.
     """
     if service is None:
         return ""
+    if service.app:
+        return service.app
     apps = (service.name.removesuffix(f"_{alias}") for alias in service.aliases)
     return min((app for app in apps if app != service.name), key=len, default="")
 
@@ -81,6 +109,9 @@ class _ServicePart(msgspec.Struct, frozen=True):
     app: str
     names: ZonePart
     virtual_ips: Mapping[str, Backends]
+    app_names: ZonePart
+    app_virtual_ips: Mapping[str, Backends] = {}
+    tasks: Mapping[str, TaskView] = {}
 
 
 class _CachedView(msgspec.Struct, frozen=True):
@@ -107,7 +138,11 @@ class ClusterViews:
             services[service.network_id].append(service)
         self._cache = {
             each.id: _cached_view(
-                each, services[each.id], endpoints[each.id], self._cache.get(each.id)
+                networks.node_id,
+                each,
+                services[each.id],
+                endpoints[each.id],
+                self._cache.get(each.id),
             )
             for each in networks.networks.values()
         }
@@ -122,6 +157,7 @@ def _no_endpoints() -> _EndpointsByService:
 
 
 def _cached_view(
+    node: NodeID,
     network: AssignedNetwork,
     services: Iterable[NetworkService],
     endpoints: _EndpointsByService,
@@ -130,7 +166,9 @@ def _cached_view(
     named = {service.service_id: service for service in services}
     old = before.parts if before is not None else {}
     parts = {
-        key: _service_part(network.name, named.get(key), endpoints.get(key, []), old.get(key))
+        key: _service_part(
+            node, network.name, named.get(key), endpoints.get(key, []), old.get(key)
+        )
         for key in {**named, **endpoints}
     }
     if (
@@ -148,20 +186,28 @@ def _build_view(
 ) -> _CachedView:
     virtual: dict[str, Backends] = {}
     by_app: defaultdict[str, list[ZonePart]] = defaultdict(list)
+    app_virtual_ips: dict[str, dict[str, Backends]] = {}
+    tasks: dict[str, TaskView] = {}
     for part in parts.values():
         virtual.update(part.virtual_ips)
-        by_app[part.app].append(part.names)
+        by_app[part.app].append(part.app_names)
+        tasks.update(part.tasks)
+        if part.app_virtual_ips:
+            app_virtual_ips.setdefault(part.app, {}).update(part.app_virtual_ips)
     zone = cluster_zone(network, [part.names for part in parts.values()])
     view = NetworkView(
         zone=zone,
         virtual_ips=virtual,
         app=network.labels.get(APP_LABEL, ""),
         app_zones={app: app_zone(network, names) for app, names in by_app.items() if app},
+        app_virtual_ips=app_virtual_ips,
+        tasks=tasks,
     )
     return _CachedView(network, parts, view)
 
 
 def _service_part(
+    node: NodeID,
     network: str,
     service: NetworkService | None,
     endpoints: list[NetworkEndpoint],
@@ -173,13 +219,24 @@ def _service_part(
         endpoints,
     ):
         return before
+    names = zone_part(network, service, endpoints)
+    if service is None:
+        return _ServicePart(network, service, endpoints, "", names, {}, names)
+    app_names, app_virtual_ips = names, {}
+    if service.app and not any(endpoint.serving for endpoint in endpoints):
+        starting = reachable_in_app(endpoints)
+        app_names = msgspec.structs.replace(names, services=service_names(service, starting))
+        app_virtual_ips = virtual_ips_to(service, starting) if starting else {}
     return _ServicePart(
         network,
         service,
         endpoints,
         _app_of(service),
-        zone_part(network, service, endpoints),
-        virtual_ips(service, endpoints) if service is not None else {},
+        names,
+        virtual_ips(service, endpoints),
+        app_names,
+        app_virtual_ips,
+        task_views(network, service, endpoints, node),
     )
 
 

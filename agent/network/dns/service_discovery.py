@@ -75,12 +75,13 @@ class DnsServiceDiscovery:
         if not networks:
             return
         app = app_of_container(endpoint, self._networks) if self._networks else ""
+        addresses = [each.ipv4 for each in endpoint.interfaces if each.network in networks]
         try:
             descriptor = os.open(netns, os.O_RDONLY | os.O_CLOEXEC)
         except OSError as error:
             raise Internal(f"the namespace of container {container} is gone") from error
         try:
-            await self._dns.open(container, descriptor, networks, forwarding, app)
+            await self._dns.open(container, descriptor, networks, forwarding, app, addresses)
         finally:
             os.close(descriptor)
         await self._remember(endpoint)

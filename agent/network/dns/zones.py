@@ -62,20 +62,28 @@ def zone_part(
     if service is None:
         return hosts
     serving = [each for each in endpoints if each.serving]
-    tasks = tuple(packed(a) for endpoint in serving for a in endpoint.addresses)
     virtual = tuple(packed(a) for a in service.virtual_ips)
-    names: dict[str, Addresses] = {}
-    for name in (service.name, *service.aliases):
-        names.setdefault(name.lower(), virtual or tasks)
-        names.setdefault(f"tasks.{name.lower()}", tasks)
     full = f"{service.name}.{network}"
     own = dict.fromkeys(virtual, full) if messages.is_name(full) else {}
     return ZonePart(
-        services=names,
+        services=service_names(service, serving),
         hosts=hosts.hosts,
         pointers={**own, **hosts.pointers},
         ports=_named_ports(network, service, serving),
     )
+
+
+def service_names(
+    service: NetworkService, reachable: Sequence[NetworkEndpoint]
+) -> dict[str, Addresses]:
+    """Return the addresses of a service's names, given the tasks that they may lead to."""
+    tasks = tuple(packed(a) for endpoint in reachable for a in endpoint.addresses)
+    stable = tuple(packed(a) for a in (*service.virtual_ips, *service.fixed_addresses))
+    names: dict[str, Addresses] = {}
+    for name in (service.name, *service.aliases):
+        names.setdefault(name.lower(), stable or tasks)
+        names.setdefault(f"tasks.{name.lower()}", tasks)
+    return names
 
 
 def local_zone(

@@ -110,6 +110,7 @@ def test_a_node_is_told_of_the_networks_it_has_tasks_on_and_no_others() -> None:
         names=("web.2.t2", "c" * 12),
         service_id=ServiceID("web"),
         serving=True,
+        slot=2,
     )
     assert assignments.services["a/web"].virtual_ips == ("10.0.1.2",)
     other = cluster.at(N3)
