@@ -190,7 +190,6 @@ async def _serve(
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
     RestoreHandlers(membership, engine.volumes, config.manager_socket).add_routes(router)
     server, activity = await _api_server(config, engine, images, network, router, stack)
-    removal = ImageRemoval(images, engine.events)
     coroutines = {
         "membership": membership.run(),
         "state files": files.run(),
@@ -199,9 +198,7 @@ async def _serve(
         "names": discovery.run(),
         "network endpoints": endpoints.run(engine.network_endpoints),
         "API for managers": ManagersApi(membership, server).run(),
-        "image garbage collection": _garbage_collector(config, images, engine, builds).run(),
-        "old images": OldDeployImages(images, removal).run(),
-        "project files": UnusedProjectFiles(images, removal, clock).run(),
+        **_image_cleanup(config, images, engine, builds),
         **observe_host(config, engine, gateway, router, activity, clock),
     }
     running = _start_background(coroutines, background, stack)
@@ -323,17 +320,23 @@ def _image_settings(host: HostConfig) -> ImageSettings:
     return ImageSettings(registries=registries, policy=host.signature_policy)
 
 
-def _garbage_collector(
+def _image_cleanup(
     config: AgentConfig, images: ImageStore, engine: Engine, builds: Builds
-) -> ImageGarbageCollector:
-    return ImageGarbageCollector(
+) -> Mapping[str, Coroutine[Any, Any, None]]:
+    removal, clock = ImageRemoval(images, engine.events), SystemClock()
+    collector = ImageGarbageCollector(
         images,
-        ImageRemoval(images, engine.events),
+        removal,
         builds.cache_mounts,
-        SystemClock(),
+        clock,
         config.host.reclaim_images_at,
         partial(disk_usage_percent, config.images),
     )
+    return {
+        "image garbage collection": collector.run(),
+        "old images": OldDeployImages(images, removal).run(),
+        "project files": UnusedProjectFiles(images, removal, clock).run(),
+    }
 
 
 async def _open_sockets(
