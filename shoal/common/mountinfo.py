@@ -19,12 +19,17 @@ class Mount(Struct, frozen=True, kw_only=True):
         filesystem: type of the file system, such as "ext4".
         options: options of the file system, not of this mount, separated by commas.
         propagation: peer groups of the mount, such as `shared:1` or `master:2`.
+        device: `major:minor` of the file system.
+        root: the path within the file system that is mounted; not `/` for a bind mount.
     """
 
     mount_point: Path
     filesystem: str
     options: str
     propagation: tuple[str, ...] = ()
+    device: str = ""
+    root: Path = Path("/")
+    is_read_only: bool = False
 
 
 def mounts(text: str | None = None) -> list[Mount]:
@@ -36,16 +41,22 @@ def mounts(text: str | None = None) -> list[Mount]:
         left, _, right = line.partition(" - ")
         filesystem, _, options = right.split(" ", 2)
         fields = left.split(" ")
-        mount_point = _ESCAPED.sub(lambda octal: chr(int(octal[1], 8)), fields[4])
         found.append(
             Mount(
-                mount_point=Path(mount_point),
+                mount_point=_path(fields[4]),
                 filesystem=filesystem,
                 options=options,
                 propagation=tuple(fields[6:]),
+                device=fields[2],
+                root=_path(fields[3]),
+                is_read_only="ro" in fields[5].split(","),
             )
         )
     return found
+
+
+def _path(field: str) -> Path:
+    return Path(_ESCAPED.sub(lambda octal: chr(int(octal[1], 8)), field))
 
 
 def mount_points_below(directory: Path) -> list[Path]:

@@ -28,6 +28,9 @@ MAX_KEPT_UNTRACKED_BYTES = 32 << 20
 CONTENT_ROOT = "files"
 """The only top-level entry of an image: the file or directory to mount, or a volume's root."""
 
+CONTAINER_USER = 0x7FFF_FFFE
+"""As uid and gid in a volume's seed: the container's user. Docker Desktop ignores owners."""
+
 PATH_LABEL = "io.shoal.bind.path"
 TRACKED_LABEL = "io.shoal.bind.tracked"
 UNTRACKED_LABEL = "io.shoal.bind.untracked"

@@ -1,4 +1,4 @@
-"""Parse sizes such as `10m`; parse and format durations as Go does. Pure."""
+"""Parse and format sizes such as `10m`, and durations as Go does. Pure."""
 
 import re
 
@@ -74,3 +74,15 @@ def go_duration(seconds: float) -> str:
     if hours:
         return f"{hours}h{minutes}m{text}"
     return f"{minutes}m{text}" if minutes else text
+
+
+def format_size(size: int) -> str:
+    """Format a size in bytes with decimal units, as `docker images` does.
+
+    >>> format_size(0), format_size(999), format_size(1500), format_size(2_000_000_000)
+    ('0 B', '999 B', '1.5 kB', '2.0 GB')
+    """
+    for power, unit in ((12, "TB"), (9, "GB"), (6, "MB"), (3, "kB")):
+        if size >= 10**power:
+            return f"{size / 10**power:.1f} {unit}"
+    return f"{size} B"

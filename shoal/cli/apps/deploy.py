@@ -9,6 +9,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from shoal.cli.apps.bind_files import BindFiles
+from shoal.cli.apps.bind_notices import code_notices
 from shoal.cli.apps.builds import build_images
 from shoal.cli.apps.deploy_request import deploy_request, last_exposed_ports, services_to_deploy
 from shoal.cli.apps.display import open_display, say
@@ -91,6 +93,9 @@ async def _main(project: Project, client: Client, arguments: argparse.Namespace)
             say(f"{service} keeps --host {host} of an earlier deploy; --host none ends that.")
             hosts[service] = host
     project = with_hosts(project, hosts)
+    if not arguments.watch:
+        for notice in code_notices(project, services_to_deploy(project, arguments)):
+            say(notice)
     if arguments.dry_run:
         return await _dry_run(client, project, arguments)
     if arguments.watch:
@@ -108,9 +113,12 @@ async def _build_and_apply(
 ) -> Verdict:
     names = services_to_deploy(project, arguments)
     request = await deploy_request(project, arguments, say)
-    if request.unbuilt:  # what the manager refuses should not wait for a long build
-        await rollout.confirm_risks((await _plan(rollout.client, project, request)).risks)
     with open_display(f"Deploying {project.name}", arguments.progress) as display:
+        files = BindFiles(rollout.client, project, display)
+        request = replace(request, binds=await files.read(request))
+        if request.unbuilt or files.needs_upload:  # refusals should not wait for those
+            plan = await _plan(rollout.client, project, request)
+            await rollout.confirm_risks(plan.risks, display)
         built = await build_images(
             rollout.client,
             project,
@@ -126,6 +134,7 @@ async def _build_and_apply(
                 display.note("The image has no EXPOSE, so the app gets no address.")
         images = {service: image.name for service, image in built.items()}
         request = replace(request, document=project.document, images=images, unbuilt=())
+        request = replace(request, binds=await files.upload())
         return await rollout.run(request, display, names, arguments.email)
 
 
@@ -142,7 +151,10 @@ async def _dry_run(client: Client, project: Project, arguments: argparse.Namespa
     if _publishes_exposed_ports(project):
         exposed = await last_exposed_ports(client, project)
         project = implied_project.with_published_ports(project, exposed)
-    plan = await _plan(client, project, await deploy_request(project, arguments, say))
+    request = await deploy_request(project, arguments, say)
+    with open_display(f"Reading {project.name}", arguments.progress) as display:
+        binds = await BindFiles(client, project, display).read(request)
+    plan = await _plan(client, project, replace(request, binds=binds))
     for notice in plan.notices:
         say(notice)
     print_changes(plan.changes)

@@ -88,12 +88,13 @@ class Rollout:
         )
         return await self._retrying(step, display)
 
-    async def confirm_risks(self, risks: Iterable[RiskyChange]) -> None:
+    async def confirm_risks(self, risks: Iterable[RiskyChange], display: Display) -> None:
         """Ask about new risky changes; without a question, the manager sends warnings."""
         if self._confirmed is None:
             return
         if new := [risk for risk in risks if risk.message not in self._confirmed]:
-            await confirm([risk.warning for risk in new])
+            with display.paused():
+                await confirm([risk.warning for risk in new])
             self._confirmed += tuple(risk.message for risk in new)
 
     async def _retrying(
@@ -127,8 +128,7 @@ class Rollout:
             if last.verdict is not None:
                 return last.verdict
             self._is_asking = True
-            with display.paused():
-                await self.confirm_risks(last.unconfirmed)
+            await self.confirm_risks(last.unconfirmed, display)
             self._is_asking = False
 
     async def _send(

@@ -8,7 +8,7 @@ from shoal.cli.compose.discovery import Discovered, discover, split_list
 from shoal.cli.compose.implied_project import implied_project
 from shoal.cli.compose.local_files import LocalFiles
 from shoal.cli.compose.project import Project, ProjectOptions
-from shoal.cli.compose.referenced_files import files_for_manager
+from shoal.cli.compose.referenced_files import files_for_manager, symlink_warnings
 from shoal.cli.compose.written_project import written_project
 from shoal.common.compose.assembly import Assembler
 from shoal.common.compose.defaults import used_resources, with_defaults
@@ -74,6 +74,7 @@ def _resolve(
         for each in services.values()
         for secret in each.get("build", {}).get("secrets", ())
     }
+    reader.warnings += symlink_warnings(document, found.directory)
     unset = [
         f"the variable {name} is not set: using an empty text"
         for name in sorted(reader.interpolator.unset)

@@ -1,19 +1,22 @@
 """Reads the files that a merged document names: secrets, configs, binds."""
 
+import os
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from shoal.cli.compose.local_files import read_file
+from shoal.cli.compose.relative_binds import leaves_project, real_source, relative_binds
 from shoal.model.compose.key_paths import KeyPath, WrongValue, errors_at
 from shoal.model.compose_files import stand_in
+from shoal.model.validate.secrets_and_configs import CONFIG_BYTES
 
 _SECCOMP_FILE = re.compile(r"seccomp[=:](?!unconfined$|builtin$|\{)(.+)")
 
 
 def files_for_manager(document: Mapping[str, Any], directory: Path) -> dict[str, bytes]:
-    """Read the files of secrets, configs, seccomp profiles and read-only relative binds."""
+    """Read the files of secrets, configs, seccomp profiles and binds that become configs."""
     found = {}
     for place, path in (*_secrets_and_configs(document), *_service_files(document, directory)):
         if path not in found:
@@ -29,7 +32,18 @@ def stand_ins(
     return {
         path: files[path] if "security_opt" in place else stand_in(files[path])
         for place, path in _service_files(document, directory)
+        if path in files
     }
+
+
+def symlink_warnings(document: Mapping[str, Any], directory: Path) -> Iterator[str]:
+    """Name the binds that become configs although their files are outside the project."""
+    for _, source in _config_binds(document, directory):
+        if leaves_project(directory, source):
+            yield (
+                f"{source} leads out of the project through a symlink: the content of"
+                f" {real_source(directory, source)} is sent to the cluster"
+            )
 
 
 def _secrets_and_configs(document: Mapping[str, Any]) -> Iterator[tuple[KeyPath, str]]:
@@ -53,11 +67,15 @@ def _service_files(
         for at, option in enumerate(service.get("security_opt", ())):
             if match := _SECCOMP_FILE.fullmatch(option):
                 yield ("services", name, "security_opt", at), match[1]
-        for at, mount in enumerate(service.get("volumes", ())):
-            is_relative = mount["type"] == "bind" and mount["source"].startswith(".")
-            if (
-                is_relative
-                and mount.get("read_only")
-                and (directory / mount["source"]).is_file()
-            ):
-                yield ("services", name, "volumes", at), mount["source"]
+    yield from _config_binds(document, directory)
+
+
+def _config_binds(
+    document: Mapping[str, Any], directory: Path
+) -> Iterator[tuple[KeyPath, str]]:
+    """Yield the read-only binds of files that fit into a config; others travel as images."""
+    for bind in relative_binds(document):
+        path = directory / bind.source
+        is_readable = os.path.isfile(path) and os.access(path, os.R_OK)
+        if bind.read_only and is_readable and 0 < path.stat().st_size < CONFIG_BYTES:
+            yield bind.place, bind.source

@@ -1,0 +1,250 @@
+"""Sends the files of a deploy's binds, with a row of the display for each path."""
+
+import asyncio
+import sys
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import contextmanager
+from typing import TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from shoal import __version__
+from shoal.cli.apps.bind_notices import scan_notices
+from shoal.cli.apps.display import Display
+from shoal.cli.apps.listings import counted
+from shoal.cli.binds.archive import END_OF_ARCHIVE, Archive, Ownership
+from shoal.cli.binds.entries import Entry
+from shoal.cli.binds.folder_users import folder_user
+from shoal.cli.binds.git import has_uncommitted_changes
+from shoal.cli.binds.scan import Scan, check_unchanged, scan_root
+from shoal.cli.client.api import Client
+from shoal.cli.compose.project import Project
+from shoal.cli.compose.relative_binds import relative_binds
+from shoal.model.app_api import APPS_PATH, DeployRequest, Progress
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
+from shoal.model.project_binds import (
+    FILES_PATH,
+    BindRoot,
+    Content,
+    LocalBind,
+    UploadedFiles,
+    image_name,
+)
+from shoal.model.units import format_size
+
+T = TypeVar("T")
+_BAR_CELLS = 20
+_QUIET_SECONDS, _REFRESH_SECONDS = 0.5, 5.0
+
+
+class _Part(Struct, kw_only=True):
+    """The tracked or the untracked files of a root."""
+
+    scan: Scan
+    is_untracked: bool
+    ownership: Ownership
+    content: Content = Content(digest="")
+
+    @property
+    def entries(self) -> list[Entry]:
+        return self.scan.untracked if self.is_untracked else self.scan.tracked
+
+    @property
+    def needs_upload(self) -> bool:
+        return self.content.digest not in self.scan.root.known
+
+    def archive(self) -> Archive:
+        return Archive(self.scan.source, self.entries, self.ownership)
+
+
+class BindFiles:
+    """The files of one deploy: `read` comes before the plan, `upload` after it."""
+
+    def __init__(self, client: Client, project: Project, display: Display) -> None:
+        self._client = client
+        self._project = project
+        self._display = display
+        self._scans: list[Scan] = []
+        self._parts: list[_Part] = []
+
+    @property
+    def needs_upload(self) -> bool:
+        return any(part.needs_upload for part in self._parts)
+
+    async def read(self, request: DeployRequest) -> dict[str, LocalBind]:
+        """Return what the folder has at the paths that the manager asks for, with digests."""
+        for root in await self._roots(request):
+            self._scans.append(await _stoppable(scan_root, self._project.directory, root))
+        for scan in self._scans:
+            for notice in scan_notices(scan):
+                self._display.note(notice)
+            if scan.root.is_new:  # a running database would fail the reading less clearly
+                await asyncio.to_thread(_refuse_data_in_use, scan)
+        for scan in self._scans:
+            with self._failure_shown(scan):
+                await self._hash(scan)
+        return self._binds()
+
+    async def upload(self) -> dict[str, LocalBind]:
+        """Upload what the cluster lacks. Return the same as `read`, with the images."""
+        sent = [part for part in self._parts if part.needs_upload]
+        for part in sent:
+            with self._failure_shown(part.scan):
+                await self._upload(part)
+        for scan in self._scans:
+            if sent and scan is not sent[-1].scan and any(part.scan is scan for part in sent):
+                await _stoppable(check_unchanged, scan)  # a database may span several binds
+        return self._binds()
+
+    async def _roots(self, request: DeployRequest) -> list[BindRoot]:
+        project = self._project
+        binds = relative_binds(project.document)
+        sources = [b.source for b in binds if not (b.read_only and b.source in project.files)]
+        if not sources:
+            return []
+        path = f"{APPS_PATH}/{project.name}/binds"
+        try:
+            return await self._client.call("POST", path, list[BindRoot], body=request)
+        except NotFound as error:
+            if "page not found" not in str(error):
+                raise
+            raise FailedPrecondition(
+                f"{self._client.url} runs an older Shoal, which cannot mount {sources[0]} from"
+                f" the project's folder: upgrade all nodes to {__version__}"
+            ) from error
+
+    async def _hash(self, scan: Scan) -> None:
+        parts = list(self._parts_of(scan))
+        try:
+            for part in parts:
+                archive = part.archive()
+                async for _ in self._chunks(part, archive, is_upload=False):
+                    pass
+                part.content = replace(part.content, digest=archive.digest)
+        except FailedPrecondition:
+            await asyncio.to_thread(_refuse_data_in_use, scan)  # it may be the cause
+            raise
+        self._parts += parts
+        is_known = not any(part.needs_upload for part in parts)
+        if not is_known and not scan.root.is_new:
+            await asyncio.to_thread(_refuse_data_in_use, scan)
+        if parts:
+            self._show_total(scan, "Unchanged" if is_known else "Read")
+
+    def _parts_of(self, scan: Scan) -> Iterator[_Part]:
+        if scan.root.is_written and scan.git_files is None:
+            return  # an empty list of tracked files would delete those of the last deploy
+        folder = self._project.directory.stat()
+        for is_untracked, entries in ((False, scan.tracked), (True, scan.untracked)):
+            is_in_clones = not is_untracked and bool(scan.git_files or not scan.root.volume)
+            ownership = Ownership(
+                clone=(folder.st_uid, folder.st_gid) if is_in_clones else None,
+                is_ignored=sys.platform == "darwin",
+                is_writable=bool(scan.root.volume),
+            )
+            files = sum(not (entry.is_directory or entry.is_placeholder) for entry in entries)
+            content = Content(digest="", files=files, size=sum(entry.size for entry in entries))
+            if entries:
+                yield _Part(
+                    scan=scan, is_untracked=is_untracked, ownership=ownership, content=content
+                )
+
+    async def _upload(self, part: _Part) -> None:
+        async def body() -> AsyncIterator[bytes]:
+            """An error aborts the request before the archive's end, so no image is made."""
+            archive = part.archive()
+            async for chunk in self._chunks(part, archive, is_upload=True):
+                yield chunk
+            if part.is_untracked:  # a container may have started since the scan
+                await asyncio.to_thread(_refuse_data_in_use, part.scan)
+            await _stoppable(check_unchanged, part.scan)
+            if archive.digest != part.content.digest:
+                raise part.scan.source.changed("")
+            if part.content.size > 100 << 20:
+                self._show(part.scan, "Unpacking", format_size(part.content.size))
+            yield END_OF_ARCHIVE
+
+        query = {"name": image_name(part.content, untracked=part.is_untracked)}
+        uploaded = await self._client.call(
+            "POST", FILES_PATH, UploadedFiles, body=body(), query=query
+        )
+        part.content = replace(part.content, image=uploaded.image)
+        others = (other for other in self._parts if other.scan is part.scan)
+        if all(other.content.image or not other.needs_upload for other in others):
+            self._show_total(part.scan, "Uploaded")
+
+    async def _chunks(
+        self, part: _Part, archive: Archive, *, is_upload: bool
+    ) -> AsyncIterator[bytes]:
+        """Read in a thread. The bar changes rarely, since a log gets a line for each change."""
+        clock, total = asyncio.get_running_loop().time, part.content.size
+        chunks = archive.chunks(with_headers=is_upload)
+        shown_at, shown_cells = clock(), -1
+        while chunk := await asyncio.to_thread(next, chunks, b""):
+            yield chunk
+            cells = _BAR_CELLS * archive.bytes_read // max(total, 1)
+            if clock() - shown_at > (
+                _REFRESH_SECONDS if cells == shown_cells else _QUIET_SECONDS
+            ):
+                shown_at, shown_cells = clock(), cells
+                amount = f"{format_size(archive.bytes_read)} of {format_size(total)}"
+                bar = f"[{'=' * cells:{_BAR_CELLS}}] {amount}"
+                self._show(part.scan, "Uploading" if is_upload else "Reading", bar)
+
+    def _binds(self) -> dict[str, LocalBind]:
+        contents = {(p.scan.root.path, p.is_untracked): p.content for p in self._parts}
+        return {
+            scan.root.path: LocalBind(
+                kind=scan.kind,
+                tracked=contents.get((scan.root.path, False)),
+                untracked=contents.get((scan.root.path, True)),
+            )
+            for scan in self._scans
+        }
+
+    def _show(self, scan: Scan, state: str, detail: str, *, done: bool = False) -> None:
+        self._display.update(
+            Progress(kind="files", name=scan.root.path, state=state, detail=detail, done=done)
+        )
+
+    def _show_total(self, scan: Scan, state: str) -> None:
+        contents = [part.content for part in self._parts if part.scan is scan]
+        files = counted(sum(content.files for content in contents), "file")
+        size = format_size(sum(content.size for content in contents))
+        self._show(scan, state, f"{files}, {size}", done=True)
+
+    @contextmanager
+    def _failure_shown(self, scan: Scan) -> Iterator[None]:
+        try:
+            yield
+        except ClusterError:
+            self._display.update(
+                Progress(kind="files", name=scan.root.path, state="Error", failed=True)
+            )
+            raise
+
+
+def _refuse_data_in_use(scan: Scan) -> None:
+    """Refuse to copy a volume's first data while a container may write to it."""
+    root, path = scan.root, scan.source.path
+    has_untracked = any(not entry.is_directory for entry in scan.untracked)
+    if not root.volume or root.is_written or not (has_untracked or scan.git_files):
+        return
+    user = folder_user(path, root.excluded)
+    if user and (has_untracked or has_uncommitted_changes(path)):
+        raise FailedPrecondition(
+            f"{root.path} is in use: {user}. A copy of its data could be corrupt or out of"
+            " date. Stop the container first, such as with `docker compose stop`, and deploy"
+            " again"
+        )
+
+
+async def _stoppable(work: Callable[..., T], *arguments: object) -> T:
+    """Run a scan in a thread. Its last argument is an event that Ctrl-C sets."""
+    stop = threading.Event()
+    try:
+        return await asyncio.to_thread(work, *arguments, stop)
+    finally:
+        stop.set()

@@ -1,0 +1,75 @@
+"""The notices of a deploy about the files of binds. The manager says what each bind becomes."""
+
+import posixpath
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from shoal.cli.apps.listings import counted
+from shoal.cli.binds.entries import Entry
+from shoal.cli.binds.scan import Scan
+from shoal.cli.build.code_binds import code_binds
+from shoal.cli.compose.project import Project
+from shoal.model.units import format_size
+
+_SHOWN_NAMES = 3
+
+
+def code_notices(project: Project, services: Collection[str]) -> Iterator[str]:
+    binds = code_binds(project, services)
+    if found := list(dict.fromkeys(f"{bind.source}:{bind.target}" for bind in binds)):
+        yield (
+            f"Mounting the build context over the image's code ({_first(found)}) is a"
+            " development habit: the containers get a copy, not your live folder. To send"
+            " changes as you edit, use shoal deploy --watch; for production, remove the bind."
+        )
+
+
+def scan_notices(scan: Scan) -> Iterator[str]:
+    source = scan.source
+    if scan.left_out.names or not scan.left_out.is_complete:
+        yield _left_out(scan)
+    if scan.special:
+        names = _first([source.label_of(name) for name in scan.special])
+        yield f"{source.label}: sockets, FIFOs and devices are not copied: {names}"
+    if nested := [name for name in scan.repositories if _is_data_repository(scan, name)]:
+        names = _first([source.label_of(name) for name in nested])
+        yield f"{source.label}: .git directories are not copied: {names}"
+    if links := list(_outward_links((*scan.tracked, *scan.untracked))):
+        names = _first([f"{source.label_of(link.name)} -> {link.link}" for link in links])
+        yield (
+            f"{source.label}: symlinks that point outside it are copied as links, and dangle"
+            f" unless the container has their targets: {names}"
+        )
+
+
+def _left_out(scan: Scan) -> str:
+    left_out, label = scan.left_out, scan.source.label
+    amount = f"{counted(left_out.files, 'untracked file')} ({format_size(left_out.size)})"
+    if not left_out.is_complete:
+        amount = f"at least {amount}" if left_out.files else "all untracked files"
+    names = _first([scan.source.label_of(name) for name in left_out.names])
+    rule = "only files that Git tracks are sent"
+    if scan.git_files is None:
+        rule += ", and no Git repository or git program was found"
+    return (
+        f"{label}: the app has written to its volume, so {rule}. Left out: {amount}"
+        f"{': ' if names else ''}{names}"
+    )
+
+
+def _is_data_repository(scan: Scan, name: str) -> bool:
+    """Nobody misses the repository of the project or of a submodule."""
+    prefix = name.removesuffix(".git")
+    return not any(tracked.startswith(prefix) for tracked in scan.git_files or ())
+
+
+def _outward_links(entries: Iterable[Entry]) -> Iterator[Entry]:
+    for entry in entries:
+        if entry.link:
+            target = posixpath.join(posixpath.dirname(entry.name), entry.link)
+            if posixpath.normpath(target).partition("/")[0] in ("", ".."):
+                yield entry
+
+
+def _first(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _SHOWN_NAMES} more" if len(names) > _SHOWN_NAMES else ""
+    return ", ".join(names[:_SHOWN_NAMES]) + more

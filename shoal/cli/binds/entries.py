@@ -1,0 +1,96 @@
+"""The files, directories and symlinks of a bind, as a scan has found them."""
+
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from msgspec import Struct
+
+from shoal.model.errors import FailedPrecondition
+
+
+class Entry(Struct, frozen=True, kw_only=True, gc=False):
+    """One entry. Two scans give equal entries if nothing has changed.
+
+    Attributes:
+        name: relative to the bind's source, which itself is "".
+        mode: with the bits of the file type.
+        size: of a regular file; else 0.
+        link: the target of a symlink.
+        inode: device and number of a file that has hard links.
+        is_placeholder: it is not read from disk: a mount point, or a missing parent of one.
+    """
+
+    name: str
+    mode: int
+    uid: int = 0
+    gid: int = 0
+    size: int = 0
+    mtime_ns: int = 0
+    ctime_ns: int = 0
+    link: str = ""
+    inode: tuple[int, int] | None = None
+    is_placeholder: bool = False
+
+    @property
+    def is_directory(self) -> bool:
+        return stat.S_ISDIR(self.mode)
+
+
+def entry_of(name: str, found: os.stat_result, link: str = "") -> Entry:
+    is_file = stat.S_ISREG(found.st_mode)
+    return Entry(
+        name=name,
+        mode=found.st_mode,
+        uid=found.st_uid,
+        gid=found.st_gid,
+        size=found.st_size if is_file else 0,
+        mtime_ns=found.st_mtime_ns,
+        ctime_ns=found.st_ctime_ns,
+        link=link,
+        inode=(found.st_dev, found.st_ino) if is_file and found.st_nlink > 1 else None,
+    )
+
+
+class Source(Struct, frozen=True, kw_only=True):
+    """The source of a bind.
+
+    Attributes:
+        label: as the Compose file names it, such as `./data`.
+        path: where it is, without symlinks.
+    """
+
+    label: str
+    path: Path
+
+    def path_of(self, name: str) -> str:
+        return f"{self.path}/{name}" if name else str(self.path)
+
+    def label_of(self, name: str) -> str:
+        text = f"{self.label}/{name}" if name else self.label
+        return os.fsencode(text).decode(errors="backslashreplace")
+
+    def changed(self, name: str) -> FailedPrecondition:
+        return FailedPrecondition(
+            f"{self.label_of(name)} changed while {self.label} was being copied, so the copy"
+            " was discarded: stop the program that writes there, and deploy again"
+        )
+
+    @contextmanager
+    def reading(self, name: str) -> Iterator[None]:
+        """Turn the errors of reading an entry into refusals."""
+        try:
+            yield
+        except (FileNotFoundError, NotADirectoryError) as error:
+            raise self.changed(name) from error
+        except OSError as error:
+            raise self.unreadable(name, error) from error
+
+    def unreadable(self, name: str, error: OSError) -> FailedPrecondition:
+        needs_root = isinstance(error, PermissionError) and os.geteuid() != 0
+        advice = ". A container may own it: run the deploy with sudo -E" * needs_root
+        return FailedPrecondition(
+            f"cannot read {self.label_of(name)}: {error.strerror}{advice}"
+        )

@@ -1,0 +1,119 @@
+"""Finds a running container that uses a folder of this machine. Blocking.
+
+It asks the kernel, not an engine, so it sees containers of Docker, Podman and Shoal alike.
+"""
+
+import os
+import re
+import subprocess
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from shutil import which
+
+from shoal.common.mountinfo import Mount, mount_containing, mounts
+
+_PROC = Path("/proc")
+_CONTAINER_ID = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{52}\b")
+_FILES_OF_ENGINES = {Path("/etc/hosts"), Path("/etc/hostname")}
+_LSOF_SECONDS = 20
+
+
+def folder_user(path: Path, excluded: Sequence[str] = ()) -> str:
+    """Describe a container that mounts the path, or one above or below it; else return "".
+
+    Without /proc, as on macOS, a process counts that has a file there open for writing: the
+    virtual machine of Docker Desktop does so for its containers.
+    """
+    try:
+        own = mounts()
+    except FileNotFoundError:
+        return _writing_process(path)
+    places = list(_places(path, own))
+    ignored = [place for name in excluded for place in _places(path / name, own)]
+    for pid, theirs in _mount_tables():
+        if mount := _mount_of(places, ignored, own, theirs):
+            return f"{_describe(pid)} mounts it at {mount.mount_point}"
+    return ""
+
+
+def _places(path: Path, own: Sequence[Mount]) -> Iterator[tuple[str, Path]]:
+    """Yield the device and the path within its file system, also of mounts below the path."""
+    if (holding := mount_containing(path, own)) is not None:
+        yield holding.device, holding.root / path.relative_to(holding.mount_point)
+    yield from (
+        (mount.device, mount.root) for mount in own if path in mount.mount_point.parents
+    )
+
+
+def _mount_of(
+    places: Sequence[tuple[str, Path]],
+    ignored: Sequence[tuple[str, Path]],
+    own: Sequence[Mount],
+    theirs: Sequence[Mount],
+) -> Mount | None:
+    """Services of systemd, snaps and Flatpaks have mounts of their own too, such as /home."""
+    inherited = {(mount.device, mount.root, mount.mount_point) for mount in own}
+    added = [m for m in theirs if (m.device, m.root, m.mount_point) not in inherited]
+    points = {mount.mount_point for mount in added}
+    is_container = Path("/") in points and bool(points & _FILES_OF_ENGINES)
+    for mount in theirs if is_container else added:
+        if _is_within(mount, ignored):
+            continue
+        is_above = any(
+            mount.device == device and mount.root in path.parents for device, path in places
+        )
+        if _is_within(mount, places) or (is_above and is_container and not mount.is_read_only):
+            return mount
+    return None
+
+
+def _is_within(mount: Mount, places: Sequence[tuple[str, Path]]) -> bool:
+    return any(
+        mount.device == device and mount.root.is_relative_to(path) for device, path in places
+    )
+
+
+def _mount_tables() -> Iterator[tuple[str, list[Mount]]]:
+    """Yield each distinct table of mounts, with its first process."""
+    seen = set()
+    for pid in sorted(filter(str.isdigit, os.listdir(_PROC)), key=int):
+        text = _process_file(pid, "mountinfo")
+        if text.endswith("\n") and hash(text) not in seen:
+            seen.add(hash(text))
+            yield pid, mounts(text)
+
+
+def _process_file(pid: str, name: str) -> str:
+    """Return "" if the process has ended or is hidden."""
+    try:
+        return os.fsdecode((_PROC / pid / name).read_bytes())
+    except OSError:
+        return ""
+
+
+def _describe(pid: str) -> str:
+    process = f"process {pid}, {_process_file(pid, 'comm').strip()}"
+    found = _CONTAINER_ID.findall(_process_file(pid, "cgroup"))
+    return f"container {found[-1]} ({process})" if found else f"a container ({process})"
+
+
+def _writing_process(path: Path) -> str:
+    if (lsof := which("lsof") or which("/usr/sbin/lsof")) is None:
+        return ""
+    try:
+        listing = subprocess.run(
+            [lsof, "-w", "-n", "-P", "-F", "pcan"],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            check=False,  # it fails if any process cannot be inspected
+            timeout=_LSOF_SECONDS,
+        ).stdout
+    except subprocess.TimeoutExpired as error:
+        listing = error.stdout or b""
+    fields = dict.fromkeys("pca", "")
+    for line in os.fsdecode(listing).splitlines():
+        fields[line[:1]] = line[1:]
+        is_inside = line.startswith("n") and f"{line[1:]}/".startswith(f"{path}/")
+        if is_inside and fields["a"] in ("w", "u") and os.path.isfile(line[1:]):
+            return f"{fields['c']} (process {fields['p']}) is writing to {line[1:]}"
+    return ""

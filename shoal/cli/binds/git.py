@@ -1,0 +1,75 @@
+"""Asks Git which files of a folder it tracks. Blocking."""
+
+import os
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from shutil import which
+
+from shoal.model.errors import FailedPrecondition
+
+_NO_REPOSITORY = b"not a git repository"
+
+
+def tracked_files(project: Path, path: Path) -> frozenset[str] | None:
+    """Return the tracked files at or below a path, relative to it; "" is the path itself.
+
+    The project's repository decides, so a repository that an app keeps in its data directory
+    tracks nothing. Both paths have no symlinks.
+
+    Returns:
+        None without a repository or without the program git.
+    """
+    top = _work_tree(project)
+    if top is None or not path.is_relative_to(top):
+        top = _work_tree(path)
+    if top is None or which("git") is None:
+        return None
+    done = _git(top, ["ls-files", "-z", "--recurse-submodules"], path)
+    if _NO_REPOSITORY in done.stderr.lower():
+        return None
+    if done.returncode:
+        reason = done.stderr.decode(errors="replace").strip()
+        raise FailedPrecondition(f"git cannot list the files of {path}: {reason}")
+    prefix = "" if path == top else f"{path.relative_to(top)}/"
+    names = os.fsdecode(done.stdout).split("\0")[:-1]
+    return frozenset(name[len(prefix) :] for name in names if f"{name}/".startswith(prefix))
+
+
+def has_uncommitted_changes(path: Path) -> bool:
+    """Whether tracked files at or below a path differ from the last commit, or may do so."""
+    if (top := _work_tree(path)) is None:
+        return True
+    # `git status` may run filters that the repository's owner has configured: never as root.
+    owner = (top / ".git").lstat() if os.geteuid() == 0 else None
+    try:
+        done = _git(top, ["status", "--porcelain", "--untracked-files=no"], path, owner)
+    except PermissionError:
+        return True
+    return bool(done.returncode or done.stdout)
+
+
+def _work_tree(path: Path) -> Path | None:
+    folders = (path, *path.parents)
+    return next((folder for folder in folders if os.path.lexists(folder / ".git")), None)
+
+
+def _git(
+    top: Path, words: Sequence[str], path: Path, user: os.stat_result | None = None
+) -> subprocess.CompletedProcess[bytes]:
+    """Run git. With `--git-dir` it accepts a repository of another user, as under sudo."""
+    options = ("--git-dir=.git", "--work-tree=.", "--literal-pathspecs", "--no-optional-locks")
+    # A Git hook that runs the deploy has variables that name its own repository and index.
+    environment = {name: text for name, text in os.environ.items() if name[:4] != "GIT_"}
+    is_other_user = user is not None and user.st_uid != os.geteuid()
+    return subprocess.run(
+        ["git", *options, "-c", "core.fsmonitor=", *words, "--", path.relative_to(top)],
+        cwd=top,
+        env=environment | {"LC_ALL": "C"} | ({"HOME": "/nonexistent"} if is_other_user else {}),
+        user=user.st_uid if user and is_other_user else None,
+        group=user.st_gid if user and is_other_user else None,
+        extra_groups=[] if is_other_user else None,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        check=False,
+    )

@@ -1,0 +1,252 @@
+"""Lists the files of a bind without reading them. Blocking."""
+
+import os
+import posixpath
+import stat
+import threading
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from shoal.cli.binds.entries import Entry, Source, entry_of
+from shoal.cli.binds.git import tracked_files
+from shoal.cli.compose.relative_binds import leaves_project, real_source
+from shoal.model.errors import InvalidArgument
+from shoal.model.project_binds import MAX_CONTENT_BYTES, BindRoot, PathKind
+
+MAX_ENTRIES = 2_000_000
+_MAX_DEPTH = 198
+_MAX_COUNTED = 20_000
+"""Entries that are visited to measure what is left out."""
+_PLACEHOLDER_DIRECTORY, _PLACEHOLDER_FILE = stat.S_IFDIR | 0o755, stat.S_IFREG | 0o644
+
+
+class LeftOut(Struct, kw_only=True):
+    """The untracked files of a volume that the app has written to.
+
+    Attributes:
+        names: the topmost ones.
+        is_complete: all could be counted.
+    """
+
+    names: list[str] = []
+    files: int = 0
+    size: int = 0
+    is_complete: bool = True
+
+
+class Scan(Struct, kw_only=True):
+    """What a bind's source has. Each list of entries has directories before their content.
+
+    Attributes:
+        git_files: see `tracked_files`.
+        tracked: of a read-only bind, everything.
+        untracked: empty if there is nothing, or if it is `left_out`.
+        special: sockets, FIFOs and devices, which are skipped.
+        repositories: entries named `.git`, which are skipped.
+    """
+
+    root: BindRoot
+    source: Source
+    kind: PathKind
+    git_files: frozenset[str] | None = None
+    tracked: list[Entry] = []
+    untracked: list[Entry] = []
+    left_out: LeftOut
+    special: list[str] = []
+    repositories: list[str] = []
+
+
+def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
+    """List a root. Once `stop` is set, the result is incomplete.
+
+    Raises:
+        ClusterError: something is unreadable or too large, or a symlink leaves the project.
+    """
+    source = Source(label=root.path, path=real_source(project, root.path))
+    if leaves_project(project, root.path):
+        raise InvalidArgument(
+            f"{root.path} leads out of the project through a symlink, to {source.path}. In the"
+            f" Compose file, write {os.path.relpath(source.path, project)} to copy those files,"
+            " or an absolute path to mount a directory of the node"
+        )
+    scan = Scan(root=root, source=source, kind=_kind(source), left_out=LeftOut())
+    if scan.kind is not PathKind.MISSING:
+        scan.git_files = tracked_files(project.resolve(), source.path)
+        _Walk(scan, stop).run()
+    return scan
+
+
+def check_unchanged(scan: Scan, stop: threading.Event) -> None:
+    """List the root again, and raise if an entry has changed, appeared or vanished."""
+    again = replace(
+        scan, tracked=[], untracked=[], left_out=LeftOut(), special=[], repositories=[]
+    )
+    _Walk(again, stop).run()
+    for before, after in ((scan.tracked, again.tracked), (scan.untracked, again.untracked)):
+        if before != after:
+            differing = _without_directory_times(before) ^ _without_directory_times(after)
+            if differing:
+                raise scan.source.changed(max(entry.name for entry in differing))
+
+
+def _without_directory_times(entries: Iterable[Entry]) -> set[Entry]:
+    """Those times also change with files that are left out."""
+    return {
+        replace(entry, mtime_ns=0, ctime_ns=0) if entry.is_directory else entry
+        for entry in entries
+    }
+
+
+def _kind(source: Source) -> PathKind:
+    try:
+        mode = source.path.lstat().st_mode
+    except FileNotFoundError:
+        return PathKind.MISSING
+    except OSError as error:
+        raise source.unreadable("", error) from error
+    if not (stat.S_ISDIR(mode) or stat.S_ISREG(mode)):
+        raise InvalidArgument(
+            f"{source.label} is no file or directory, so it cannot be copied to a node: for a"
+            " socket or a device, give its absolute path on the node"
+        )
+    return PathKind.DIRECTORY if stat.S_ISDIR(mode) else PathKind.FILE
+
+
+def _parents(name: str) -> Iterator[str]:
+    while name:
+        name = name.rpartition("/")[0]
+        yield name
+
+
+class _Walk:
+    """Fills a scan."""
+
+    def __init__(self, scan: Scan, stop: threading.Event) -> None:
+        self._scan = scan
+        self._source = scan.source
+        self._stop = stop
+        self._size = self._entries = self._counted = 0
+        self._files = scan.git_files or frozenset()
+        self._excluded = {posixpath.normpath(name) for name in scan.root.excluded}
+        self._above_files = {parent for name in self._files for parent in _parents(name)}
+        self._above_mounts = {parent for name in self._excluded for parent in _parents(name)}
+        self._pending: list[Entry] = []  # tracked directories that `untracked` lacks so far
+
+    def run(self) -> None:
+        self._visit("")
+        if self._scan.root.volume and self._scan.kind is PathKind.FILE:
+            self._wrap_file()
+
+    def _wrap_file(self) -> None:
+        """The volume of a single file has a directory as its root."""
+        directory = Entry(name=".", mode=_PLACEHOLDER_DIRECTORY, is_placeholder=True)
+        self._scan.tracked.insert(0, directory)
+        if self._scan.untracked:
+            self._scan.untracked.insert(0, directory)
+
+    def _visit(self, name: str) -> None:
+        if name in self._excluded:
+            self._add_mount_point(name)
+            return
+        if name in self._above_mounts and not os.path.lexists(self._source.path_of(name)):
+            self._descend(Entry(name=name, mode=_PLACEHOLDER_DIRECTORY, is_placeholder=True))
+            return
+        may_be_tracked = name in self._files or self._is_tracked_directory(name)
+        if self._scan.root.is_written and not may_be_tracked:
+            self._leave_out(name)
+            return
+        with self._source.reading(name):
+            found = os.lstat(path := self._source.path_of(name))
+            link = os.readlink(path) if stat.S_ISLNK(found.st_mode) else ""
+        entry = entry_of(name, found, link)
+        if entry.is_directory:
+            self._descend(entry)
+        elif not (link or stat.S_ISREG(entry.mode)):
+            self._scan.special.append(name)
+        else:
+            self._add(entry, is_tracked=name in self._files or not self._scan.root.volume)
+
+    def _is_tracked_directory(self, name: str) -> bool:
+        is_above = name in self._above_files or name in self._above_mounts
+        return is_above or not name or not self._scan.root.volume
+
+    def _descend(self, directory: Entry) -> None:
+        if directory.name.count("/") >= _MAX_DEPTH:
+            raise InvalidArgument(
+                f"{self._source.label} has more than {_MAX_DEPTH} levels of directories"
+            )
+        self._add(directory, is_tracked=self._is_tracked_directory(directory.name))
+        for name in self._children(directory):
+            if self._stop.is_set():
+                return
+            if posixpath.basename(name) == ".git":
+                self._scan.repositories.append(name)
+            else:
+                self._visit(name)
+        if self._pending and self._pending[-1] is directory:
+            self._pending.pop()
+
+    def _children(self, directory: Entry) -> list[str]:
+        parent = directory.name
+        names = set()
+        if parent in self._above_mounts:
+            planned = self._excluded | self._above_mounts
+            names = {name for name in planned if name and name.rpartition("/")[0] == parent}
+        if not directory.is_placeholder:
+            with self._source.reading(parent):
+                try:
+                    found = os.listdir(self._source.path_of(parent))
+                except PermissionError:
+                    if not self._scan.root.is_written or parent in self._above_files:
+                        raise
+                    found, self._scan.left_out.is_complete = [], False
+            names.update(posixpath.join(parent, name) for name in found)
+        return sorted(names, key=os.fsencode)
+
+    def _add_mount_point(self, name: str) -> None:
+        is_file = os.path.isfile(self._source.path_of(name))
+        mode = _PLACEHOLDER_FILE if is_file else _PLACEHOLDER_DIRECTORY
+        self._add(Entry(name=name, mode=mode, is_placeholder=True), is_tracked=True)
+
+    def _add(self, entry: Entry, *, is_tracked: bool) -> None:
+        if is_tracked:
+            self._scan.tracked.append(entry)
+            self._pending += [entry] if entry.is_directory else []
+        elif self._scan.root.is_written:
+            self._leave_out(entry.name)
+            return
+        else:
+            self._scan.untracked += (*self._pending, entry)
+            self._pending.clear()
+        self._size += entry.size
+        self._entries += 1
+        if self._size > MAX_CONTENT_BYTES or self._entries > MAX_ENTRIES:
+            raise InvalidArgument(
+                f"{self._source.label} is over the limit for a bind of the project's folder"
+                f" ({MAX_CONTENT_BYTES >> 30} GiB and {MAX_ENTRIES:,} files): copy it to a node"
+                " yourself, and mount it by its absolute path"
+            )
+
+    def _leave_out(self, name: str) -> None:
+        """Count what is at a name, as far as that is quick and permitted."""
+        left_out, waiting = self._scan.left_out, [self._source.path_of(name)]
+        before = left_out.files
+        is_complete = True
+        while waiting and self._counted < _MAX_COUNTED:
+            self._counted += 1
+            try:
+                found = os.lstat(path := waiting.pop())
+                if stat.S_ISDIR(found.st_mode):
+                    waiting += (f"{path}/{child}" for child in os.listdir(path))
+                else:
+                    left_out.files += 1
+                    left_out.size += found.st_size
+            except OSError:
+                is_complete = False
+        is_complete = is_complete and not waiting
+        left_out.is_complete &= is_complete
+        if left_out.files > before or not is_complete:
+            left_out.names.append(name)

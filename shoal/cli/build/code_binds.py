@@ -1,0 +1,39 @@
+"""Finds binds that put a build's source code over the copy in its image. Blocking."""
+
+import os
+from collections.abc import Iterable
+from itertools import islice
+from pathlib import Path
+
+from shoal.cli.compose.project import Project
+from shoal.cli.compose.relative_binds import RelativeBind, relative_binds
+
+_CODE_SUFFIXES = (
+    *(".c", ".cpp", ".cs", ".dart", ".ex", ".go", ".java", ".js", ".jsx", ".kt", ".mjs"),
+    *(".php", ".py", ".rb", ".rs", ".scala", ".svelte", ".swift", ".ts", ".tsx", ".vue"),
+)
+_MAX_DIRECTORIES = 50
+
+
+def code_binds(project: Project, services: Iterable[str]) -> list[RelativeBind]:
+    """Return the binds of a service's build context, or of a part of it with source files."""
+    contexts = {
+        name: Path(project.services[name]["build"]["context"])
+        for name in services
+        if "context" in project.services[name].get("build", ())
+    }
+    return [
+        bind
+        for bind in relative_binds(project.document)
+        if bind.service in contexts
+        and _is_code(bind.path_in(project.directory), contexts[bind.service])
+    ]
+
+
+def _is_code(source: Path, context: Path) -> bool:
+    """`./src` and `./uploads` may both be in the image: only their files tell them apart."""
+    if not (source.is_relative_to(context) or context.is_relative_to(source)):
+        return False
+    folders = islice(os.walk(source), _MAX_DIRECTORIES)
+    names = (name for _, _, files in folders for name in files)
+    return source == context or any(name.endswith(_CODE_SUFFIXES) for name in names)

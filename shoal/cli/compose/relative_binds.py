@@ -1,0 +1,44 @@
+"""The bind mounts of a project's folder, and where their sources are on this machine."""
+
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from shoal.model.compose.key_paths import KeyPath
+
+
+class RelativeBind(NamedTuple):
+    """A bind mount whose `source` is relative to the project's folder."""
+
+    service: str
+    position: int
+    source: str
+    target: str
+    read_only: bool
+
+    @property
+    def place(self) -> KeyPath:
+        return ("services", self.service, "volumes", self.position)
+
+    def path_in(self, directory: Path) -> Path:
+        return Path(os.path.normpath(directory / self.source))
+
+
+def relative_binds(document: Mapping[str, Any]) -> Iterator[RelativeBind]:
+    for name, service in document["services"].items():
+        for position, mount in enumerate(service.get("volumes", ())):
+            if mount["type"] == "bind" and mount["source"].startswith("."):
+                target, read_only = mount.get("target", ""), bool(mount.get("read_only"))
+                yield RelativeBind(name, position, mount["source"], target, read_only)
+
+
+def real_source(directory: Path, source: str) -> Path:
+    """Return the path of a source without symlinks. As in Compose, `..` is resolved first."""
+    return Path(os.path.realpath(os.path.normpath(directory / source)))
+
+
+def leaves_project(directory: Path, source: str) -> bool:
+    """Whether a symlink leads out of the project, or out of the parent that `../` names."""
+    boundary = os.path.commonpath((directory, os.path.normpath(directory / source)))
+    return not real_source(directory, source).is_relative_to(os.path.realpath(boundary))

@@ -1,0 +1,311 @@
+"""Scanning and packing the files of binds, with real files and git."""
+
+import io
+import os
+import socket
+import subprocess
+import tarfile
+import threading
+import tracemalloc
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import pytest
+
+from shoal.cli.apps.bind_notices import code_notices, scan_notices
+from shoal.cli.binds.archive import END_OF_ARCHIVE, Archive, Ownership
+from shoal.cli.binds.entries import Entry
+from shoal.cli.binds.git import has_uncommitted_changes
+from shoal.cli.binds.scan import Scan, check_unchanged, scan_root
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.project_binds import CONTAINER_USER, MAX_CONTENT_BYTES, BindRoot, PathKind
+from shoal.model.validate.secrets_and_configs import CONFIG_BYTES
+from tests.project_files import project_of, write_files
+
+NOBODY = 65534
+VOLUME = Ownership(is_writable=True)
+
+
+def git(directory: Path, *words: str) -> None:
+    options = ("-c", "user.name=a", "-c", "user.email=a@b", "-c", "protocol.file.allow=always")
+    subprocess.run(["git", *options, *words], cwd=directory, check=True, capture_output=True)
+
+
+def commit(directory: Path, files: dict[str, str]) -> None:
+    write_files(directory, files)
+    git(directory, "init")
+    git(directory, "add", *files)
+    git(directory, "commit", "-m", "files")
+
+
+def scan(project: Path, path: str = "./data", volume: str = "data", **root: Any) -> Scan:
+    return scan_root(project, BindRoot(path=path, volume=volume, **root), threading.Event())
+
+
+def names(entries: list[Entry]) -> list[str]:
+    return [entry.name for entry in entries]
+
+
+def unpack(
+    found: Scan, entries: list[Entry], ownership: Ownership = VOLUME
+) -> dict[str, tarfile.TarInfo]:
+    data = b"".join(Archive(found.source, entries, ownership).chunks(with_headers=True))
+    with tarfile.open(fileobj=io.BytesIO(data + END_OF_ARCHIVE)) as archive:
+        return {member.name: member for member in archive}
+
+
+def digest(found: Scan, ownership: Ownership = VOLUME, *, with_headers: bool = False) -> str:
+    archive = Archive(found.source, found.tracked + found.untracked, ownership)
+    for _ in archive.chunks(with_headers=with_headers):
+        pass
+    return archive.digest
+
+
+@contextmanager
+def as_nobody() -> Iterator[None]:
+    os.seteuid(NOBODY)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+
+
+@pytest.mark.root
+def test_archive_keeps_owners_modes_times_links_and_raw_names(tmp_path: Path) -> None:
+    data, odd, long = tmp_path / "data", os.fsdecode(b"caf\xe9"), "x" * 200
+    write_files(data, {"a": "content", odd: "", f"{long}/{long}": "", ".git/HEAD": ""})
+    (data / "empty").mkdir(0o750)
+    (data / "link").symlink_to("a")
+    os.link(data / "a", data / "b")
+    os.mkfifo(data / "fifo")
+    os.chown(data, 999, 998)
+    os.chown(data / "a", 3_000_000, 7)
+    data.chmod(0o2700)
+    os.utime(data / "a", (0, 1234))
+    found = scan(tmp_path)
+    members = unpack(found, found.untracked)
+    inside = ("a", "b", odd, "empty", "link", long, f"{long}/{long}")
+    assert list(members) == ["files", *(f"files/{name}" for name in inside)]
+    root, file = members["files"], members["files/a"]
+    assert (root.uid, root.gid, root.mode) == (999, 998, 0o2700)
+    assert (file.uid, file.gid, file.mtime, file.size) == (3_000_000, 7, 1234, 7)
+    assert (members["files/b"].islnk(), members["files/b"].linkname) == (True, "files/a")
+    assert (members["files/link"].issym(), members["files/empty"].mode) == (True, 0o750)
+    assert list(unpack(found, found.tracked)) == ["files"]
+    assert digest(found) == digest(found, with_headers=True)
+    assert list(scan_notices(found)) == [
+        "./data: sockets, FIFOs and devices are not copied: ./data/fifo",
+        "./data: .git directories are not copied: ./data/.git",
+    ]
+
+
+def test_single_file_is_the_image_if_read_only_and_in_a_directory_if_writable(
+    tmp_path: Path,
+) -> None:
+    write_files(tmp_path, {"real.json": ""})
+    (tmp_path / "acme.json").symlink_to("real.json")
+    found = scan(tmp_path, "./acme.json", volume="")
+    assert found.kind is PathKind.FILE
+    assert unpack(found, found.tracked, Ownership())["files"].isreg()
+    found = scan(tmp_path, "./acme.json")
+    assert list(unpack(found, found.tracked)) == ["files"]
+    assert list(unpack(found, found.untracked)) == ["files", "files/acme.json"]
+    commit(tmp_path, {"real.json": "{}"})
+    found = scan(tmp_path, "./acme.json")
+    assert list(unpack(found, found.tracked)) == ["files", "files/acme.json"]
+    assert found.untracked == []
+    assert scan(tmp_path, "./missing").kind is PathKind.MISSING
+
+
+def test_git_decides_which_files_are_tracked(tmp_path: Path) -> None:
+    project = tmp_path / "repository" / "project"
+    commit(tmp_path / "theme", {"css/site.css": ""})
+    commit(project.parent, {"project/data/conf/a": "", "project/data/gone": "", "other": ""})
+    git(project, "submodule", "add", str(tmp_path / "theme"), "data/theme")
+    commit(project / "data/wiki", {"page": ""})
+    write_files(project, {"data/conf/local": ""})
+    (project / "data/gone").unlink()
+    found = scan(project)
+    theme = ["theme", "theme/css", "theme/css/site.css"]
+    assert names(found.tracked) == ["", "conf", "conf/a", *theme]
+    assert names(found.untracked) == ["", "conf", "conf/local", "wiki", "wiki/page"]
+    assert names(scan(project, "./data/theme/css").tracked) == ["", "site.css"]
+    assert names(scan(project, "./data/wiki").tracked) == [""]
+    assert names(scan(project, "../../theme").tracked) == ["", "css", "css/site.css"]
+
+
+@pytest.mark.root
+def test_clone_of_another_user_has_the_same_digest_until_a_chown(tmp_path: Path) -> None:
+    first, second = tmp_path / "first", tmp_path / "second"
+    commit(first, {"data/conf/a": "1"})
+    script = f"umask 002; git clone -q first second; chown -R {NOBODY}:{NOBODY} second"
+    subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)
+    git(first, "config", "core.fsmonitor", "touch ran;")
+    expected = digest(scan(first), Ownership(clone=(0, 0)))
+    other = Ownership(clone=(NOBODY, NOBODY))
+    assert names(scan(second).tracked) == ["", "conf", "conf/a"]
+    assert digest(scan(second), other) == expected
+    assert not (first / "ran").exists()
+    os.chown(second / "data", 472, 472)
+    assert digest(scan(second), other) != expected
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda data: (data / "a").write_text("2"),
+        lambda data: (data / "a").chmod(0o755),
+        lambda data: (data / "a").rename(data / "b"),
+        lambda data: (data / "a").unlink(),
+        lambda data: (data / "new").mkdir(),
+        lambda data: data.chmod(0o777),
+    ],
+)
+def test_change_alters_the_digest_and_fails_a_copy(
+    tmp_path: Path, change: Callable[[Path], object]
+) -> None:
+    write_files(tmp_path, {"data/a": "1"})
+    os.utime(tmp_path / "data/a", (0, 0))
+    before = scan(tmp_path)
+    first = digest(before)
+    check_unchanged(before, threading.Event())
+    change(tmp_path / "data")
+    assert digest(scan(tmp_path)) != first
+    with pytest.raises(FailedPrecondition, match=r"changed while \./data was being copied"):
+        check_unchanged(before, threading.Event())
+
+
+def test_large_file_needs_little_memory_and_must_not_change_while_read(tmp_path: Path) -> None:
+    write_files(tmp_path, {"data/dump": ""})
+    os.truncate(tmp_path / "data/dump", 32 << 20)
+    found = scan(tmp_path)
+    tracemalloc.start()
+    try:
+        digest(found, with_headers=True)
+        assert tracemalloc.get_traced_memory()[1] < 8 << 20
+    finally:
+        tracemalloc.stop()
+    chunks = Archive(found.source, found.untracked, VOLUME).chunks(with_headers=True)
+    next(chunks)
+    os.truncate(tmp_path / "data/dump", 5 << 20)
+    with pytest.raises(FailedPrecondition, match=r"\./data/dump changed"):
+        list(chunks)
+
+
+def test_written_volume_gets_only_tracked_files(tmp_path: Path) -> None:
+    commit(tmp_path, {"data/conf/a": ""})
+    write_files(tmp_path, {"data/conf/b": "12", "data/db/1": "", "data/db/2": ""})
+    os.truncate(tmp_path / "data/db/1", 2 * MAX_CONTENT_BYTES)
+    with pytest.raises(InvalidArgument, match=r"\./data is over the limit .*100 GiB"):
+        scan(tmp_path)
+    found = scan(tmp_path, is_written=True)
+    assert (names(found.tracked), found.untracked) == (["", "conf", "conf/a"], [])
+    (notice,) = scan_notices(found)
+    assert notice.endswith("3 untracked files (214.7 GB): ./data/conf/b, ./data/db")
+    write_files(tmp_path, {"data/conf/log": ""})
+    check_unchanged(found, threading.Event())
+
+
+@pytest.mark.root
+def test_unreadable_data_needs_sudo_until_the_volume_is_written() -> None:
+    with TemporaryDirectory() as name:
+        project = Path(name)
+        project.chmod(0o755)
+        write_files(project, {"data/pg/PG_VERSION": "15", "keys/key": ""})
+        (project / "data/pg").chmod(0o700)
+        (project / "keys/key").chmod(0o600)
+        with as_nobody():
+            with pytest.raises(FailedPrecondition, match=r"read \./data/pg: Perm.* sudo"):
+                scan(project)
+            with pytest.raises(FailedPrecondition, match=r"read \./keys/key: Perm.* sudo"):
+                digest(scan(project, "./keys"))
+            for path in ("./data", "./data/pg"):
+                (notice,) = scan_notices(scan(project, path, is_written=True))
+                assert "Left out: all untracked files" in notice
+
+
+def test_volumes_below_a_root_leave_empty_mount_points(tmp_path: Path) -> None:
+    write_files(tmp_path, {"data/db/rows": "1", "data/state.json": "{}"})
+    found = scan(tmp_path, volume="", excluded=("db", "state.json", "var/log"))
+    members = unpack(found, found.tracked, Ownership())
+    assert [(name, member.isdir(), member.size) for name, member in members.items()] == [
+        ("files", True, 0),
+        ("files/db", True, 0),
+        ("files/state.json", False, 0),
+        ("files/var", True, 0),
+        ("files/var/log", True, 0),
+    ]
+
+
+def test_symlink_out_of_the_project_is_never_followed_silently(tmp_path: Path) -> None:
+    project = tmp_path / "project"
+    write_files(tmp_path, {"shared/sub/a": "1", "project/data/a": ""})
+    (project / "out").symlink_to("../shared")
+    (project / "data/up").symlink_to("../../shared")
+    (project / "data/near").symlink_to("a")
+    for path in ("./out", "./out/sub", "./out/missing"):
+        with pytest.raises(InvalidArgument, match=r"through a symlink.* write \.\./shared"):
+            scan(project, path)
+    assert names(scan(project, "../shared").untracked) == ["", "sub", "sub/a"]
+    found = scan(project)
+    assert names(found.untracked) == ["", "a", "near", "up"]
+    (notice,) = scan_notices(found)
+    assert notice.endswith("targets: ./data/up -> ../../shared")
+    text = "services: {web: {image: a, volumes: ['./out/sub/a:/a:ro']}}"
+    loaded = project_of(project, {"compose.yaml": text})
+    assert loaded.files == {"./out/sub/a": b"1"}
+    assert f"the content of {tmp_path}/shared/sub/a is sent" in loaded.warnings[0]
+
+
+def test_socket_as_source_is_refused(tmp_path: Path) -> None:
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(tmp_path / "s"))
+        with pytest.raises(InvalidArgument, match="give its absolute path"):
+            scan(tmp_path, "./s")
+
+
+def test_files_from_docker_desktop_are_usable_by_the_container(tmp_path: Path) -> None:
+    write_files(tmp_path, {"data/pg/conf": ""})
+    (tmp_path / "data/pg").chmod(0o700)
+    (tmp_path / "data/pg/conf").chmod(0o600)
+    found = scan(tmp_path)
+    members = unpack(found, found.untracked, Ownership(is_ignored=True, is_writable=True))
+    assert [member.mode for member in members.values()] == [0o777, 0o700, 0o600]
+    assert {member.uid for member in members.values()} == {CONTAINER_USER}
+    members = unpack(found, found.untracked, Ownership(is_ignored=True))
+    assert [member.mode for member in members.values()] == [0o755, 0o755, 0o644]
+
+
+def test_only_edits_of_tracked_files_are_uncommitted_changes(tmp_path: Path) -> None:
+    commit(tmp_path, {"data/a": "1", "other": "1"})
+    write_files(tmp_path, {"other": "22", "data/new": ""})
+    assert not has_uncommitted_changes(tmp_path / "data")
+    write_files(tmp_path, {"data/a": "22"})
+    assert has_uncommitted_changes(tmp_path / "data")
+
+
+def test_only_small_files_with_content_are_read_as_configs(tmp_path: Path) -> None:
+    binds = "['./small:/a:ro', './empty:/b:ro', './large:/c:ro', './missing:/d:ro']"
+    text = f"services: {{web: {{image: a, volumes: {binds}}}}}"
+    files = {"compose.yaml": text, "small": "1", "empty": "", "large": "x" * CONFIG_BYTES}
+    project = project_of(tmp_path, files)
+    assert list(project.files) == ["./small"]
+    assert project.written is not None
+    assert list(project.written.stand_ins) == ["./small"]
+
+
+def test_bind_of_the_build_context_gets_one_notice(tmp_path: Path) -> None:
+    text = """
+        services:
+          web: {build: ., volumes: ['.:/app', /app/node_modules]}
+          api: {build: ., volumes: ['./src:/app/src', './uploads:/app/uploads']}
+          proxy: {image: a, volumes: ['./src:/www']}
+        """
+    project = project_of(tmp_path, {"compose.yaml": text, "src/a.py": "", "uploads/a.png": ""})
+    (notice,) = code_notices(project, project.services)
+    assert "(.:/app, ./src:/app/src)" in notice
+    assert "--watch" in notice
+    assert not list(code_notices(project, ["proxy"]))
