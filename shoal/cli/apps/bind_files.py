@@ -21,7 +21,7 @@ from shoal.cli.binds.git import has_uncommitted_changes
 from shoal.cli.binds.scan import Scan, check_unchanged, scan_root
 from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
-from shoal.cli.compose.relative_binds import relative_binds
+from shoal.cli.compose.relative_binds import relative_binds, relative_devices
 from shoal.model.app_api import APPS_PATH, DeployRequest, Progress
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.project_binds import (
@@ -99,10 +99,12 @@ class BindFiles:
         return self._binds()
 
     async def _roots(self, request: DeployRequest) -> list[BindRoot]:
+        """Even a file that fits into a config may be in a volume from an earlier deploy."""
         project = self._project
-        binds = relative_binds(project.document)
+        binds = list(relative_binds(project.document))
         sources = [b.source for b in binds if not (b.read_only and b.source in project.files)]
-        if not sources:
+        sources += relative_devices(project.document)
+        if not binds and not sources:
             return []
         path = f"{APPS_PATH}/{project.name}/binds"
         try:
@@ -110,6 +112,8 @@ class BindFiles:
         except NotFound as error:
             if "page not found" not in str(error):
                 raise
+            if not sources:
+                return []
             raise FailedPrecondition(
                 f"{self._client.url} runs an older Shoal, which cannot mount {sources[0]} from"
                 f" the project's folder: upgrade all nodes to {__version__}"

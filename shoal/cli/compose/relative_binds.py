@@ -33,6 +33,15 @@ def relative_binds(document: Mapping[str, Any]) -> Iterator[RelativeBind]:
                 yield RelativeBind(name, position, mount["source"], target, read_only)
 
 
+def relative_devices(document: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the relative paths that top-level volumes bind with their `driver_opts`."""
+    for volume in document.get("volumes", {}).values():
+        options = volume.get("driver_opts") or {}
+        is_bind = {"bind", "rbind"} & set(str(options.get("o", "")).split(","))
+        if is_bind and not str(options.get("device", "/")).startswith("/"):
+            yield str(options["device"])
+
+
 def real_source(directory: Path, source: str) -> Path:
     """Return the path of a source without symlinks. As in Compose, `..` is resolved first."""
     return Path(os.path.realpath(os.path.normpath(directory / source)))
