@@ -239,6 +239,7 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
         current: it is what the app's services are now.
         changes: how it differs from what ran before, such as `web: image, env`.
         images: by service.
+        flag_hosts: by service, the domains that `shoal deploy --host` has set.
     """
 
     version: int
@@ -249,3 +250,4 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
     current: bool = False
     changes: tuple[str, ...] = ()
     images: Mapping[str, str] = field(default_factory=dict)
+    flag_hosts: Mapping[str, str] = field(default_factory=dict)

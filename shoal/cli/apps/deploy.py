@@ -105,7 +105,10 @@ async def _main(project: Project, client: Client, arguments: argparse.Namespace)
 
 async def _deploy(client: Client, project: Project, arguments: argparse.Namespace) -> int:
     rollout = Rollout(client, project.name, yes=arguments.yes)
-    return await report(rollout, _build_and_apply(rollout, project, arguments))
+    status = await report(rollout, _build_and_apply(rollout, project, arguments))
+    if arguments.host and not rollout.has_begun:
+        say("--host was not saved: give it again with the next deploy.")
+    return status
 
 
 async def _build_and_apply(
@@ -175,8 +178,9 @@ async def _deploy_and_watch(
         return status
 
     async def redeploy(changed: Project, services: Sequence[str]) -> None:
-        only = {"services": services, "no_deps": True, "no_cache": False, "email": ""}
-        await _deploy(client, changed, argparse.Namespace(**vars(arguments) | only))
+        only = {"services": services, "no_deps": True}
+        once = {"no_cache": False, "email": "", "host": []}
+        await _deploy(client, changed, argparse.Namespace(**vars(arguments) | only | once))
 
     async def running(service: str) -> Running:
         target = await find_target(client, f"{project.name}/{service}")

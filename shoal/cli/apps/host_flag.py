@@ -3,14 +3,19 @@
 The service remembers the flag in a label, so that a deploy without it takes no site down.
 """
 
-from collections.abc import Mapping, Sequence
+import contextlib
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
 from shoal.cli.apps.targets import app_status, service_spec
+from shoal.cli.build.planning import exposes_port
 from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
+from shoal.model.app_api import APPS_PATH, HistoryEntry
+from shoal.model.app_names import service_key
+from shoal.model.apps import VersionState
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.ingress.host_label import HOST_LABEL, parse_hosts
 from shoal.model.shoal_labels import HOST_FROM_FLAG, is_on
@@ -44,32 +49,55 @@ def parse_host_flags(
 
 
 def _web_service(project: Project, candidates: Sequence[str], host: str) -> str:
-    """Ports alone are no sign: a database has them too, and must not get on the internet."""
-    keys = {name: project.services[name].keys() for name in candidates}
-    for found in (
-        list(keys),
-        [name for name in keys if HOST_KEY in keys[name]],
-        [name for name in keys if name == "web"],
-        [name for name in keys if "build" in keys[name] and keys[name] & {"ports", "expose"}],
-    ):
+    for found in _web_service_choices(project, candidates):
         if len(found) == 1:
             return found[0]
     raise InvalidArgument(
-        f"say which of {', '.join(keys)} gets the name: --host SERVICE={host}"
+        f"say which of {', '.join(candidates)} gets the name: --host SERVICE={host}"
     )
 
 
+def _web_service_choices(project: Project, candidates: Sequence[str]) -> Iterator[list[str]]:
+    """Other ports alone are no sign: a database has them, and must not get on the internet."""
+    services = {name: project.services[name] for name in candidates}
+    yield list(services)
+    yield [name for name in services if HOST_KEY in services[name]]
+    for port in ("80", "443"):
+        yield [name for name in services if port in _public_ports(services[name])]
+    yield [name for name in services if name == "web"]
+    built = [name for name in services if "build" in services[name]]
+    with_ports = [name for name in built if services[name].keys() & {"ports", "expose"}]
+    yield with_ports or [name for name in built if exposes_port(project, name)]
+
+
+def _public_ports(service: Mapping[str, Any]) -> set[str]:
+    """Return the TCP ports that a service publishes on all addresses."""
+    return {
+        str(port.get("published"))
+        for port in service.get("ports") or ()
+        if port.get("protocol") == "tcp" and not port.get("host_ip", "").strip("0.:")
+    }
+
+
 async def remembered_hosts(client: Client, project: Project) -> dict[str, str]:
-    """Return the host names that the project's services have from an earlier `--host`."""
+    """Return the host names that the project's services have from an earlier `--host`.
+
+    A deploy may fail before it writes the service. Then only its version has the flag.
+    """
     try:
-        deployed = {
-            each.name: each for each in (await app_status(client, project.name)).services
-        }
+        history = await client.get(f"{APPS_PATH}/{project.name}/history", list[HistoryEntry])
     except NotFound:
         return {}
+    deployed = {}
+    with contextlib.suppress(NotFound):
+        deployed = {s.name: s for s in (await app_status(client, project.name)).services}
     hosts = {}
     for name in project.services:
-        if service := deployed.get(name.replace(".", "-")):
+        key = service_key(name)
+        last = next((entry for entry in reversed(history) if key in entry.images), None)
+        if last is not None and last.state != VersionState.DEPLOYED and key in last.flag_hosts:
+            hosts[name] = last.flag_hosts[key]
+        if service := deployed.get(key):
             labels = (await service_spec(client, service)).labels
             if is_on(labels, HOST_FROM_FLAG) and HOST_LABEL in labels:
                 hosts[name] = labels[HOST_LABEL]

@@ -13,7 +13,8 @@ from shoal.cli.build.settings import BuildSettings, build_settings, image_names
 from shoal.cli.compose.project import Project
 from shoal.common.compose.file_paths import SERVICE_PREFIX, is_remote
 from shoal.model.compose.key_paths import WrongValue
-from shoal.model.dockerfile.stages import parse_dockerfile
+from shoal.model.dockerfile.stage_references import find_stage
+from shoal.model.dockerfile.stages import Dockerfile, parse_dockerfile, target_number
 from shoal.model.dockerfile.used_images import used_images
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.reference import parse_reference
@@ -37,6 +38,25 @@ def plan_builds(project: Project, names: Iterable[str]) -> dict[str, BuildSettin
     planner.add(names)
     planner.add_base_images()
     return planner.in_order()
+
+
+def exposes_port(project: Project, name: str) -> bool:
+    """Whether the target stage of a service's Dockerfile, or one that it extends, has EXPOSE.
+
+    Raises:
+        InvalidArgument: the `build` is wrong.
+    """
+    settings = build_settings(project, name)
+    if (dockerfile := _parsed_dockerfile(settings)) is None:
+        return False
+    stages = dockerfile.stages
+    number: int | None = target_number(dockerfile, settings.target)
+    while number is not None and 0 <= number < len(stages):
+        stage, stages = stages[number], stages[:number]
+        if any(step.name == "EXPOSE" for step in stage.steps):
+            return True
+        number = find_stage(stages, stage.image)
+    return False
 
 
 class _Planner:
@@ -133,20 +153,28 @@ def _named_images(settings: BuildSettings) -> Iterator[tuple[str, str]]:
     for context, value in settings.additional_contexts.items():
         if value.startswith(_IMAGE_PREFIX):
             yield value.removeprefix(_IMAGE_PREFIX), context
-    is_file = settings.has_local_dockerfile and dockerfile_path(settings).is_file()
-    if not (is_file or settings.dockerfile_inline):  # a pipe can only be read once
+    if (dockerfile := _parsed_dockerfile(settings)) is None:
         return
     try:
-        text = decode_text(read_dockerfile(settings), "Dockerfile", replace=True)
-        dockerfile = parse_dockerfile(text, is_buildkit=True)
         images = used_images(dockerfile, settings.args, settings.target)
-    except (ClusterError, UnicodeError):
+    except ClusterError:
         return  # the build reports it, with the lines of the Dockerfile
     contexts = {_full_name(name) for name in settings.additional_contexts}
     stages = {_full_name(stage.name) for stage in dockerfile.stages}
     for image in images:
         if _full_name(image) not in contexts:
             yield image, "" if _full_name(image) in stages else image
+
+
+def _parsed_dockerfile(settings: BuildSettings) -> Dockerfile | None:
+    is_file = settings.has_local_dockerfile and dockerfile_path(settings).is_file()
+    if not (is_file or settings.dockerfile_inline):  # a pipe can only be read once
+        return None
+    try:
+        text = decode_text(read_dockerfile(settings), "Dockerfile", replace=True)
+        return parse_dockerfile(text, is_buildkit=True)
+    except (ClusterError, UnicodeError):
+        return None  # the build reports it, with the lines of the Dockerfile
 
 
 def _has_context(service: Mapping[str, Any]) -> bool:

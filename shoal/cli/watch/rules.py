@@ -2,15 +2,17 @@
 
 import posixpath
 from collections.abc import Iterable, Mapping, Sequence
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 import msgspec
 
+from shoal.cli.build.code_binds import code_binds
 from shoal.cli.build.file_listing import FileFilter
 from shoal.cli.build.local_inputs import ignored_files
 from shoal.cli.build.settings import build_settings
 from shoal.cli.compose.project import Project
+from shoal.cli.compose.relative_binds import relative_binds
 from shoal.cli.watch.snapshots import Snapshot, take_snapshot
 from shoal.model.compose.key_paths import check_keys, errors_at
 from shoal.model.errors import InvalidArgument
@@ -60,8 +62,10 @@ def watch_rules(project: Project, names: Iterable[str]) -> list[Rule]:
         InvalidArgument: a rule is wrong, or there is none.
     """
     rules = []
-    implied = [{"path": str(project.directory), "action": REBUILD}] * project.is_implied
     for name in names:
+        sources = [bind.path_in(project.directory) for bind in code_binds(project, [name])]
+        sources += [project.directory] * project.is_implied
+        implied = [{"path": str(source), "action": REBUILD} for source in sources]
         develop = project.services[name].get("develop", {})
         with errors_at("services", name, "develop"):
             check_keys(develop, ("watch",))
@@ -108,7 +112,7 @@ def _rule(project: Project, name: str, entry: Mapping[str, Any]) -> Rule:
         raise ValueError(f"cannot read {error.filename}: {error.strerror}") from error
     return Rule(
         service=name,
-        action=entry["action"],
+        action=REBUILD if _needs_deploy(project, name, entry) else entry["action"],
         path=path,
         target=entry.get("target", ""),
         command=_command(entry["exec"], project) if entry.get("exec") else None,
@@ -116,6 +120,24 @@ def _rule(project: Project, name: str, entry: Mapping[str, Any]) -> Rule:
         filters=filters,
         first=first,
     )
+
+
+def _needs_deploy(project: Project, name: str, entry: Mapping[str, Any]) -> bool:
+    """Whether a bind brings the rule's files to the containers, so only a deploy changes them.
+
+    A sync into the bind's volume would count as the app's own writes, which deploys keep.
+    """
+    path, target = Path(entry["path"]), posixpath.join("/", entry.get("target", ""))
+    for bind in relative_binds(project.document):
+        source = bind.path_in(project.directory)
+        if bind.service != name or not path.is_relative_to(source):
+            continue
+        if entry["action"] == RESTART and bind.source not in project.files:
+            return True
+        mounted = PurePosixPath(bind.target) / path.relative_to(source)
+        if entry["action"] in (SYNC, SYNC_RESTART) and PurePosixPath(target) == mounted:
+            return True
+    return False
 
 
 def _not_in_image(project: Project, name: str, path: Path) -> list[FileFilter]:

@@ -92,3 +92,26 @@ async def test_a_change_during_the_first_deploy_is_deployed(
         )
         assert await deployed.get() == ({"./conf": b"newer"}, ["web"])
         task.cancel()
+
+
+def test_files_that_a_bind_mounts_are_deployed_instead_of_synced(tmp_path: Path) -> None:
+    text = """
+        services:
+          web: {build: ., volumes: ['./src:/app/src', './uploads:/uploads']}
+          proxy:
+            image: a
+            volumes: ['./conf:/etc/conf:ro']
+            develop:
+              watch:
+                - {path: conf, action: restart}
+                - {path: conf/sites, action: sync, target: /etc/conf/sites}
+                - {path: conf, action: sync, target: /elsewhere}
+        """
+    project = project_of(tmp_path, {"compose.yaml": text, "src/a.py": "", "conf/sites/a": ""})
+    rules = watch_rules(project, ["web", "proxy"])
+    assert [(rule.path.name, rule.action) for rule in rules] == [
+        ("src", "rebuild"),
+        ("conf", "rebuild"),
+        ("sites", "rebuild"),
+        ("conf", "sync"),
+    ]

@@ -29,6 +29,14 @@ def test_the_evident_service_gets_the_names(given: Project, service: str) -> Non
     }
 
 
+def test_service_on_port_80_is_chosen_before_web() -> None:
+    port = {"target": 80, "published": "80", "protocol": "tcp"}
+    admin = {"ports": [port | {"host_ip": "127.0.0.1"}]}
+    services = {"web": {}, "nginx": {"ports": [port]}, "admin": admin}
+    given = Project(name="shop", directory=Path(), document={"services": services})
+    assert parse_host_flags(given, ["a.test"], ()) == {"nginx": "a.test"}
+
+
 def test_the_user_can_choose() -> None:
     both = project(web="", api="")
     assert parse_host_flags(both, ["a.test"], ["api"]) == {"api": "a.test"}
@@ -46,4 +54,4 @@ def test_the_user_can_choose() -> None:
 )
 def test_nothing_is_guessed(flag: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
-        parse_host_flags(project(app="build", db="ports"), [flag], ())
+        parse_host_flags(project(app="", db="ports"), [flag], ())

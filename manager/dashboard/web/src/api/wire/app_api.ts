@@ -67,4 +67,5 @@ export interface HistoryEntry {
   Current?: boolean;
   Changes?: string[];
   Images?: Record<string, string>;
+  FlagHosts?: Record<string, string>;
 }

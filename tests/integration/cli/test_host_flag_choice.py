@@ -1,0 +1,30 @@
+"""`--host` chooses a service by its Dockerfile."""
+
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.apps.host_flag import parse_host_flags
+from shoal.model.errors import InvalidArgument
+from tests.project_files import project_of
+
+_DOCKERFILE = """
+    FROM base AS worker
+    FROM worker AS server
+    expose 80
+    FROM server
+    """
+_COMPOSE = """
+    services:
+      app: {build: .}
+      jobs: {build: {context: ., target: %s}}
+      db: {image: db, ports: [5432]}
+    """
+
+
+def test_only_built_service_with_expose_is_chosen(tmp_path: Path) -> None:
+    files = {"Dockerfile": _DOCKERFILE, "compose.yaml": _COMPOSE % "worker"}
+    assert parse_host_flags(project_of(tmp_path, files), ["a.test"], ()) == {"app": "a.test"}
+    both = project_of(tmp_path, {"compose.yaml": _COMPOSE % "server"})
+    with pytest.raises(InvalidArgument, match="say which of app, jobs, db"):
+        parse_host_flags(both, ["a.test"], ())
