@@ -35,6 +35,7 @@ class Container:
         secret_env: variables that are secret, so that its record on disk must not have them.
         restart_delay: the last delay before a restart by restart policy.
         task_over: its task has ended or is being stopped, so nobody may start it again.
+        stops_sidecars: it is about to stop, and waits for the tasks in its namespaces to stop.
     """
 
     def __init__(
@@ -54,6 +55,7 @@ class Container:
         self.cancel_restart = asyncio.Event()
         self.removed = False
         self.task_over = False
+        self.stops_sidecars = False
         self._user_restarts = 0
         self._changed = asyncio.Event()
         self._exit_waiters: set[Waiter] = set()
@@ -121,6 +123,11 @@ class Container:
         """Wake those who wait in `next_change` because health or delays have changed."""
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
+
+    @property
+    def change_event(self) -> asyncio.Event:
+        """The event that the next change of record or health sets."""
+        return self._changed
 
     async def next_change(self) -> None:
         """Wait for the next change of record or health."""

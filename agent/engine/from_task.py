@@ -9,7 +9,7 @@ from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, LogConfig, PortBinding, Ulimit
 from shoal.model.ids import ServiceID
 from shoal.model.log_options import usable_options
-from shoal.model.run_options import DOMAINNAME, PUBLISH, with_run_options
+from shoal.model.run_options import DOMAINNAME, NETWORK, PUBLISH, with_run_options
 from shoal.model.spec.task import ContainerSpec, Limit
 from shoal.model.validate.container_settings import extra_hosts
 
@@ -42,11 +42,11 @@ def container_of(task: AssignedTask) -> ContainerCreate:
 def attachments_of(task: AssignedTask) -> tuple[Attachment, ...]:
     """Return a task's networks: those of the cluster in their order, then the gateway network.
 
-    On the host's network there are none. The gateway network is always needed by a task that
-    publishes ports on its host or has no other network. Otherwise `agent.network` decides by
-    the service whether the task needs it.
+    There are none on the host's network, or on that of another task. The gateway network is
+    always needed by a task that publishes ports on its host or has no other network. Otherwise
+    `agent.network` decides by the service whether the task needs it.
     """
-    if task.host_network:
+    if task.host_network or NETWORK in task.run_options:
         return ()
     publishes = bool(task.ports) or PUBLISH in task.run_options
     service = ServiceID("") if publishes or not task.networks else task.service_id

@@ -40,12 +40,14 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         restarted: the container has not ended, because a user restarted it.
+        stopped: why the container was stopped although its task is wanted; no failure.
         container: its latest state.
     """
 
     error: str = ""
     retryable: bool = False
     restarted: bool = False
+    stopped: str = ""
     container: ContainerState = ContainerState()
 
 
@@ -151,6 +153,10 @@ def finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> T
     updated = _with_container(status, outcome.container)
     if outcome.restarted:
         return updated
+    if outcome.stopped and not is_terminal(updated.state):
+        return replace(
+            updated, state=TaskState.SHUTDOWN, timestamp=now, message=outcome.stopped, err=""
+        )
     state = effect.after if not outcome.error else effect.failed
     if outcome.error and (outcome.retryable or state is None):
         return _with_retry(updated, outcome, now)

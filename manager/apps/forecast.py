@@ -22,6 +22,7 @@ from shoal.model.defaults import is_job
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import IdSource, TaskID
 from shoal.model.objects import Service, Task, TaskStatus
+from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import UpdateConfig
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import TaskState
@@ -113,6 +114,12 @@ class Simulation:
                 yield Update(replace(task, status=TaskStatus(state=state, timestamp=self._now)))
 
 
+def _follows_owner(task: Task, later: Tables) -> bool:
+    after = later.task(task.id)
+    is_replaced = after is None or after.desired_state is TaskState.SHUTDOWN
+    return is_sidecar(task.service_spec) and is_replaced
+
+
 def _service_change(step: ServiceStep, today: Tables, later: Tables) -> PlannedChange:
     change = PlannedChange(kind="service", name=short_name(step.spec), action=step.action)
     service = later.service_named(step.spec.name)
@@ -124,8 +131,9 @@ def _service_change(step: ServiceStep, today: Tables, later: Tables) -> PlannedC
             step.action is Action.UPDATE and is_job(step.spec)
         )
         restarts = sum(
-            task.wanted and not task.ended and (replaces_all or outdated.includes(task))
+            replaces_all or outdated.includes(task) or _follows_owner(task, later)
             for task in today.tasks_of_service(step.before.id)
+            if task.wanted and not task.ended
         )
         fields = differing_fields(step.before.spec, step.spec)
         change = replace(change, fields=fields, restarts=restarts)

@@ -15,6 +15,7 @@ from manager.control.spec_defaults import canonical_service, updated_endpoint
 from manager.control.store_writer import StoreWriter
 from manager.ingress.claims import check_routes
 from manager.orchestrator.cron_jobs import check_schedule
+from manager.sidecars import owner_cycle
 from manager.store.codec import encode
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
@@ -195,6 +196,11 @@ def _check_against_cluster(view: View, spec: ServiceSpec, owner: ServiceID) -> N
     check_references(view, spec)
     check_ports_free(view, spec, owner)
     check_routes(view, spec)
+    if cycle := owner_cycle(view, spec):
+        raise invalid(
+            "Labels",
+            f"{' -> '.join(cycle)} join each other's namespaces: one must have its own",
+        )
 
 
 def _requested_spec(service: Service, request: ServiceUpdate, now: datetime) -> ServiceSpec:

@@ -18,7 +18,7 @@ from manager.allocator import (
     task_addresses,
     virtual_ips,
 )
-from manager.loops import volume_rules
+from manager.loops import sidecar_rules, volume_rules
 from manager.loops.failing_keys import NEW_TASKS_ERROR, NODE_MESSAGE, TASK_ERROR, UPDATE_MESSAGE
 from manager.loops.loop import Row
 from manager.loops.wake_rules import on_change_of
@@ -32,6 +32,7 @@ from manager.orchestrator import (
     removal,
     replicated_mode,
     restart,
+    sidecar_pairs,
     update,
 )
 from manager.scheduler import (
@@ -151,11 +152,11 @@ def task_changed(event: Event) -> bool:
 
 @on_change_of(Service, Task)
 def _service_or_tasks(event: Event, view: View) -> Iterable[str]:
-    """A service that changed, or whose task did."""
-    del view
+    """A service that changed, or whose task did; and those that share its namespaces."""
+    linked = sidecar_rules.affected_services(event, view)
     if isinstance(event.object, Task):
-        return _service_of(event.object) if task_changed(event) else ()
-    return (event.object.id,)
+        return (*_service_of(event.object), *linked) if task_changed(event) else linked
+    return (event.object.id, *linked)
 
 
 def _service_of(task: Task) -> Iterable[str]:
@@ -313,7 +314,8 @@ def _scheduler(event: Event, view: View) -> Iterable[str]:
     elif isinstance(event.object, Task):
         after = event.after
         pending = isinstance(after, Task) and after.status.state is TaskState.PENDING
-        relevant = pending or task_changed(event)
+        is_linked = bool(sidecar_rules.affected_services(event, view))
+        relevant = pending or is_linked or task_changed(event)
     else:
         relevant = True
     return (ALL,) if relevant and view.has_pending_tasks else ()
@@ -453,6 +455,12 @@ TABLE: tuple[Row, ...] = (
     Row("schedule", _scheduler, _single_key, schedule.decide),
     Row("rebalance", _tasks_or_any_node, _services, rebalance.decide, UPDATE_MESSAGE),
     Row("reaper", _reaper, _services_with_remains, reaper.decide, UPDATE_MESSAGE),
+    Row(
+        "sidecar records",
+        sidecar_rules.deleted_task,
+        sidecar_rules.tasks_with_records,
+        sidecar_pairs.decide,
+    ),
     Row("removed apps", _app, _apps, reaper.removed_app),
     Row("compose files", _file_owner, _file_owners, reaper.unowned_files),
     Row("replaced payloads", _payloads, _payload_ids, reaper.replaced_secret_or_config),

@@ -13,6 +13,7 @@ from manager.orchestrator.new_tasks import TaskMaker
 from manager.orchestrator.restart import heal
 from manager.orchestrator.slots import SlotKey, by_slot, is_finished
 from manager.serving import gets_requests
+from manager.sidecars import shares_namespaces
 from manager.view import View
 from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.defaults import Mode, mode_of, replicas_of
@@ -36,7 +37,10 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         if any(task.wanted for task in tasks) or is_finished(tasks)
     }
     replicas = replicas_of(service.spec)
-    removed = slots_to_remove(view, occupied, len(occupied) - replicas)
+    if shares_namespaces(view, service.spec):  # sidecars are paired by the order of slots
+        removed = dict.fromkeys(list(occupied)[replicas:])
+    else:
+        removed = slots_to_remove(view, occupied, len(occupied) - replicas)
     groups: list[Group] = []
     for slot_key, tasks in occupied.items():
         if slot_key not in removed:

@@ -18,10 +18,12 @@ from manager.orchestrator.lost_tasks import (
     lost_task_to_keep,
 )
 from manager.orchestrator.new_tasks import TaskMaker, final_desired_state
+from manager.orchestrator.sidecar_pairs import sidecars_stop_time
 from manager.orchestrator.slots import (
     SlotKey,
     creation_order,
     ended_by_itself,
+    ended_with_owner,
     is_finished,
     may_restart,
     stopping,
@@ -30,6 +32,7 @@ from manager.orchestrator.slots import (
 )
 from manager.orchestrator.start_first_pairs import is_running, tasks_to_stop
 from manager.orchestrator.update_rules import starts_first
+from manager.sidecars import why_owner_is_gone
 from manager.view import View
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.defaults import longest_stop_time, restart_rule, update_rule
@@ -182,7 +185,11 @@ def _task_to_keep_meanwhile(make: TaskMaker, leaving: Sequence[Task]) -> Task | 
     """Return the task that runs until its replacement does, if the order is start-first."""
     if update_rule(make.service.spec).order is not UpdateOrder.START_FIRST:
         return None
-    running = [task for task in leaving if task.slot and is_running(make, task)]
+    running = [
+        task
+        for task in leaving
+        if task.slot and is_running(make, task) and not why_owner_is_gone(make.view, task)
+    ]
     return max(running, key=creation_order, default=None)
 
 
@@ -201,7 +208,7 @@ def _restart(
         has_rebooted = (
             ended_with_host(newest.status.err) and newest.created_at + delay <= make.now
         )
-        if has_rebooted or _is_on_drained_node(make.view, newest):
+        if has_rebooted or ended_with_owner(newest) or _is_on_drained_node(make.view, newest):
             delay = timedelta()
         changes.append(
             make.create(
@@ -257,7 +264,8 @@ def _earliest_start(view: View, task: Task, now: datetime) -> datetime:
     before = view.task(task.replaces) if task.replaces is not None else None
     if before is None or not stopping(before) or unreachable(view, before):
         return earliest
-    return max(earliest, task.created_at + longest_stop_time(before.service_spec) + STOP_MARGIN)
+    stop_time = longest_stop_time(before.service_spec) + sidecars_stop_time(view, before)
+    return max(earliest, task.created_at + stop_time + STOP_MARGIN)
 
 
 def _start(task: Task, now: datetime) -> Update:

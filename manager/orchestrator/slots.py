@@ -9,12 +9,14 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from manager.orchestrator import waivers
+from manager.orchestrator.sidecar_pairs import why_it_follows_owner
 from manager.view import View
 from shoal.model.constraints import without_constraints
 from shoal.model.defaults import endpoint_of, restart_rule
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Node, Service, Task
 from shoal.model.run_options import run_options
+from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import TaskSpec
 from shoal.model.states import (
@@ -57,6 +59,12 @@ def ended_by_itself(task: Task) -> bool:
     return task.status.state in _BY_ITSELF and not ended_with_host(task.status.err)
 
 
+def ended_with_owner(task: Task) -> bool:
+    """Whether a wanted sidecar was stopped by its agent, since its owner's container ended."""
+    is_stopped = task.status.state is TaskState.SHUTDOWN
+    return is_stopped and task.wanted and is_sidecar(task.service_spec)
+
+
 def stopping(task: Task) -> bool:
     """Whether the task is to stop but may still run."""
     return not task.wanted and not task.ended and task.status.state >= TaskState.ASSIGNED
@@ -77,7 +85,7 @@ def why_it_must_leave(view: View, task: Task) -> str | None:
         return task.moves
     if _never_accepted(node, task):
         return f"node {name_of(node)} lost its session before it took the task"
-    return None
+    return why_it_follows_owner(view, task)
 
 
 def _never_accepted(node: Node, task: Task) -> bool:
@@ -106,7 +114,7 @@ def may_restart(task: Task, history: Sequence[Task]) -> bool:
     Attempts are the slot's earlier tasks of the same spec version that ended by themselves,
     within the policy's window. Tasks that were stopped, or ended with their host, do not count.
     """
-    if ended_with_host(task.status.err) and task.wanted:
+    if (ended_with_host(task.status.err) or ended_with_owner(task)) and task.wanted:
         return True
     rule = restart_rule(task.service_spec)
     if rule.condition is RestartCondition.NONE:

@@ -9,6 +9,7 @@ taken back does not disturb it, nor does a successor that was created while its 
 from collections.abc import Mapping, Sequence
 
 from manager.orchestrator.new_tasks import TaskMaker
+from manager.orchestrator.sidecar_pairs import is_kept_for_sidecars
 from manager.orchestrator.slots import (
     creation_order,
     slot_key_of,
@@ -41,7 +42,9 @@ def tasks_to_stop(make: TaskMaker, tasks: Sequence[Task]) -> Mapping[TaskID, str
     return {
         task.id: _stop_reason(make, task, running or next_task)
         for task in living
-        if task is not running and task is not next_task
+        if task is not running
+        and task is not next_task
+        and not (is_running(make, task) and is_kept_for_sidecars(make.view, task))
     }
 
 

@@ -1,9 +1,11 @@
 """Which of a service's update and rollback settings apply now. Pure."""
 
+from manager.orchestrator.sidecar_pairs import would_share_ports
 from manager.orchestrator.slots import SlotKey
 from manager.view import View, adopted_volumes
 from shoal.model.defaults import UpdateRule, host_ports, update_rule
 from shoal.model.objects import Service
+from shoal.model.sidecars import network_owner
 from shoal.model.states import UpdateOrder, UpdateState
 
 _ROLLBACK = frozenset(
@@ -29,8 +31,10 @@ def starts_first(view: View, service: Service, slot_key: SlotKey) -> bool:
     """Whether the order is start-first and the new task can start while the old one runs.
 
     On a global service both would need the same fixed host-mode port. A task that adopts
-    anonymous volumes would use the same files.
+    anonymous volumes would use the same files, a sidecar in the same task the same ports.
     """
     if rule_of(service).order is not UpdateOrder.START_FIRST or adopted_volumes(view, service):
+        return False
+    if network_owner(service.spec) and would_share_ports(view, service.id, *slot_key):
         return False
     return not (slot_key[1] and any(p.published_port for p in host_ports(service.spec)))

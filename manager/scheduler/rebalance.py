@@ -16,14 +16,16 @@ from msgspec.structs import replace
 from manager.scheduler.filters import demand_of
 from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import refusal, relevant_filters
+from manager.scheduler.sidecars import SidecarPlacement
 from manager.scheduler.spread import label_readers
-from manager.scheduler.volume_hosts import has_local_data
+from manager.scheduler.volume_hosts import VolumeHosts, has_local_data
 from manager.serving import gets_requests
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_rebalanced
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Node, Task
+from shoal.model.sidecars import is_sidecar
 from shoal.model.states import TaskState
 
 STABLE_FOR = timedelta(seconds=30)
@@ -47,7 +49,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     for task in tasks:
         if task.node_id is not None:
             counts[task.node_id] = counts.get(task.node_id, 0) + 1
-    candidates = _candidates(view, tasks[0], counts)
+    candidates = _suitable_for_sidecars(view, tasks, _candidates(view, tasks[0], counts))
     readers = (*label_readers(service.spec.task_template.placement), _node_id)
     nodes = [node for node in view.nodes() if node.id in candidates or node.id in counts]
     if _node_to_relieve(nodes, counts, candidates, readers) is None:
@@ -91,6 +93,19 @@ def _candidates(
         for node in view.nodes()
         if node.id not in failed and refusal(demand, node, load, filters) is None
     }
+
+
+def _suitable_for_sidecars(
+    view: View, tasks: Sequence[Task], candidates: Mapping[NodeID, datetime]
+) -> Mapping[NodeID, datetime]:
+    """An owner moves only to where its sidecars can follow, and they never move alone."""
+    if is_sidecar(tasks[0].service_spec):
+        return {}
+    if not view.sidecars_of(tasks[0].service_spec.name):
+        return candidates
+    placement = SidecarPlacement(view, Load(view), VolumeHosts(view))
+    suitable = set(candidates).intersection(*map(placement.suitable_nodes, tasks))
+    return {node: changed for node, changed in candidates.items() if node in suitable}
 
 
 class _Part(msgspec.Struct):

@@ -17,6 +17,7 @@ import msgspec
 from manager.scheduler.filters import Demand, Filter, demand_of
 from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import ENOUGH_NODES, explain, refusal, relevant_filters
+from manager.scheduler.sidecars import SidecarPlacement
 from manager.scheduler.spread import Rank, SpreadTree, label_readers
 from manager.scheduler.volume_hosts import (
     VolumeHosts,
@@ -25,12 +26,14 @@ from manager.scheduler.volume_hosts import (
     why_volume_is_busy,
 )
 from manager.serving import awaits_successor, is_down
+from manager.sidecars import shares_namespaces
 from manager.view import View
-from shoal.model.changes import NOTHING, Decision, Failure, Group, Update
+from shoal.model.changes import NOTHING, Change, Decision, Failure, Group, Update
 from shoal.model.constraints import without_constraints
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Node, Task, TaskStatus
 from shoal.model.resources import claim_generic
+from shoal.model.sidecars import is_sidecar
 from shoal.model.states import TaskState, ended_with_host
 
 ASSIGNED_MESSAGE = "scheduler assigned task to node"
@@ -72,6 +75,10 @@ class SchedulingPass:
     def _volumes(self) -> VolumeHosts:
         return VolumeHosts(self._view)
 
+    @cached_property
+    def _sidecars(self) -> SidecarPlacement:
+        return SidecarPlacement(self._view, self._load, self._volumes)
+
     def schedule_or_report_failure(self, tasks: Sequence[Task]) -> Iterable[Group]:
         """Call `schedule`; if it fails, these tasks show the error and other services go on."""
         made: list[Group] = []
@@ -93,6 +100,38 @@ class SchedulingPass:
             tasks_per_node = _tasks_per_node(self._view, first)
         demand = demand_of(first.service_spec, tasks_per_node)
         filters = relevant_filters(demand)
+        if not shares_namespaces(self._view, first.service_spec):
+            yield from self._place_all(tasks, demand, filters, tasks_per_node)
+            return
+        for task in tasks:
+            yield from self._place_with_sidecars(task, demand, filters, tasks_per_node)
+
+    def _place_with_sidecars(
+        self,
+        task: Task,
+        demand: Demand,
+        filters: Sequence[Filter],
+        tasks_per_node: dict[NodeID, int],
+    ) -> Iterable[Group]:
+        """Place a task that is a sidecar or has some."""
+        if (why := self._sidecars.why_owner_is_missing(task)) is not None:
+            yield from self._keep_pending(task, why) if why else ()
+            return
+        filters = (self._sidecars.node_filter(task), *filters)
+        groups = list(self._place_all([task], demand, filters, tasks_per_node))
+        yield from groups
+        is_placed = any(group.reason == ASSIGNED_MESSAGE for group in groups)
+        if not is_placed and is_sidecar(task.service_spec):
+            yield from self._sidecars.move_owners(task, self._now)
+
+    def _place_all(
+        self,
+        tasks: Sequence[Task],
+        demand: Demand,
+        filters: Sequence[Filter],
+        tasks_per_node: dict[NodeID, int],
+    ) -> Iterable[Group]:
+        first = tasks[0]
         free = [task for task in tasks if task.node_id is None]
         for task in tasks:
             if task.node_id is not None:
@@ -291,7 +330,10 @@ class SchedulingPass:
                 state=TaskState.ASSIGNED, timestamp=self._now, message=ASSIGNED_MESSAGE
             ),
         )
-        changes = [Update(changed)]
+        changes: list[Change] = [Update(changed)]
+        if shares_namespaces(self._view, task.service_spec):
+            self._sidecars.add(task, node)
+            changes += self._sidecars.pairing(task, node, self._now)
         if pinned_volumes(self._view, task):
             self._volumes.add(changed)
             changes.extend(self._stop_lost_predecessor(task))

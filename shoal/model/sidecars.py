@@ -11,8 +11,9 @@ from shoal.model.objects import KeyedObject
 from shoal.model.run_options import AFTER_HEALTHY, NETWORK, PREFIX, SERVICE_MODE
 from shoal.model.spec.service import ServiceSpec
 
-NAMESPACES = (NETWORK, "pid", "ipc")
-_LABELS = {namespace: PREFIX + namespace for namespace in NAMESPACES}
+COMPOSE_KEYS = {NETWORK: "network_mode", "pid": "pid", "ipc": "ipc"}
+"""The namespaces that a service can join, with their elements in a Compose file."""
+_LABELS = {namespace: PREFIX + namespace for namespace in COMPOSE_KEYS}
 
 
 class NamespaceOwners(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -1,0 +1,105 @@
+"""When a sidecar's task follows a new task of its owner, and what waits for that. Pure.
+
+`decide`, keyed by task, deletes the record of a pair when the sidecar's task is deleted.
+"""
+
+from datetime import datetime, timedelta
+
+from manager.sidecars import (
+    is_blocked,
+    is_living,
+    joined_tasks,
+    linked_services,
+    network_sidecars,
+    newer_owners,
+    why_owner_is_gone,
+)
+from manager.view import View
+from shoal.model.changes import NOTHING, Decision, Delete, Group
+from shoal.model.defaults import is_job, longest_stop_time, update_rule
+from shoal.model.ids import IdSource, ServiceID, TaskID
+from shoal.model.objects import Task
+from shoal.model.sidecars import NamespaceOwners, awaits_health_of, is_sidecar, network_owner
+from shoal.model.states import TaskState, UpdateOrder
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Delete the record of a task that no longer exists."""
+    del now, ids
+    record = view.keyed(NamespaceOwners, key)
+    if record is None or view.task(TaskID(key)) is not None:
+        return NOTHING
+    return Decision(groups=(Group((Delete(record),), "its task was deleted"),))
+
+
+def why_it_follows_owner(view: View, task: Task) -> str | None:
+    """Return why a sidecar's task has to be replaced because of its owner, if so.
+
+    A start-first sidecar gets its new task at once. Any other runs on until the owner's new
+    task can be joined, and a job until its owner's task stops.
+    """
+    if not is_sidecar(task.service_spec):
+        return None
+    if (gone := why_owner_is_gone(view, task)) or is_job(task.service_spec):
+        return gone
+    for owner in newer_owners(view, task):
+        name = owner.service_spec.name
+        awaits_health = awaits_health_of(task.service_spec, name)
+        joinable = TaskState.RUNNING if awaits_health else TaskState.STARTING
+        if owner.status.state >= joinable or _starts_first(view, task):
+            return f"it shares a namespace with a task of {name} that is being replaced"
+    return None
+
+
+def would_share_ports(view: View, service: ServiceID, slot: int, node: str) -> bool:
+    """Whether a slot's new task would run in the same network namespace as its running one."""
+    for task in view.tasks_of_service(service):
+        is_in_slot = task.slot == slot and node in ("", task.node_id)
+        runs = task.wanted and task.status.state is TaskState.RUNNING
+        owner = network_owner(task.service_spec) if is_in_slot and runs else ""
+        if owner and all(new.service_spec.name != owner for new in newer_owners(view, task)):
+            return True
+    return False
+
+
+def is_kept_for_sidecars(view: View, owner: Task) -> bool:
+    """Whether a replaced task runs on, because a sidecar in it has no running successor yet.
+
+    A successor that has failed or finds no room is not waited for.
+    """
+    name = owner.service_spec.name
+    for service in network_sidecars(view, name):
+        tasks = view.tasks_of_service(service.id)
+        for task in tasks:
+            if not (is_living(task) and task.status.state is TaskState.RUNNING):
+                continue
+            if joined_tasks(view, task).get(name) != owner or not _starts_first(view, task):
+                continue
+            if why_owner_is_gone(view, task) or not any(newer_owners(view, task)):
+                continue
+            successors = (other for other in tasks if other.replaces == task.id)
+            if not any(map(_has_outcome, successors)) or is_kept_for_sidecars(view, task):
+                return True
+    return False
+
+
+def sidecars_stop_time(view: View, owner: Task) -> timedelta:
+    """Return how long the sidecars may take that stop before this task does."""
+    if not view.sidecars_of(owner.service_spec.name):
+        return timedelta()
+    specs = (service.spec for service in linked_services(view, owner.service_spec))
+    return sum((longest_stop_time(spec) for spec in specs if is_sidecar(spec)), timedelta())
+
+
+def _has_outcome(successor: Task) -> bool:
+    if successor.wanted:
+        return successor.status.state is TaskState.RUNNING or is_blocked(successor)
+    return successor.status.state in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
+
+
+def _starts_first(view: View, task: Task) -> bool:
+    """The tasks of a global service are not moved, so they always stop first."""
+    service = view.service(task.service_id)
+    if service is None or not task.slot:
+        return False
+    return update_rule(service.spec).order is UpdateOrder.START_FIRST
