@@ -1,7 +1,8 @@
 """IP addresses: which ones of a network can be assigned, and which is the next free one. Pure.
 
 The search starts after the address that was assigned last, so that a released one is not reused
-at once. Never assigned: network and broadcast address, the gateway, and what the user reserved.
+at once. Never assigned: network and broadcast address, the gateway, what the user reserved,
+and the fixed addresses of services.
 """
 
 from collections.abc import Iterable, Sequence
@@ -9,6 +10,7 @@ from functools import lru_cache
 
 import msgspec
 
+from manager.allocator.fixed_addresses import reserved_addresses
 from manager.view import NetworkUse, View
 from shoal.model.addresses import address_to_int, int_to_address, network_of
 from shoal.model.ids import NetworkID
@@ -85,7 +87,9 @@ class AddressAllocator:
 
     def _allocate_from(self, network: Network, pool: NetworkPool) -> str | None:
         use = self._view.network_use(network.id)
-        assigned = self._assigned.setdefault(network.id, set())
+        if network.id not in self._assigned:
+            self._assigned[network.id] = set(reserved_addresses(self._view, network))
+        assigned = self._assigned[network.id]
         span = range_of_pool(network, pool)
         at = (network.id, span.family)
         number = _next_free(span, use, assigned, self._last.get(at))

@@ -16,15 +16,15 @@ from manager.allocator.addresses import (
     pools_by_family,
     range_of_pool,
 )
+from manager.allocator.fixed_addresses import describe_holder, holders_of, reserved_addresses
 from manager.view import View
-from shoal.model.addresses import address_to_int, family_of, network_of, without_prefix
+from shoal.model.addresses import address_to_int, family_of, network_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.ids import IdSource, TaskID
 from shoal.model.objects import (
     Network,
     NetworkAttachment,
     NetworkPool,
-    Task,
     TaskStatus,
     UserContainer,
 )
@@ -95,31 +95,9 @@ def _why_unavailable(
     whole_pool = msgspec.structs.replace(pool, ip_range="")
     if number in range_of_pool(network, whole_pool).excluded:
         return f"address {address} of network {network.name} is reserved"
-    if number in view.network_use(network.id).taken:
-        holder = _holder(view, network, number)
-        return f"address {address} of network {network.name} is already in use by {holder}"
+    what = f"address {address} of network {network.name}"
+    if (holder := next(holders_of(view, network, address), None)) is not None:
+        return f"{what} is already in use by {describe_holder(holder)}"
+    if owner := reserved_addresses(view, network).get(number):
+        return f"{what} is reserved for {owner}"
     return None
-
-
-def _holder(view: View, network: Network, number: int) -> str:
-    """Return who has an address, as shown to users."""
-    for task in view.tasks_on_network(network.id):
-        if _has_address(task, network, number):
-            return f"container {task.name}" if task.attached else f"task {task.name}"
-    for service in view.services_on_network(network.id):
-        ips = service.endpoint.virtual_ips
-        if any(
-            ip.network_id == network.id and address_to_int(without_prefix(ip.addr)) == number
-            for ip in ips
-        ):
-            return f"service {service.spec.name}"
-    return "another one"
-
-
-def _has_address(task: Task, network: Network, number: int) -> bool:
-    return any(
-        address_to_int(without_prefix(address)) == number
-        for attachment in task.networks
-        if attachment.network_id == network.id
-        for address in attachment.addresses
-    )

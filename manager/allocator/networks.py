@@ -153,6 +153,15 @@ def _pool(
                 f"network {network.name}: subnet {config.subnet} overlaps with {subnet} of"
                 f" {holder}"
             )
+    return _pool_of(config)
+
+
+def chosen_pools(network: Network) -> list[NetworkPool]:
+    """Return the pools of the subnets that the user chose, also before they are allocated."""
+    return [_pool_of(config) for _, config in _requested_subnets(network) if config.subnet]
+
+
+def _pool_of(config: IPAMConfig) -> NetworkPool:
     return NetworkPool(
         subnet=config.subnet,
         gateway=config.gateway or _gateway(config),

@@ -5,17 +5,30 @@ that they wait for; before the scheduler. If ports, a subnet or an address are m
 tasks stay NEW and say why. A task keeps its addresses until it has ended.
 """
 
+from collections.abc import Sequence
 from datetime import datetime
+from ipaddress import ip_address
 
 import msgspec
 
 from manager.allocator import networks, ports, virtual_ips
 from manager.allocator.addresses import AddressAllocator, no_free_address, pools_by_family
+from manager.allocator.fixed_addresses import describe_holder, holders_of
+from manager.serving import is_on_down_node
 from manager.view import View
+from shoal.model.addresses import family_of, network_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_on_host_network
+from shoal.model.endpoint_options import fixed_addresses
 from shoal.model.ids import IdSource, NetworkID, ServiceID
-from shoal.model.objects import NetworkAttachment, Service, Task, TaskStatus
+from shoal.model.objects import (
+    Network,
+    NetworkAttachment,
+    NetworkPool,
+    Service,
+    Task,
+    TaskStatus,
+)
 from shoal.model.states import TaskState
 
 MESSAGE = "pending task scheduling"
@@ -74,17 +87,46 @@ def allocate_addresses(
         if network is None or why is not None:
             return why or f"network {one.target} was removed"
         addresses: list[str] = []
+        fixed = {family_of(each): each for each in fixed_addresses(task.spec, network.id)}
         for pools in pools_by_family(network):
-            address = allocator.allocate(network, pools)
-            if address is None:
+            if address := fixed.get(family_of(pools[0].subnet)):
+                if why := _why_in_use(view, network, address, task):
+                    return why
+                addresses.append(_with_prefix(address, pools))
+            elif address := allocator.allocate(network, pools):
+                addresses.append(address)
+            else:
                 return no_free_address(network, pools)
-            addresses.append(address)
         found.append(
             NetworkAttachment(
                 network_id=network.id, addresses=tuple(addresses), aliases=one.aliases
             )
         )
     return tuple(found)
+
+
+def _why_in_use(view: View, network: Network, address: str, task: Task) -> str | None:
+    """Return who keeps a task from its fixed address.
+
+    It may share it with a task that it waits for, so that its image is pulled meanwhile, and
+    with one on a node that is down. The dispatcher sends only one of them to the nodes.
+    """
+    awaited = task.replaces if task.desired_state is TaskState.READY else None
+    for holder in holders_of(view, network, address):
+        if not isinstance(holder, Task) or not (
+            holder.id == awaited or is_on_down_node(view, holder)
+        ):
+            return (
+                f"fixed address {address} of network {network.name} is still in use by"
+                f" {describe_holder(holder)}"
+            )
+    return None
+
+
+def _with_prefix(address: str, pools: Sequence[NetworkPool]) -> str:
+    subnets = [network_of(pool.subnet) for pool in pools]
+    subnet = next((each for each in subnets if ip_address(address) in each), subnets[0])
+    return f"{address}/{subnet.prefixlen}"
 
 
 def _with_addresses(

@@ -2,6 +2,7 @@
 
 A service keeps its virtual IPs across updates. When it leaves a network, it keeps the address
 there until its last task on that network has ended, so that clients still find it.
+It has none where it has a fixed address, or where its app's `AddressPlan` leaves no room.
 """
 
 from collections.abc import Iterable
@@ -11,9 +12,12 @@ import msgspec
 
 from manager.allocator.addresses import AddressAllocator, no_free_address, pools_by_family
 from manager.view import View, ingress_of
+from shoal.model.address_plan import AddressPlan
 from shoal.model.addresses import family_of, network_of
+from shoal.model.apps import app_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import endpoint_of, ingress_ports
+from shoal.model.endpoint_options import fixed_addresses
 from shoal.model.ids import IdSource, NetworkID, ServiceID
 from shoal.model.objects import Network, NetworkPool, Service, VirtualIP
 
@@ -65,10 +69,18 @@ def _wanted(view: View, service: Service) -> Iterable[tuple[Network, Pools]]:
     ingress = ingress_of(view) if ingress_ports(endpoint_of(service.spec).ports) else None
     if ingress is not None:
         yield from ((ingress, pools) for pools in pools_by_family(ingress))
-    for target in dict.fromkeys(one.target for one in service.spec.task_template.networks):
+    template, plan = (
+        service.spec.task_template,
+        view.keyed(AddressPlan, app_of(service.spec.labels)),
+    )
+    for target in dict.fromkeys(one.target for one in template.networks):
         found = view.network(NetworkID(target))
-        if found is not None:
-            yield from ((found, pools) for pools in pools_by_family(found))
+        if found is None or (plan is not None and target in plan.without_virtual_ips):
+            continue
+        fixed = set(map(family_of, fixed_addresses(template, target)))
+        for pools in pools_by_family(found):
+            if family_of(pools[0].subnet) not in fixed:
+                yield found, pools
 
 
 def _held(service: Service, network: Network, pools: Pools) -> str | None:

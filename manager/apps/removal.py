@@ -15,6 +15,7 @@ from manager.orchestrator.slots import unreachable
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.address_plan import AddressPlan
 from shoal.model.app_api import AppRemoval
 from shoal.model.app_records import AppEdits, AppOrigin
 from shoal.model.apps import app_of, short_name
@@ -100,6 +101,7 @@ class AppRemover:
             view.keyed(ComposeFiles, app_owner(app)),
             view.keyed(AppOrigin, app),
             view.keyed(AppEdits, app),
+            view.keyed(AddressPlan, app),
         )
         return Group(
             tuple(Delete(item) for item in records if item), f"app {app} removed"

@@ -17,6 +17,7 @@ from shoal.model.defaults import (
     mode_of,
     restart_rule,
 )
+from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
 from shoal.model.local_volumes import local_volumes
 from shoal.model.objects import Service
@@ -142,6 +143,7 @@ def _can_overlap(spec: ServiceSpec) -> bool:
         or any(port.published_port for port in host_ports(spec))
         or "device" in run_options(spec.labels)
         or is_on_host_network(template)
+        or has_fixed_address(spec)
         or (template.placement is not None and template.placement.max_replicas)
         or (reserved is not None and reserved.generic_resources)
     )

@@ -14,6 +14,7 @@ import msgspec
 
 from manager.orchestrator.slots import by_slot, ended_by_itself
 from manager.view import View
+from shoal.model.address_plan import AddressPlan
 from shoal.model.app_records import AppEdits, AppOrigin
 from shoal.model.apps import ENGINE_API, AppVersion
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
@@ -144,7 +145,11 @@ def removed_app(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if view.services_of_app(key):
         return NOTHING
     if not view.all_keyed(AppVersion, key):
-        records = (view.keyed(AppOrigin, key), view.keyed(AppEdits, key))
+        records = (
+            view.keyed(AppOrigin, key),
+            view.keyed(AppEdits, key),
+            view.keyed(AddressPlan, key),
+        )
         changes = tuple(Delete(record) for record in records if record is not None)
         return Decision(groups=(Group(changes, "the app was removed"),)) if changes else NOTHING
     histories: dict[str, list[AppVersion]] = {}

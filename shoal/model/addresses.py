@@ -22,6 +22,11 @@ def without_prefix(address: str) -> str:
     return address.partition("/")[0]
 
 
+def with_link_local_prefix(address: str) -> str:
+    """Return a link-local address with its prefix length."""
+    return f"{address}/{64 if ':' in address else 16}"
+
+
 def address_to_int(address: str) -> int:
     """Return an address, with or without a prefix length, as a number.
 

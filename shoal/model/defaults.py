@@ -13,6 +13,7 @@ from typing import Any, get_args
 import msgspec
 
 from shoal.model import run_options, shoal_labels
+from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
 from shoal.model.lifecycle_hooks import PRE_STOP
 from shoal.model.local_volumes import local_volumes
@@ -164,13 +165,15 @@ def update_rule(spec: ServiceSpec, *, rollback: bool = False) -> UpdateRule:
     """Return the effective settings of an update or rollback.
 
     The deadline is the label `shoal.update.deadline`, by default five minutes and the monitor
-    period. A service with local volumes always stops first.
+    period. A service with local volumes or a fixed address always stops first.
     """
     config = spec.rollback_config if rollback else spec.update_config
     given = config if config is not None else UpdateConfig(parallelism=1)
     monitor = from_nanoseconds(given.monitor) if given.monitor else DEFAULT_MONITOR
     deadline = shoal_labels.update_deadline(spec.labels)
     order = UpdateOrder(given.order or UpdateOrder.STOP_FIRST)
+    if has_fixed_address(spec):
+        order = UpdateOrder.STOP_FIRST
     return UpdateRule(
         parallelism=given.parallelism,
         delay=from_nanoseconds(given.delay),

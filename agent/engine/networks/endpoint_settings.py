@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from agent.engine.networks.links import parse
 from agent.engine.records import JoinedNetwork, NetworkKind, Record
 from agent.network.desired_state import BRIDGE, Attachment
+from shoal.model.addresses import with_link_local_prefix
 from shoal.model.container import (
     ContainerConfig,
     ContainerCreate,
@@ -254,7 +255,7 @@ def requested_addresses(settings: EndpointSettings) -> tuple[str, ...]:
 def link_local_addresses(settings: EndpointSettings) -> tuple[str, ...]:
     """Return the requested link-local addresses, with their prefix length."""
     requested = settings.ipam_config or EndpointIPAMConfig()
-    return tuple(f"{a}/{64 if ':' in a else 16}" for a in requested.link_local_ips)
+    return tuple(map(with_link_local_prefix, requested.link_local_ips))
 
 
 def with_container_settings(attachment: Attachment, record: Record) -> Attachment:

@@ -20,6 +20,7 @@ from shoal.model.apps import app_of, has_shortened_name, short_name
 from shoal.model.compose.compose_settings import own_labels
 from shoal.model.compose.compose_text import compose_document, document_text, given
 from shoal.model.defaults import is_job
+from shoal.model.endpoint_options import OPTIONS, has_endpoint_options
 from shoal.model.errors import NotFound
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.local_volumes import local_volumes
@@ -121,7 +122,11 @@ class _Writer:
                 placement, constraints=tuple(map(self._by_hostname, placement.constraints))
             ),
             networks=tuple(
-                replace(one, aliases=(*one.aliases, *more))
+                replace(
+                    one,
+                    aliases=(*one.aliases, *more),
+                    driver_opts={k: v for k, v in one.driver_opts.items() if k not in OPTIONS},
+                )
                 for one in spec.task_template.networks
             ),
         )
@@ -233,6 +238,8 @@ def _notes(spec: ServiceSpec) -> Iterator[str]:
     for label in sorted({*spec.labels, *container.labels} - {shoal_labels.ALIASES}):
         if label.startswith(shoal_labels.PREFIX):
             yield f"the label {label} has no effect in the Swarm"
+    if has_endpoint_options(spec):
+        yield "fixed addresses and interface settings are left out: a Swarm has none"
     for mount in container.mounts:
         if (mount.type or "bind") not in _MOUNT_TYPES:
             yield f"the {mount.type} mount at {mount.target} is left out"

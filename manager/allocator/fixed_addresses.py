@@ -1,0 +1,55 @@
+"""Fixed addresses: which ones a network keeps free, and who is in their way. Pure."""
+
+from collections.abc import Iterator
+
+from manager.view import View
+from shoal.model.address_plan import AddressPlan
+from shoal.model.addresses import address_to_int
+from shoal.model.endpoint_options import fixed_addresses
+from shoal.model.objects import Network, Service, Task
+
+
+def has_chosen_subnet(network: Network) -> bool:
+    """Whether the user gave a subnet. As in Docker, fixed addresses need one."""
+    return any(config.subnet for config in network.spec.ipam.config)
+
+
+def reserved_addresses(view: View, network: Network) -> dict[int, str]:
+    """Return the fixed addresses on a network as numbers, each with its owner for messages."""
+    if not has_chosen_subnet(network):
+        return {}
+    found = {
+        address_to_int(address): f"app {plan.id.partition('/')[2]}"
+        for plan in view.all_keyed(AddressPlan)
+        for address in plan.reserved.get(network.id, ())
+    }
+    for service in view.services_on_network(network.id):
+        for address in fixed_addresses(service.spec.task_template, network.id):
+            found[address_to_int(address)] = f"service {service.spec.name}"
+    return found
+
+
+def holders_of(view: View, network: Network, address: str) -> Iterator[Task | Service]:
+    """Yield the tasks that have an address now, and the service whose virtual IP it is."""
+    number = address_to_int(address)
+    if number not in view.network_use(network.id).taken:
+        return
+    for task in view.tasks_on_network(network.id):
+        held = (
+            a for one in task.networks if one.network_id == network.id for a in one.addresses
+        )
+        if not task.ended and number in map(address_to_int, held):
+            yield task
+    for service in view.services():
+        virtual = (
+            ip.addr for ip in service.endpoint.virtual_ips if ip.network_id == network.id
+        )
+        if number in map(address_to_int, virtual):
+            yield service
+
+
+def describe_holder(holder: Task | Service) -> str:
+    """Return who has an address, as shown to users."""
+    if isinstance(holder, Service):
+        return f"service {holder.spec.name}"
+    return f"container {holder.name}" if holder.attached else f"task {holder.name}"

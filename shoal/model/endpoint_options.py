@@ -1,0 +1,97 @@
+"""Fixed addresses and interface settings of a service on a network. Pure.
+
+Service specs have no fields for them, so they are driver options of the network attachment,
+named like Compose's keys: `shoal.ipv4_address=172.20.0.53`. Readers skip invalid values, which
+versions before 0.3 stored unchecked.
+"""
+
+import re
+from collections.abc import Mapping
+from functools import lru_cache
+from ipaddress import ip_address
+
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import TaskSpec
+
+PREFIX = "shoal."
+IPV4_ADDRESS = "shoal.ipv4_address"
+IPV6_ADDRESS = "shoal.ipv6_address"
+MAC_ADDRESS = "shoal.mac_address"
+INTERFACE_NAME = "shoal.interface_name"
+LINK_LOCAL_IPS = "shoal.link_local_ips"
+OPTIONS = (IPV4_ADDRESS, IPV6_ADDRESS, MAC_ADDRESS, INTERFACE_NAME, LINK_LOCAL_IPS)
+_MAC = re.compile(r"[0-9a-f][02468ace](?::[0-9a-f]{2}){5}")
+_INTERFACE = re.compile(r"\w[\w.-]{0,14}", re.ASCII)
+
+
+@lru_cache(maxsize=4096)
+def parse_option(name: str, text: str) -> str:
+    """Return the value in its canonical spelling. Raises `ValueError` with a correction."""
+    if name == MAC_ADDRESS:
+        mac = text.lower().replace("-", ":")
+        if not _MAC.fullmatch(mac) or mac == "00:00:00:00:00:00":
+            raise ValueError(
+                f"give a unicast MAC address such as 02:42:ac:14:00:35, not {text!r}"
+            )
+        return mac
+    if name == INTERFACE_NAME:
+        if not _INTERFACE.fullmatch(text) or text in ("lo", "all", "default"):
+            raise ValueError(f"give up to 15 letters and digits, such as lan0, not {text!r}")
+        return text
+    if name == LINK_LOCAL_IPS:
+        addresses = [_parse_address(word, "a link-local") for word in text.split()]
+        if not all(ip_address(address).is_link_local for address in addresses):
+            raise ValueError(f"give addresses of 169.254.0.0/16 or fe80::/10, not {text!r}")
+        return " ".join(dict.fromkeys(addresses))
+    version = 4 if name == IPV4_ADDRESS else 6
+    address = _parse_address(text, f"an IPv{version}")
+    if ip_address(address).version != version:
+        raise ValueError(f"give an IPv{version} address, not {text!r}")
+    return address
+
+
+def _parse_address(text: str, kind: str) -> str:
+    try:
+        return str(ip_address(text.strip().replace("%", " ")))  # a zone is refused
+    except ValueError:
+        raise ValueError(f"give {kind} address without a prefix length, not {text!r}") from None
+
+
+def option_of(options: Mapping[str, str], name: str) -> str:
+    """Return one of `OPTIONS`; empty if it is absent or invalid."""
+    try:
+        return parse_option(name, options[name]) if name in options else ""
+    except ValueError:
+        return ""
+
+
+def options_on(template: TaskSpec, network: str) -> Mapping[str, str]:
+    """Return the driver options of the attachment to a network."""
+    return next((one.driver_opts for one in template.networks if one.target == network), {})
+
+
+def fixed_addresses(template: TaskSpec, network: str) -> tuple[str, ...]:
+    """Return the fixed IP addresses on a network, IPv4 first."""
+    if not (options := options_on(template, network)):
+        return ()
+    return tuple(filter(None, (option_of(options, n) for n in (IPV4_ADDRESS, IPV6_ADDRESS))))
+
+
+def fixed_mac(template: TaskSpec, network: str) -> str:
+    """Return the fixed MAC address on a network; empty if there is none."""
+    return option_of(options_on(template, network), MAC_ADDRESS)
+
+
+def has_fixed_address(spec: ServiceSpec) -> bool:
+    """Whether the service has an IP or MAC address that only one task can have at a time."""
+    return any(
+        option_of(attachment.driver_opts, name)
+        for attachment in spec.task_template.networks
+        if attachment.driver_opts
+        for name in (IPV4_ADDRESS, IPV6_ADDRESS, MAC_ADDRESS)
+    )
+
+
+def has_endpoint_options(spec: ServiceSpec) -> bool:
+    """Whether the service uses any of `OPTIONS`."""
+    return any(n in one.driver_opts for one in spec.task_template.networks for n in OPTIONS)
