@@ -24,6 +24,15 @@ def is_wanted_and_running(task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and task.wanted
 
 
+def is_last_to_stop(view: View, task: Task) -> bool:
+    """Whether the task runs and is to stop, and no other task of its service gets requests."""
+    if task.wanted or task.status.state is not TaskState.RUNNING:
+        return False
+    return not any(
+        gets_requests(view, other) for other in view.tasks_of_service(task.service_id)
+    )
+
+
 def holds_requests(service: Service) -> bool:
     """Whether requests wait while the service has no task, because one is about to come.
 

@@ -1163,6 +1163,8 @@ class AssignedTask(_message.Message):
     RUN_OPTIONS_FIELD_NUMBER: _builtins.int
     ROUTED_FIELD_NUMBER: _builtins.int
     RESTART_CONDITION_FIELD_NUMBER: _builtins.int
+    ROUTED_PORTS_FIELD_NUMBER: _builtins.int
+    IS_LAST_FIELD_NUMBER: _builtins.int
     NAMESPACE_OWNERS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     service_id: _builtins.str
@@ -1176,6 +1178,7 @@ class AssignedTask(_message.Message):
     host_network: _builtins.bool
     routed: _builtins.bool
     restart_condition: _builtins.str
+    is_last: _builtins.bool
     @_builtins.property
     def container(self) -> Global___ContainerSpec: ...
     @_builtins.property
@@ -1190,6 +1193,8 @@ class AssignedTask(_message.Message):
     def networks(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskNetwork]: ...
     @_builtins.property
     def run_options(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    @_builtins.property
+    def routed_ports(self) -> Global___RoutedPorts: ...
     @_builtins.property
     def namespace_owners(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     def __init__(
@@ -1214,15 +1219,45 @@ class AssignedTask(_message.Message):
         run_options: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         routed: _builtins.bool = ...,
         restart_condition: _builtins.str = ...,
+        routed_ports: Global___RoutedPorts | None = ...,
+        is_last: _builtins.bool = ...,
         namespace_owners: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["container", b"container", "log_driver", b"log_driver", "resources", b"resources"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["container", b"container", "log_driver", b"log_driver", "resources", b"resources", "routed_ports", b"routed_ports"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "container", b"container", "desired_state", b"desired_state", "drained", b"drained", "host_network", b"host_network", "id", b"id", "labels", b"labels", "log_driver", b"log_driver", "name", b"name", "namespace_owners", b"namespace_owners", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "routed", b"routed", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "container", b"container", "desired_state", b"desired_state", "drained", b"drained", "host_network", b"host_network", "id", b"id", "is_last", b"is_last", "labels", b"labels", "log_driver", b"log_driver", "name", b"name", "namespace_owners", b"namespace_owners", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "routed", b"routed", "routed_ports", b"routed_ports", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AssignedTask: _TypeAlias = AssignedTask  # noqa: Y015
+
+@_typing.final
+class RoutedPorts(_message.Message):
+    """The ports of a starting task that the ingress routes to."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PORTS_FIELD_NUMBER: _builtins.int
+    HOST_ADDRESS_FIELD_NUMBER: _builtins.int
+    IN_UPDATE_FIELD_NUMBER: _builtins.int
+    host_address: _builtins.str
+    in_update: _builtins.bool
+    @_builtins.property
+    def ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        ports: _abc.Iterable[_builtins.int] | None = ...,
+        host_address: _builtins.str = ...,
+        in_update: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["host_address", b"host_address", "in_update", b"in_update", "ports", b"ports"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RoutedPorts: _TypeAlias = RoutedPorts  # noqa: Y015
 
 @_typing.final
 class Payload(_message.Message):
@@ -1534,10 +1569,12 @@ class NetworkService(_message.Message):
     PORTS_FIELD_NUMBER: _builtins.int
     APP_FIELD_NUMBER: _builtins.int
     FIXED_ADDRESSES_FIELD_NUMBER: _builtins.int
+    HOLDING_FIELD_NUMBER: _builtins.int
     network_id: _builtins.str
     service_id: _builtins.str
     name: _builtins.str
     app: _builtins.str
+    holding: _builtins.bool
     @_builtins.property
     def aliases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -1557,10 +1594,11 @@ class NetworkService(_message.Message):
         ports: _abc.Iterable[Global___PortConfig] | None = ...,
         app: _builtins.str = ...,
         fixed_addresses: _abc.Iterable[_builtins.str] | None = ...,
+        holding: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "app", b"app", "fixed_addresses", b"fixed_addresses", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "app", b"app", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

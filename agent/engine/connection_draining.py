@@ -43,8 +43,10 @@ async def stop(
 
 def has_serving_replica(assignments: Assignments, task: AssignedTask) -> bool:
     """Whether this node knows another task of the service that takes new connections."""
-    if not task.networks:  # published ports do not name their service, so any may be its own
-        return any(port.backends for port in assignments.ingress.ports)
+    if not task.networks:
+        # Managers before 0.3 do not say `is_last`, and then any published port may be its own.
+        is_last = assignments.tasks.get(task.id, task).is_last
+        return not is_last and any(port.backends for port in assignments.ingress.ports)
     return any(
         other.serving and other.service_id == task.service_id and other.task_id != task.id
         for other in assignments.endpoints.values()

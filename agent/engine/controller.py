@@ -13,13 +13,14 @@ from agent.engine import connection_draining, lifecycle_hooks, task_volumes
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.from_task import attachments_of, container_of
+from agent.engine.port_wait import PortWait
 from agent.engine.records import MountPoint
 from agent.engine.slow_starts import SlowStarts
 from agent.engine.task_images import ImagePuller, TaskImages
 from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
 from agent.runtime.task_controller import ContainerState, RuntimeFailure
 from agent.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAndConfigs
-from shoal.model.assignment import AssignedTask, Assignments
+from shoal.model.assignment import AssignedTask, Assignments, RoutedPorts
 from shoal.model.errors import InvalidArgument, NotFound, Unavailable
 from shoal.model.ids import TaskID
 from shoal.model.registry_auth import RegistryAuth, decode_auth
@@ -153,15 +154,23 @@ class EngineController:
                 f"starting container failed: {error}", retryable=True
             ) from error
         await self._post_start(container)
+        ports = PortWait(self._routed_ports)
         while _is_running(container):
             health = container.health
             if container.state.running and (health is None or health.status == "healthy"):
-                self._slow_starts.forget(self._task)
-                return
+                if await ports.is_over(container, self.state().addresses):
+                    self._slow_starts.forget(self._task)
+                    return
+                report_delay(ports.reason)
+                await ports.pause()
+                continue
             _report_delays(container)
             await self._check_first_health(container)
             await container.next_change()
         self._check_exit(container)
+
+    def _routed_ports(self) -> RoutedPorts | None:
+        return self._assignments().tasks.get(self._task.id, self._task).routed_ports
 
     async def wait(self) -> bool:
         container = self._existing_container()

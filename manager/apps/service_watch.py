@@ -22,6 +22,7 @@ from manager.orchestrator.slots import creation_order, slot_key_of, stopping, un
 from manager.view import View
 from shoal.model.defaults import job_schedule, longest_stop_time, update_rule
 from shoal.model.ids import TaskID
+from shoal.model.ingress.port_readiness import ClosedPort, closed_port_of
 from shoal.model.lifecycle_hooks import POST_START
 from shoal.model.objects import Service, Task
 from shoal.model.run_options import run_options
@@ -32,6 +33,11 @@ CRASHES = 3
 NO_ROOM_WAIT = timedelta(seconds=15)
 ERROR_WAIT = timedelta(seconds=60)
 """How long an agent may try again, as it does while a registry is away."""
+PORT_WAITS = {
+    ClosedPort.OTHER_ADDRESS: timedelta(seconds=15),
+    ClosedPort.OTHER_PORT: timedelta(minutes=2),
+}
+"""For a routed port. A program that does not listen at all has until the update's deadline."""
 HOOK_WAIT = timedelta(minutes=10)
 """Beyond the update's deadline. Unlike a health check, a hook has no time limit of its own."""
 
@@ -62,7 +68,7 @@ class ServiceWatch:
             default=timedelta(),
         )
         self._crashed: dict[TaskID, Task] = {}
-        self._seen: set[tuple[object, TaskState, str]] = set()
+        self._seen: set[tuple[object, TaskState, str, ClosedPort | None]] = set()
         self._progress_at = now
         self._running_since: dict[TaskID, datetime] = {}
         self.tasks: Readiness = readiness_of(view, service)
@@ -80,9 +86,9 @@ class ServiceWatch:
         self.tasks = tasks = readiness_of(view, service)
         self._crashed |= {task.id: task for task in tasks.crashed if task.id not in self._old}
         states = {
-            (slot_key_of(task), task.status.state, task.status.message)
+            (slot_key_of(task), task.status.state, task.status.message, port)
             for task in (*tasks.running, *tasks.coming, *tasks.completed)
-            if not task.status.err
+            if (port := closed_port_of(task.status.err)) or not task.status.err
         }
         if not states <= self._seen:
             self._seen |= states
@@ -168,6 +174,8 @@ def is_lack_of_room(error: str) -> bool:
 
 
 def _time_to_unblock(view: View, service: Service, blocked: Task) -> timedelta:
+    if (port := closed_port_of(blocked.status.err)) is not None:
+        return PORT_WAITS.get(port, update_rule(service.spec).deadline)
     if blocked.status.state > TaskState.PENDING:
         return ERROR_WAIT
     leaving = (  # they may free the port or the device that the task waits for

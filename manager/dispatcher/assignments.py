@@ -23,8 +23,8 @@ from manager.dispatcher.secrets_and_configs import (
     ResolvedContainer,
     resolve_secrets_and_configs,
 )
-from manager.ingress.servers import is_routed
-from manager.serving import gets_requests
+from manager.ingress.servers import is_routed, routed_ports
+from manager.serving import gets_requests, is_last_to_stop
 from manager.view import View, ingress_of, managers_in
 from shoal.model import shoal_labels
 from shoal.model.assignment import (
@@ -197,6 +197,7 @@ class TaskAssignments:
             and known.description is node.description
             and known.drained is drained
             and known.registry_auth == registry_auth
+            and known.assigned.routed_ports == routed_ports(view, task)
         ):
             return known.assigned, known.resolved
         try:
@@ -303,6 +304,8 @@ def _assigned(
         networks=task_networks(task),
         drained=drained,
         routed=not task.wanted and is_routed(view, task),
+        routed_ports=routed_ports(view, task),
+        is_last=is_last_to_stop(view, task),
         host_network=is_on_host_network(spec.task_template),
         run_options=run_options(spec.labels),
         restart_condition=restart_rule(spec).condition.value,

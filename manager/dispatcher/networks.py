@@ -11,6 +11,7 @@ import msgspec
 
 from manager.serving import (
     gets_requests,
+    holds_requests,
     is_deployed_app,
     is_down,
     is_wanted_and_running,
@@ -403,6 +404,7 @@ def network_service(service: Service, network: NetworkID, app: str = "") -> Netw
         virtual_ips=_virtual_ips(service.endpoint, network),
         ports=endpoint_of(service.spec).ports,
         app=app,
+        holding=bool(app) and holds_requests(service),
     )
 
 

@@ -57,7 +57,7 @@ from shoal.model.objects import (
     Task,
     TaskStatus,
 )
-from shoal.model.states import NodeState
+from shoal.model.states import NodeState, TaskState
 
 _log = structlog.get_logger(__name__)
 
@@ -155,6 +155,10 @@ class Dispatcher(DispatcherServicer):
                 return
             self._end_superseded(event.object)
         if isinstance(event.object, Service) and is_sent_with_tasks(event):
+            for task in self._memory.tasks_of_service(event.object.id):
+                session = self._sessions.of(task.node_id) if task.node_id else None
+                if session is not None and task.status.state is TaskState.STARTING:
+                    session.wake()  # its routed ports may have changed
             return
         self._shared = None
 

@@ -12,6 +12,7 @@ from manager.ingress.claims import Routed
 from manager.ingress.servers import servers_of
 from manager.serving import holds_requests
 from manager.view import View
+from shoal.model.app_names import service_name
 from shoal.model.apps import app_of
 from shoal.model.ids import ServiceID
 from shoal.model.ingress.api import RouteProblem
@@ -158,7 +159,7 @@ class Definitions:
         url = urlsplit(address)
         if url.scheme not in ("http", "https") or not url.hostname:
             raise ValueError(f"the middleware {name} needs a URL in forwardauth.address")
-        names = (f"{app_of(user.spec.labels)}_{url.hostname}", url.hostname)
+        names = (service_name(app_of(user.spec.labels), url.hostname), url.hostname)
         target = next(filter(None, map(self._view.service_named, names)), None)
         if target is None and not {".", ":"} & set(url.hostname):
             raise ValueError(

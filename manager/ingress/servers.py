@@ -5,14 +5,19 @@ from msgspec import field
 
 from manager.ingress.proxy_service import proxy_service
 from manager.orchestrator.slots import comparable_template
+from manager.orchestrator.update_rules import rolls_back
 from manager.serving import gets_requests
 from manager.view import View
-from shoal.model.defaults import endpoint_of, image_of, is_on_host_network
+from shoal.model.assignment import RoutedPorts
+from shoal.model.defaults import endpoint_of, image_of, is_job, is_on_host_network
+from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.port_readiness import IMAGE_PORT, default_port
 from shoal.model.ingress.routes import routes_of
 from shoal.model.ingress.settings import ExposedPorts
 from shoal.model.ingress.traefik_options import Options
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
 
 _NO_PORT = (
     "its image exposes no port: name the container's, as in app.example.com:8080 or in the"
@@ -21,7 +26,6 @@ _NO_PORT = (
 _NO_ADDRESS = (
     "all its networks are internal, so the ingress cannot reach it: add one that is not"
 )
-_HTTP_PORT = 80
 
 
 class Servers(msgspec.Struct):
@@ -93,7 +97,7 @@ def _default_port(view: View, spec: ServiceSpec, task: Task) -> int | None:
             return None
         # Until the leader has looked at a new image, it is taken to be like the one before.
         ports = known.by_image.get(image_of(task.service_spec), [*known.by_image.values()][-1])
-    return _HTTP_PORT if _HTTP_PORT in ports else min(ports, default=0)
+    return default_port(ports)
 
 
 def _published(spec: ServiceSpec) -> tuple[int, ...]:
@@ -108,6 +112,33 @@ def is_routed(view: View, task: Task) -> bool:
     service = view.service(task.service_id)
     specs = (task.service_spec, *((service.spec, service.previous_spec) if service else ()))
     return any(spec is not None and routes_of(spec).backends for spec in specs)
+
+
+def routed_ports(view: View, task: Task) -> RoutedPorts | None:
+    """Return the ports that a task has to open before it runs; None if there are none.
+
+    A first deploy turns the ingress on only when its tasks run, so a domain counts without it.
+    Traefik's labels do not: they may be meant for a Traefik of the user's.
+    """
+    is_starting = task.wanted and task.status.state < TaskState.RUNNING
+    service = view.service(task.service_id) if is_starting else None
+    if service is None or is_job(service.spec):
+        return None
+    if HOST_LABEL not in service.spec.labels and proxy_service(view) is None:
+        return None
+    routes, ports = routes_of(service.spec), set()
+    for backend in {router.backend for router in routes.routers}:
+        options = routes.backends.get(backend)
+        if options is not None and not options.get("server", {}).get("url"):
+            spec, server = _as_started(service, task, backend, options.get("server", {}))
+            ports.add(server.get("port") or default_port(_published(spec)) or IMAGE_PORT)
+    if not ports:
+        return None
+    return RoutedPorts(
+        ports=tuple(sorted(ports)),
+        host_address=_address(view, task).strip("[]") if is_on_host_network(task.spec) else "",
+        in_update=service.update is not None and not rolls_back(service),
+    )
 
 
 def needs_exposed_ports(spec: ServiceSpec) -> bool:

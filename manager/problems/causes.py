@@ -12,6 +12,7 @@ from manager.apps.readiness import trouble_of
 from manager.problems.facts import TaskOutput
 from manager.problems.wording import capitalized, listed, sentences, size
 from shoal.model.defaults import image_of, image_registry
+from shoal.model.ingress.port_readiness import ClosedPort, closed_port_of
 from shoal.model.objects import Task
 from shoal.model.problems import ProblemKind
 from shoal.model.resources import reservations_of
@@ -54,7 +55,8 @@ def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
     if error.endswith("unhealthy container") or (output.is_failing and not task.ended):
         reason = sentences(f"The health check {output.health or 'has failed too often'}")
         return Cause(ProblemKind.UNHEALTHY, "its health check fails", reason)
-    if not error and not task.ended:
+    may_be_starting = closed_port_of(error) in (ClosedPort.NOT_LISTENING, ClosedPort.OTHER_PORT)
+    if (not error or may_be_starting) and not task.ended:
         return None
     if any(map(_NO_SPACE.search, (error, *output.logs[-_LAST_WORDS:]))):
         reason = sentences(f"A task could not write: {trouble_of(task)}")

@@ -27,6 +27,20 @@ class TaskNetwork(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     driver_opts: Mapping[str, str] = field(default_factory=dict)
 
 
+class RoutedPorts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """The ports that the ingress routes to, which a starting task has to open.
+
+    Attributes:
+        ports: see also `shoal.model.ingress.port_readiness.IMAGE_PORT`.
+        host_address: where to connect, if the task is on the host's network.
+        in_update: an update waits for the task, and fails if the ports stay closed.
+    """
+
+    ports: tuple[int, ...] = ()
+    host_address: str = ""
+    in_update: bool = False
+
+
 class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One task that this node has to run.
 
@@ -43,6 +57,8 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         host_network: the task shares this node's network namespace.
         run_options: see `shoal.model.run_options`.
         restart_condition: only for counting restarts; earlier managers send none.
+        routed_ports: only until the task runs; earlier managers send none.
+        is_last: it is to stop, and no other task of its service gets requests.
         namespace_owners: for a sidecar, the task to join, by the name of its service.
     """
 
@@ -65,6 +81,8 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     run_options: Mapping[str, str] = field(default_factory=dict)
     routed: bool = False
     restart_condition: str = ""
+    routed_ports: RoutedPorts | None = None
+    is_last: bool = False
     namespace_owners: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -176,6 +194,7 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     Attributes:
         app: set if it belongs to an app of `shoal deploy`, whose tasks reach starting ones.
         fixed_addresses: of its one task; it has no virtual IP of their IP versions.
+        holding: while no task serves, new TCP connections to the virtual IPs wait for one.
     """
 
     network_id: NetworkID
@@ -186,6 +205,7 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     ports: tuple[PortConfig, ...] = ()
     app: str = ""
     fixed_addresses: tuple[str, ...] = ()
+    holding: bool = False
 
     @property
     def key(self) -> str:

@@ -1,0 +1,131 @@
+"""Keeps a routed task from getting requests until its routed ports accept connections.
+
+The wait never stops a container: it reports why it lasts, and the deploy or the update decides.
+Outside an update there is no version to go back to, so the task runs anyway after some time.
+"""
+
+import asyncio
+import math
+import time
+from collections.abc import Callable, Sequence
+
+import structlog
+
+from agent.engine.container import Container
+from agent.network.listeners import Listener, tcp_listeners
+from shoal.model.assignment import RoutedPorts
+from shoal.model.ingress.port_readiness import (
+    IMAGE_PORT,
+    ClosedPort,
+    closed_port_message,
+    default_port,
+)
+
+_log = structlog.get_logger(__name__)
+
+_CONNECT_SECONDS = 1.0
+_SHORTEST_PAUSE, _LONGEST_PAUSE, _PAUSE_PER_AGE = 0.02, 0.5, 0.05
+_SILENT_SECONDS = 3.0
+_FURTHER_PORTS_SECONDS = 20.0
+"""Once one routed port is open, the others get this long: a route may be unused."""
+_LIMITS = {
+    ClosedPort.NOT_LISTENING: 360.0,
+    ClosedPort.OTHER_PORT: 150.0,
+    ClosedPort.OTHER_ADDRESS: 150.0,
+}
+"""Outside an update. They are longer than a deploy waits, so that a first deploy fails."""
+_MAX_NAMED = 8
+
+
+class PortWait:
+    """The wait of one start. `routed` returns the task's newest ports: a route may change.
+
+    Attributes:
+        reason: why it lasts; empty during its first seconds.
+    """
+
+    def __init__(
+        self,
+        routed: Callable[[], RoutedPorts | None],
+        now: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._routed = routed
+        self._now = now
+        self._began = now()
+        self._first_open = math.inf
+        self._accepted: set[int] = set()
+        self.reason = ""
+
+    async def pause(self) -> None:
+        """Sleep until the next check is due."""
+        age = self._now() - self._began
+        await asyncio.sleep(min(max(age * _PAUSE_PER_AGE, _SHORTEST_PAUSE), _LONGEST_PAUSE))
+
+    async def is_over(self, container: Container, addresses: Sequence[str]) -> bool:
+        """Check the ports once; the container runs, and is healthy if it has a check.
+
+        `addresses` are those that the task reports. Without any, the ingress cannot reach it.
+        """
+        routed = self._routed()
+        if routed is None or not (address := routed.host_address or next(iter(addresses), "")):
+            return True
+        ports = {_resolved(port, container) for port in routed.ports} - {0}
+        age, health = self._now() - self._began, container.health
+        is_checked = health is not None and not health.is_early
+        # Before connecting: a listener that appears in between would look unreachable.
+        listeners = []
+        if age >= _SILENT_SECONDS or is_checked:
+            listeners = await asyncio.to_thread(tcp_listeners, container.state.pid)
+        for port in sorted(ports - self._accepted):
+            if await _accepts(address, port):
+                self._accepted.add(port)
+                self._first_open = min(self._first_open, self._now())
+        if not (closed := ports - self._accepted):
+            return True
+        if routed.host_address:  # the other listeners are the host's
+            listeners = [listener for listener in listeners if listener.port in closed]
+        port, cause, named = _diagnosis(sorted(closed), listeners)
+        message = closed_port_message(port, cause, named[:_MAX_NAMED])
+        self.reason = message if age >= _SILENT_SECONDS else ""
+        if not self._gives_up(cause, age, in_update=routed.in_update, is_checked=is_checked):
+            return False
+        _log.warning("task runs with a closed port", container=container.id, reason=message)
+        return True
+
+    def _gives_up(
+        self, cause: ClosedPort, age: float, *, in_update: bool, is_checked: bool
+    ) -> bool:
+        """A passed health check ends the wait, but it cannot tell 127.0.0.1 from 0.0.0.0."""
+        if in_update and cause is ClosedPort.OTHER_ADDRESS:
+            return False
+        if is_checked or self._now() >= self._first_open + _FURTHER_PORTS_SECONDS:
+            return True
+        return not in_update and age >= _LIMITS[cause]
+
+
+def _diagnosis(
+    closed: Sequence[int], listeners: Sequence[Listener]
+) -> tuple[int, ClosedPort, list[str]]:
+    for port in closed:
+        if own := [str(listener) for listener in listeners if listener.port == port]:
+            return port, ClosedPort.OTHER_ADDRESS, own
+    cause = ClosedPort.OTHER_PORT if listeners else ClosedPort.NOT_LISTENING
+    return closed[0], cause, [str(listener) for listener in listeners]
+
+
+def _resolved(port: int, container: Container) -> int:
+    if port != IMAGE_PORT:
+        return port
+    exposed = (key.removesuffix("/tcp") for key in container.record.config.exposed_ports)
+    return default_port([int(number) for number in exposed if number.isdecimal()])
+
+
+async def _accepts(address: str, port: int) -> bool:
+    try:
+        async with asyncio.timeout(_CONNECT_SECONDS):
+            loop = asyncio.get_running_loop()
+            transport, _ = await loop.create_connection(asyncio.Protocol, address, port)
+    except OSError:
+        return False
+    transport.close()
+    return True
