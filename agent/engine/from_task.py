@@ -4,9 +4,13 @@ Docker's own executor does the same. Service specs and `docker run` end in one f
 task's container is inspected, logged and stopped like any other.
 """
 
+from itertools import count
+
 from agent.network.desired_state import GWBRIDGE, Attachment
+from shoal.model.addresses import with_link_local_prefix
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, LogConfig, PortBinding, Ulimit
+from shoal.model.endpoint_options import INTERFACE_NAME, LINK_LOCAL_IPS, option_of
 from shoal.model.ids import ServiceID
 from shoal.model.log_options import usable_options
 from shoal.model.run_options import DOMAINNAME, NETWORK, PUBLISH, with_run_options
@@ -50,6 +54,9 @@ def attachments_of(task: AssignedTask) -> tuple[Attachment, ...]:
         return ()
     publishes = bool(task.ports) or PUBLISH in task.run_options
     service = ServiceID("") if publishes or not task.networks else task.service_id
+    chosen = [option_of(each.driver_opts, INTERFACE_NAME) for each in task.networks]
+    # The others get their names here too, or one of them might take a chosen `eth0`.
+    free = (f"eth{n}" if any(chosen) else "" for n in count() if f"eth{n}" not in chosen)
     return (
         *(
             Attachment(
@@ -57,8 +64,15 @@ def attachments_of(task: AssignedTask) -> tuple[Attachment, ...]:
                 addresses=each.addresses,
                 mac=each.mac,
                 aliases=each.aliases,
+                link_local=tuple(
+                    map(
+                        with_link_local_prefix,
+                        option_of(each.driver_opts, LINK_LOCAL_IPS).split(),
+                    )
+                ),
+                interface=name or next(free),
             )
-            for each in task.networks
+            for each, name in zip(task.networks, chosen, strict=True)
         ),
         Attachment(network=GWBRIDGE, service=service),
     )

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from manager.compose.document import Document, is_external, note_settings_of_external
 from manager.compose.element import Element
+from manager.compose.endpoint_options import attachment_options
 from manager.compose.spec_checks import check_converted_network
 from shoal.model.spec.network import (
     BRIDGE,
@@ -29,16 +30,6 @@ _ISOLATING_OPTIONS = {
     "com.docker.network.bridge.enable_ip_masquerade": "use internal: true",
 }
 _SETTINGS = ("driver", "driver_opts", "ipam", "labels", "internal", "attachable")
-_BY_NAME = "each task gets an address of its own: remove this, and use the service's name"
-_REFUSED_KEYS = {
-    "ipv4_address": _BY_NAME,
-    "ipv6_address": _BY_NAME,
-    "link_local_ips": _BY_NAME,
-    "mac_address": _BY_NAME,
-    "interface_name": "interfaces are eth0, eth1 ... by their networks' names: use these",
-    "priority": "networks are connected in the order of their names: rename them",
-    "gw_priority": "the default route of a task leads through its host: remove this",
-}
 
 
 def network_spec(document: Document, key: str) -> NetworkSpec | None:
@@ -108,19 +99,20 @@ def isolated_network(document: Document, service: Element, name: str) -> Network
 def attachments_of(
     document: Document, key: str, isolated: NetworkSpec | None
 ) -> tuple[NetworkAttachmentConfig, ...]:
-    """Return the networks of a service by their names, in the order of the docker CLI."""
+    """Return the networks of a service by their names."""
     service = document.root["services"][key]
     mode, networks = service["network_mode"], service["networks"]
     if mode.text():
         networks.refuse_if_set("network_mode is given too: remove one of the two")
+        service["mac_address"].refuse_if_set("this needs networks in the place of network_mode")
         return (
             NetworkAttachmentConfig(target=isolated.name if isolated else _predefined(mode)),
         )
     found = []
-    for network, given in (networks.entries() or {DEFAULT: networks[DEFAULT]}).items():
-        for name, sentence in _REFUSED_KEYS.items():
-            given[name].refuse_if_set(sentence)
-        aliases, options = _aliases(given["aliases"]), given["driver_opts"].text_map()
+    for position, (network, given) in enumerate(_in_order(document, networks)):
+        aliases, declared = _aliases(given["aliases"]), document.root["networks"][network]
+        mac = None if position else service["mac_address"]
+        options = attachment_options(given, declared, mac)
         if network == DEFAULT or document.check_declared("networks", network, given):
             target = document.name_of("networks", network)
             if target not in PREDEFINED_IDS and _is_resolvable(key, service):
@@ -128,7 +120,18 @@ def attachments_of(
             found.append(
                 NetworkAttachmentConfig(target=target, aliases=aliases, driver_opts=options)
             )
-    return tuple(sorted(found, key=lambda one: one.target))
+    return tuple(found)
+
+
+def _in_order(document: Document, networks: Element) -> list[tuple[str, Element]]:
+    """Return a service's networks by falling `priority`, then in the docker CLI's order."""
+    return sorted(
+        (networks.entries() or {DEFAULT: networks[DEFAULT]}).items(),
+        key=lambda entry: (
+            -(entry[1]["priority"].integer() or 0),
+            document.name_of("networks", entry[0]),
+        ),
+    )
 
 
 def _aliases(given: Element) -> tuple[str, ...]:

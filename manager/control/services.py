@@ -7,6 +7,7 @@ from functools import partial
 import msgspec
 
 from manager.control.credentials import read_header, registry_auth_of, seal_registry_auth
+from manager.control.fixed_addresses import check_fixed_addresses
 from manager.control.lookup import find_service
 from manager.control.references import check_references
 from manager.control.service_names import random_name
@@ -195,6 +196,7 @@ def _check_against_cluster(view: View, spec: ServiceSpec, owner: ServiceID) -> N
     """Refuse a spec that needs what does not exist, or what another service has."""
     check_references(view, spec)
     check_ports_free(view, spec, owner)
+    check_fixed_addresses(view, spec)
     check_routes(view, spec)
     if cycle := owner_cycle(view, spec):
         raise invalid(

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from manager.dispatcher.address_holders import distinct_endpoints
 from manager.serving import (
     gets_requests,
     holds_requests,
@@ -31,6 +32,7 @@ from shoal.model.assignment import (
 )
 from shoal.model.changes import Event, Failure
 from shoal.model.defaults import endpoint_of
+from shoal.model.endpoint_options import fixed_addresses, fixed_mac, has_fixed_address
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.objects import (
     Endpoint,
@@ -143,9 +145,11 @@ class NetworkAssignments:
     def _with_changed_tasks(
         self, view: View, before: NetworkAssignment, tasks: Iterable[TaskID]
     ) -> NetworkAssignment | None:
-        """Return it with these tasks updated; None if its services may change too."""
+        """Return it with these tasks updated; None if more than their endpoints may change."""
         identity = before.network.id
         built, endpoints = self._built[identity], dict(before.endpoints)
+        if len(built) != len(endpoints):  # tasks share a fixed address
+            return None
         found: dict[TaskID, _BuiltEndpoint | None] = {}
         for key in tasks:
             task, known = view.task(key), built.get(key)
@@ -154,6 +158,8 @@ class NetworkAssignments:
                     view, each.service_id, identity
                 ):
                     return None
+            if task is not None and has_fixed_address(task.service_spec):
+                return None
             is_on_network = task is not None and identity in _networks_of_task(task)
             found[key] = (
                 _build_endpoint(view, task, identity, known) if task and is_on_network else None
@@ -181,7 +187,9 @@ class NetworkAssignments:
         self._built[identity] = built
         return NetworkAssignment(
             network=assigned_network(network),
-            endpoints={one.endpoint.key: one.endpoint for one in built.values()},
+            endpoints=distinct_endpoints(
+                view, ((one.task, one.endpoint) for one in built.values())
+            ),
             services={
                 one.key: _reuse_if_equal(
                     before.services.get(one.key) if before is not None else None, one
@@ -236,6 +244,7 @@ def _visible_of_task(obj: StoredObject | None) -> object:
         obj.node_id,
         is_wanted_and_running(obj),
         is_wanted_and_starting(obj),
+        has_fixed_address(obj.service_spec) and (obj.wanted, obj.status.state),
         _container_id(obj),
         obj.attached,
     )
@@ -319,12 +328,16 @@ def task_networks(task: Task) -> tuple[TaskNetwork, ...]:
         TaskNetwork(
             network_id=one.network_id,
             addresses=one.addresses,
-            mac=mac_of_endpoint(one.addresses),
+            mac=_mac(task, one),
             aliases=one.aliases,
             driver_opts=options.get(one.network_id, {}),
         )
         for one in task.networks
     )
+
+
+def _mac(task: Task, attachment: NetworkAttachment) -> str:
+    return fixed_mac(task.spec, attachment.network_id) or mac_of_endpoint(attachment.addresses)
 
 
 def _build_endpoint(
@@ -360,7 +373,7 @@ def _network_endpoint(
         node_id=node.id,
         underlay=underlay_of(node),
         addresses=tuple(without_prefix(address) for address in attachment.addresses),
-        mac=mac_of_endpoint(attachment.addresses),
+        mac=_mac(task, attachment),
         names=tuple(dict.fromkeys(names)),
         service_id=task.service_id,
         serving=gets_requests(view, task),
@@ -404,6 +417,7 @@ def network_service(service: Service, network: NetworkID, app: str = "") -> Netw
         virtual_ips=_virtual_ips(service.endpoint, network),
         ports=endpoint_of(service.spec).ports,
         app=app,
+        fixed_addresses=fixed_addresses(service.spec.task_template, network),
         holding=bool(app) and holds_requests(service),
     )
 

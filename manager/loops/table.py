@@ -45,6 +45,7 @@ from manager.scheduler import (
     volume_holds,
 )
 from manager.view import View
+from shoal.model.address_plan import AddressPlan
 from shoal.model.app_records import AppEdits, AppOrigin
 from shoal.model.apps import AppVersion, app_of
 from shoal.model.changes import Event
@@ -199,9 +200,12 @@ def _ports(event: Event, view: View) -> Iterable[str]:
     return (event.object.id, *waiting)
 
 
-@on_change_of(Service, Task, Network)
+@on_change_of(Service, Task, Network, AddressPlan, Node)
 def _new_tasks(event: Event, view: View) -> Iterable[str]:
     """The service of a new task, and services whose tasks wait for what an event released."""
+    if isinstance(event.object, Node):  # tasks on a node that is down release fixed addresses
+        networks = view.networks() if node_changed(event) else ()
+        return [key for network in networks for key in view.network_use(network.id).waiting]
     found = dict.fromkeys(_ports(event, view))
     after = event.after
     if isinstance(after, Task) and after.status.state is TaskState.NEW:
@@ -235,6 +239,8 @@ def _networks_with_freed_addresses(event: Event) -> Iterable[NetworkID]:
         return (event.object.id,)
     if event.before is None:
         return ()
+    if isinstance(event.before, AddressPlan):
+        return sorted(map(NetworkID, event.before.reserved))
     return sorted(
         _networks_with_addresses(event.before) - _networks_with_addresses(event.after)
     )
@@ -250,12 +256,15 @@ def _networks_with_addresses(obj: StoredObject | None) -> set[NetworkID]:
             return set()
 
 
-@on_change_of(Service, Task, Network)
+@on_change_of(Service, Task, Network, AddressPlan)
 def _virtual_ips(event: Event, view: View) -> Iterable[str]:
     """The service, those that can get a missing address now, and that of a task that left."""
     found: dict[str, None] = {}
     if isinstance(event.object, Service):
         found[event.object.id] = None
+    if isinstance(event.object, AddressPlan):
+        app = event.object.id.partition("/")[2]
+        found.update(dict.fromkeys(service.id for service in view.services_of_app(app)))
     for network in _networks_with_freed_addresses(event):
         if isinstance(event.object, Task):
             found.update(dict.fromkeys(_service_of(event.object)))
@@ -396,7 +405,11 @@ def _payloads(event: Event, view: View) -> Iterable[str]:
 
 
 def _apps(view: View) -> Iterable[str]:
-    records = (*view.all_keyed(AppOrigin), *view.all_keyed(AppEdits))
+    records = (
+        *view.all_keyed(AppOrigin),
+        *view.all_keyed(AppEdits),
+        *view.all_keyed(AddressPlan),
+    )
     apps = [version.app for version in view.all_keyed(AppVersion)]
     return dict.fromkeys((*apps, *(record.id.partition("/")[2] for record in records)))
 

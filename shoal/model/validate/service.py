@@ -19,6 +19,7 @@ from shoal.model.spec.service import (
 )
 from shoal.model.states import FailureAction, UpdateOrder
 from shoal.model.validate.container_settings import check_label_names, check_shoal_labels
+from shoal.model.validate.endpoint_options import check_endpoint_options
 from shoal.model.validate.limits import check_limits
 from shoal.model.validate.sidecars import check_sidecar
 from shoal.model.validate.spec_errors import SWARM_WORDING, invalid
@@ -42,6 +43,7 @@ def check_service(spec: ServiceSpec) -> None:
     check_mode(spec.mode)
     check_task(spec.task_template, spec.name, spec.labels)
     check_networks(spec.networks, "Networks")
+    check_endpoint_options(spec)
     check_sidecar(spec)
     if is_job(spec) and spec.update_config is not None:
         raise invalid(
