@@ -5,6 +5,7 @@ from shlex import quote
 
 from manager.apps.service_risks import adopted_paths
 from manager.orchestrator.slots import name_of
+from manager.scheduler.path_pins import leave_command, pins_of
 from manager.view import View
 from shoal.model.data_mounts import data_mounts
 from shoal.model.defaults import Mode, mode_of
@@ -38,6 +39,13 @@ def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[s
         yield (
             f"it stops until {host} is active again, because its volume {volumes[0]} is there."
             f" To keep it running, first run: shoal volume move {quote(volumes[0])} --to NODE"
+        )
+        return
+    if pins := pins_of(view, service.spec):
+        yield (
+            f"it stops until {host} is active again, because its host path {pins[0].path} is"
+            " there. To run it elsewhere, then copy the data to the same path on another node"
+            f" and run: {leave_command(service.spec, pins[0])}"
         )
         return
     left = [f"volume {volume}" for volume in volumes]

@@ -4,22 +4,12 @@ from msgspec.structs import replace
 
 from manager.compose.element import Element
 from shoal.model.container import BindOptions, Mount
-from shoal.model.data_mounts import is_data_path
+from shoal.model.host_paths import bind_source
 
 
 def host_bind(item: Element, mount: Mount) -> Mount:
     """Return the mount for an item of `volumes` that binds an absolute path."""
-    _note_host_path(item, mount)
     return replace(mount, bind_options=bind_options(item["bind"]))
-
-
-def _note_host_path(item: Element, mount: Mount) -> None:
-    is_data = is_data_path(mount.source)
-    if is_data and not mount.read_only and not item["bind"]["create_host_path"].is_given:
-        item.notice(
-            f"{mount.source!r} must exist on the task's host: choose the host with"
-            " deploy.placement.constraints; bind.create_host_path: true creates the directory"
-        )
 
 
 def bind_options(bind: Element) -> BindOptions | None:
@@ -32,3 +22,12 @@ def bind_options(bind: Element) -> BindOptions | None:
         read_only_force_recursive=recursive == "readonly",
     )
     return None if options == BindOptions() else options
+
+
+def required_paths(service: Element) -> frozenset[str]:
+    """Return the paths with `create_host_path: false`. Compose creates all others."""
+    return frozenset(
+        bind_source(Mount(type="bind", source=item["source"].text()))
+        for item in service["volumes"].items()
+        if (create := item["bind"]["create_host_path"]).is_given and not create.flag()
+    ) - {""}

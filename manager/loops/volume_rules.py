@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from manager.loops.wake_rules import on_change_of
 from manager.view import View
+from shoal.model.app_placement import AppPlacement
 from shoal.model.apps import AppVersion, app_of
 from shoal.model.changes import Event
 from shoal.model.local_volumes import volume_mounts
@@ -52,6 +53,23 @@ def host_mounts(event: Event, view: View) -> Iterable[str]:
     """The one key, if a service's volumes or a node's host mounts have changed."""
     del view
     return _ALL if _volumes(event.before) != _volumes(event.after) else ()
+
+
+def placed_apps(view: View) -> Iterable[str]:
+    return [record.app for record in view.all_keyed(AppPlacement)]
+
+
+@on_change_of(Service, Task, AppVersion)
+def app_placements(event: Event, view: View) -> Iterable[str]:
+    """The app of a service or task that has changed, or of a deleted version."""
+    match event.object:
+        case Task(service_spec=spec) | Service(spec=spec):
+            app = app_of(spec.labels)
+        case AppVersion(app=app) if event.after is None:
+            pass
+        case _:
+            return ()
+    return (app,) if app and view.keyed(AppPlacement, app) is not None else ()
 
 
 def _volumes(stored: object) -> tuple[object, ...]:

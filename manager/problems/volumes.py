@@ -7,7 +7,8 @@ from shlex import join
 
 from manager.problems.facts import Facts
 from manager.problems.wording import listed, sentences
-from manager.scheduler.volume_hosts import VolumeHosts
+from manager.scheduler.path_pins import leave_command, pins_of
+from manager.scheduler.volume_hosts import VolumeHosts, current_spec
 from manager.view import View
 from shoal.model.objects import Task
 from shoal.model.problems import Action, Problem, ProblemKind, Severity
@@ -18,6 +19,11 @@ _SHOWN_FOR = timedelta(days=7)
 
 def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
     """Yield the ways on for a task that waits for its volumes; the first keeps the data."""
+    if task is not None and task.status.err.startswith("waits for host path"):
+        spec = current_spec(view, task)
+        for pin in pins_of(view, spec)[:1]:
+            label = f"Start on another node: copy {pin.path} there first, or it starts empty"
+            yield Action(label=label, command=leave_command(spec, pin))
     waits = ("waits for volume", "no host has all its volumes")
     if task is None or not task.status.err.startswith(waits):
         return

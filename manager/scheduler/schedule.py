@@ -8,12 +8,13 @@ which no node is suitable stays PENDING and says why.
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import chain, filterfalse, islice
 from zlib import crc32
 
 import msgspec
 
+from manager.scheduler.app_nodes import AppNodes, Choice
 from manager.scheduler.filters import Demand, Filter, demand_of
 from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import ENOUGH_NODES, explain, refusal, relevant_filters
@@ -69,6 +70,7 @@ class SchedulingPass:
         self._load = Load(view)
         self._nodes: Sequence[Node] = tuple(view.nodes())
         self._failed: dict[GroupKey, dict[NodeID, int]] = {}
+        self._apps = AppNodes(view)
         self.failures: list[Failure] = []
 
     @cached_property
@@ -136,10 +138,40 @@ class SchedulingPass:
         for task in tasks:
             if task.node_id is not None:
                 yield from self._check_own_node(task, demand, filters, tasks_per_node)
-        if free and has_local_data(self._view, first):
-            yield from self._place_with_volumes(free, demand, filters, tasks_per_node)
-        elif free:
-            yield from self._place(free, self._nodes, demand, filters, tasks_per_node)
+        if not free:
+            return
+
+        def place(some: Sequence[Task], checks: Sequence[Filter]) -> Iterable[Group]:
+            if has_local_data(self._view, first):
+                return self._place_with_volumes(some, demand, checks, tasks_per_node)
+            return self._place(some, self._nodes, demand, checks, tasks_per_node)
+
+        if not self._apps.has_rules(first):
+            yield from place(free, filters)
+            return
+        for task in free:
+            choice = self._choice_of_app(task, demand, filters)
+            if choice.wait:
+                yield from self._keep_pending(task, choice.wait)
+            else:
+                yield from place([task], (*filters, choice.filter))
+
+    def _choice_of_app(self, task: Task, demand: Demand, filters: Sequence[Filter]) -> Choice:
+        refused = partial(self._refused, demand, filters)
+        if not has_local_data(self._view, task):
+            return self._apps.choose(task, refused, None)
+        required = self._volumes.required(task, spreads=_spreads(task, demand))
+        return self._apps.choose(
+            task,
+            lambda node: refused(node) or self._volumes.why_outdated(task, node),
+            frozenset.intersection(*required.values()) if required else None,
+        )
+
+    def _refused(self, demand: Demand, filters: Sequence[Filter], host: NodeID) -> str:
+        node = self._view.node(host)
+        if node is None:
+            return "node was removed"
+        return refusal(demand, node, self._load, filters) or ""
 
     def _place_with_volumes(
         self,
@@ -149,17 +181,10 @@ class SchedulingPass:
         tasks_per_node: dict[NodeID, int],
     ) -> Iterable[Group]:
         """Place tasks where their volumes are; the first with a new one decides its host."""
-        preferences = label_readers(tasks[0].spec.placement)
-        spreads = bool(preferences or demand.max_replicas or demand.host_ports)
+        spreads, refused = _spreads(tasks[0], demand), partial(self._refused, demand, filters)
 
         def place(some: Sequence[Task], nodes: Sequence[Node]) -> Iterable[Group]:
             return self._place_on_current_copies(some, nodes, demand, filters, tasks_per_node)
-
-        def refused(host: NodeID) -> str:
-            node = self._view.node(host)
-            if node is None:
-                return "node was removed"
-            return refusal(demand, node, self._load, filters) or ""
 
         def at_volumes(some: Sequence[Task]) -> Generator[Group, None, list[Task]]:
             """Place the tasks whose volumes exist, and return the others."""
@@ -319,6 +344,7 @@ class SchedulingPass:
             free = self._load.available(node, generic=True)
             generic = claim_generic(wanted.generic_resources, free) or ()
         self._load.place(node.id, task, wanted, generic, demand.host_ports)
+        self._apps.add(task, node.id)
         if demand.max_replicas:
             tasks_per_node[node.id] = tasks_per_node.get(node.id, 0) + 1
         changed = msgspec.structs.replace(
@@ -366,6 +392,11 @@ class SchedulingPass:
         )
         changed = msgspec.structs.replace(task, status=status, updated_at=self._now)
         yield Group((Update(changed),), reason=why)
+
+
+def _spreads(task: Task, demand: Demand) -> bool:
+    """Whether the spec wants replicas on different hosts."""
+    return bool(label_readers(task.spec.placement) or demand.max_replicas or demand.host_ports)
 
 
 def _rotated(nodes: Sequence[Node], task: Task) -> Iterator[Node]:

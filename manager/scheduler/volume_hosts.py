@@ -11,7 +11,7 @@ Swarm count on replicas being spread, each with its host's volume.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from shlex import join
 
 from manager.scheduler.outdated_copies import outdated_copies
@@ -86,7 +86,7 @@ class VolumeHosts:
         # Anonymous volumes hold a task only while their node can run it.
         adopted = adopted_volumes(self._view, self._view.service(task.service_id))
         if adopted is not None and all(adopted.node_id in at for at in required.values()):
-            spec, node = _current_spec(self._view, task), self._view.node(adopted.node_id)
+            spec, node = current_spec(self._view, task), self._view.node(adopted.node_id)
             if not can_abandon(spec, node) and not self.why_outdated(task, adopted.node_id):
                 required |= dict.fromkeys(adopted.names.values(), frozenset({adopted.node_id}))
         return required
@@ -133,10 +133,10 @@ class VolumeHosts:
         places = list(required.values())
         hosts = frozenset.intersection(*places) or frozenset[NodeID]().union(*places)
         names = {host: self._hostnames[host] for host in hosts}
-        return volume_advice(self._view, _current_spec(self._view, task), required, names)
+        return volume_advice(self._view, current_spec(self._view, task), required, names)
 
     def _hosts_with(self, volume: str, task: Task, *, spreads: bool) -> frozenset[NodeID]:
-        spec = _current_spec(self._view, task)
+        spec = current_spec(self._view, task)
         claimed = self._claimed_host(task, volume)
         if claimed is not None and self._counts(claimed, volume, spec):
             return frozenset({claimed})
@@ -144,6 +144,12 @@ class VolumeHosts:
             return frozenset()
         shares = is_on(spec.labels, SHARE_VOLUMES) and not spreads
         occupied = set() if shares else self._occupied[volume, spec.name]
+        return self.known_hosts(volume, spec, occupied)
+
+    def known_hosts(
+        self, volume: str, spec: ServiceSpec, occupied: Set[NodeID] = frozenset()
+    ) -> frozenset[NodeID]:
+        """Return the hosts on which a service would find a volume, except `occupied` ones."""
         for hosts in (
             self._used[volume][spec.name],
             self._in_use(volume),
@@ -186,7 +192,7 @@ class VolumeHosts:
 
 def pinned_volumes(view: View, task: Task) -> tuple[str, ...]:
     """Return the volumes that tie a task to hosts."""
-    return volumes_of_task(task, _current_spec(view, task), shared_plugins(view))
+    return volumes_of_task(task, current_spec(view, task), shared_plugins(view))
 
 
 def has_local_data(view: View, task: Task) -> bool:
@@ -224,7 +230,7 @@ def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
     return None
 
 
-def _current_spec(view: View, task: Task) -> ServiceSpec:
+def current_spec(view: View, task: Task) -> ServiceSpec:
     """Return the service's spec: a change of its labels replaces no task."""
     service = view.service(task.service_id)
     return service.spec if service is not None else task.service_spec

@@ -8,7 +8,20 @@ from shoal.model.container import Mount
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 
-_SYSTEM_PATHS = ("/dev/", "/etc/", "/lib/", "/proc/", "/run/", "/sys/", "/var/run/")
+_SYSTEM_DIRECTORIES = ("/", "/etc/", "/tmp/", "/usr/", "/var/", "/var/log/")  # noqa: S108
+"""What lies below them may be an app's data, such as /etc/letsencrypt."""
+_IN_ETC = """
+    ca-certificates group hostname hosts localtime machine-id os-release passwd pki resolv.conf
+    shadow ssl/certs timezone
+"""
+_SYSTEM_TREES = (
+    *("/bin/", "/boot/", "/dev/", "/lib/", "/lib64/", "/proc/", "/run/", "/sbin/", "/sys/"),
+    *("/usr/bin/", "/usr/lib/", "/usr/sbin/", "/usr/share/zoneinfo/", "/usr/src/"),
+    *("/var/lib/docker/containers/", "/var/log/journal/", "/var/run/"),
+    "/tmp/.X11-unix/",  # noqa: S108
+    *(f"/etc/{name}/" for name in _IN_ETC.split()),
+)
+_REMOVABLE_DISKS = "/run/media/"
 _IN_MEMORY = ("ramfs", "tmpfs")
 _PER_TASK = (".Task.ID", ".Task.Name")
 
@@ -38,7 +51,9 @@ ANONYMOUS = Storage("volume", "")
 
 def is_data_path(path: str) -> bool:
     """Whether a host path may hold data, unlike the system directories that every host has."""
-    return path.startswith("/") and not f"{path}/".startswith(_SYSTEM_PATHS)
+    directory = posixpath.normpath(path).rstrip("/") + "/"
+    is_system = directory in _SYSTEM_DIRECTORIES or directory.startswith(_SYSTEM_TREES)
+    return path.startswith("/") and (not is_system or directory.startswith(_REMOVABLE_DISKS))
 
 
 def data_mounts(

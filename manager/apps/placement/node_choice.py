@@ -1,0 +1,89 @@
+"""Chooses the node of each group."""
+
+from collections import Counter
+from collections.abc import Iterable
+
+from manager.apps.placement.groups import Candidate, Reason
+from manager.apps.placement.room import Room
+from manager.orchestrator.global_mode import accepts_new_tasks
+from manager.view import View
+from shoal.model.app_placement import AppPlacement, PathUse
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.states import NodeRole
+
+
+class NodeChoice:
+    """`me` is the manager to which the deploy was sent."""
+
+    def __init__(self, view: View, app: str, me: NodeID, room: Room) -> None:
+        self._view = view
+        self._me = me
+        self._room = room
+        self._record = view.keyed(AppPlacement, app)
+        self._chosen = Counter[NodeID]()
+        self._needed = Counter[NodeID]()
+        self._other_apps = Counter[NodeID]()
+        self._other_pins = set[tuple[str, NodeID]]()
+        for other in view.all_keyed(AppPlacement):
+            if other.app != app:
+                self._other_apps.update({group.node_id for group in other.groups})
+                self._other_pins.update(
+                    (rule.path, node)
+                    for rules in other.paths.values()
+                    for rule in rules
+                    if rule.use is PathUse.PINNED
+                    for node in rule.nodes
+                )
+
+    def choose(self, groups: Iterable[Candidate]) -> dict[Candidate, NodeID]:
+        """Groups with the least choice come first, and attract the others."""
+        ordered = sorted(
+            groups, key=lambda g: (len(g.possible) > 1, not _wants_me(g), not g.needs)
+        )
+        for group in ordered:
+            self._needed.update(group.required)
+        nodes: dict[Candidate, NodeID] = {}
+        for group in ordered:
+            possible = list(filter(None, map(self._view.node, group.possible)))
+            if possible and (group.has_data or group.reasons):
+                nodes[group] = node = self._best(group, possible)
+                self._room.take(group.usage, node)
+                self._chosen[node] += 1 if group.has_data or _wants_me(group) else 0
+        return nodes
+
+    def _best(self, group: Candidate, nodes: list[Node]) -> NodeID:
+        earlier = Counter(node for member in group.members for node in member.running)
+        for member in group.members if self._record is not None else ():
+            stored = self._record.group_of(member.name) if self._record else None
+            earlier.update([stored.node_id] if stored and stored.is_settled else [])
+        paths = [need for need in group.needs if need.use is not PathUse.PER_NODE]
+        holders = Counter(node for need in paths for node in need.holders)
+        present = Counter(node for need in paths for node in need.present)
+        wants_me = _wants_me(group)
+
+        def rank(node: Node) -> tuple[object, ...]:
+            return (
+                not accepts_new_tasks(node),
+                -holders[node.id],
+                -present[node.id],
+                not (node.id in group.suitable and self._room.fits(group.usage, node.id)),
+                -earlier[node.id],
+                -sum((need.path, node.id) in self._other_pins for need in paths),
+                wants_me and node.id != self._me,
+                -self._chosen[node.id],
+                -self._needed[node.id],
+                node.role is NodeRole.MANAGER,
+                self._other_apps[node.id],
+                self._view.totals(node.id).tasks,
+                node.id,
+            )
+
+        return min(nodes, key=rank).id
+
+
+def _wants_me(group: Candidate) -> bool:
+    """The user's browser, reverse proxy and files are most likely where the deploy is sent."""
+    return bool(group.reasons & {Reason.LOOPBACK, Reason.SOCKET}) or any(
+        need.use is PathUse.PINNED and need.present for need in group.needs
+    )

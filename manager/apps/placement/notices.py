@@ -1,0 +1,73 @@
+"""Tells the user which services an app keeps on one node, and which it could not."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from manager.apps.placement.groups import Candidate, Grouping, Link, Reason
+from manager.apps.placement.members import Member
+from manager.apps.placement.path_rules import node_names
+from manager.view import View
+from shoal.model.apps import short_name
+from shoal.model.host_paths import is_spread
+from shoal.model.ids import NodeID
+
+_NAMED = 5
+
+
+def group_notices(
+    view: View, members: Sequence[Member], grouping: Grouping, nodes: Mapping[Candidate, NodeID]
+) -> Iterator[str]:
+    by_name = {member.name: member for member in members}
+    is_cluster = sum(1 for _ in view.nodes()) > 1
+    for link in grouping.links:
+        groups = [grouping.by_service.get(name) for name in link.services]
+        main = next((group for group in groups if group in nodes), None)
+        if link.reason is Reason.SOCKET and main is not groups[0]:
+            main = None
+        inside = [n for n, group in zip(link.services, groups, strict=True) if group is main]
+        apart = [
+            f"{short_name(member.spec)} ({_why_apart(view, member, group, nodes)})"
+            for member, group in zip(
+                map(by_name.__getitem__, link.services), groups, strict=True
+            )
+            if main is None or group is not main
+            if main is None or group not in nodes or nodes[group] != nodes[main]
+        ]
+        home = node_names(view, [nodes[main]]) if main is not None else ""
+        names = _some([short_name(by_name[name].spec) for name in inside])
+        if text := _notice(link, home, names, _some(apart), is_cluster=is_cluster):
+            yield text
+
+
+def _notice(link: Link, home: str, inside: str, apart: str, *, is_cluster: bool) -> str:
+    if link.reason is Reason.SOCKET:
+        text = "the app mounts the Docker socket, which shows the containers of one node"
+        text += f", so its services are kept on {home}" if home else ""
+        return text + (f". Not kept on one node: {apart}" if apart else "")
+    if link.reason is Reason.LOOPBACK and is_cluster:
+        text = "a loopback port is open only on the node of its task"
+        text += f", so {inside} will stay on {home}" if home else ""
+        return text + (f". Not kept on one node: {apart}" if apart else "")
+    if link.reason in (Reason.DATA, Reason.DIRECTORY) and apart and home:
+        return (
+            f"{link.subject} of {inside} is on {home}; on another node, these services see"
+            f" other files: {apart}"
+        )
+    return ""
+
+
+def _why_apart(
+    view: View, member: Member, group: Candidate | None, nodes: Mapping[Candidate, NodeID]
+) -> str:
+    if is_spread(member.spec):
+        return "its settings spread its tasks"
+    if member.running and (group is None or not member.is_replaced):
+        return f"already runs on {node_names(view, member.running)}"
+    where = (
+        f"runs on {node_names(view, [nodes[group]])}" if group in nodes else "runs elsewhere"
+    )
+    return f"{where} because of constraints, data or lack of room"
+
+
+def _some(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
+    return ", ".join(names[:_NAMED]) + more

@@ -1,0 +1,174 @@
+"""Decides for each host path of each service how it is used, and which nodes it allows."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.placement.members import Member, nodes_using
+from manager.orchestrator.slots import name_of
+from manager.scheduler.path_pins import pinned_node
+from manager.scheduler.volume_claims import is_abandoned
+from manager.view import View
+from shoal.model.app_placement import AppPlacement, PathUse
+from shoal.model.apps import app_of
+from shoal.model.data_mounts import is_data_path
+from shoal.model.host_path_api import PathKind, PathState, PathSurvey
+from shoal.model.host_paths import HostPath, host_paths, is_global, is_spread, is_within
+from shoal.model.ids import NodeID
+from shoal.model.shoal_labels import PIN_VOLUMES, is_on
+
+Nodes = frozenset[NodeID]
+_DIRECTORIES = (PathKind.DIRECTORY, PathKind.EMPTY_DIRECTORY)
+_NOT_ASKED = PathState(kind=PathKind.UNKNOWN, error="it was not asked")
+
+
+class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
+    """One path of one service.
+
+    Attributes:
+        states: of all nodes.
+        using: the nodes on which the service uses it already.
+        pin: the node that has the service's data, with its host name.
+        root: the topmost writable path of the app that has this one at or below it.
+    """
+
+    member: Member
+    host_path: HostPath
+    states: Mapping[NodeID, PathState]
+    using: Nodes
+    use: PathUse = PathUse.FOUND
+    pin: tuple[NodeID, str] | None = None
+    root: str = ""
+
+    @property
+    def path(self) -> str:
+        return self.host_path.path
+
+    @property
+    def present(self) -> Nodes:
+        return frozenset(node for node, state in self.states.items() if state.exists)
+
+    @property
+    def unknown(self) -> Nodes:
+        return frozenset(
+            n for n, state in self.states.items() if state.kind is PathKind.UNKNOWN
+        )
+
+    @property
+    def on_network(self) -> Nodes:
+        return frozenset(node for node, state in self.states.items() if state.is_on_network)
+
+    @property
+    def holders(self) -> Nodes:
+        """The nodes that have the content, as far as that is known."""
+        if self.on_network:
+            return self.on_network & (self.present | self.creatable)
+        rule = self.member.rules.get(self.path)
+        earlier = self.unknown & {*self.using, *(rule.nodes if rule is not None else ())}
+        return earlier | {node for node, state in self.states.items() if state.has_content}
+
+    @property
+    def may_create(self) -> bool:
+        """A directory must not take the place of a file, a socket or a device."""
+        return not (
+            self.host_path.is_device
+            or self.path in self.member.must_exist
+            or any(s.exists and s.kind not in _DIRECTORIES for s in self.states.values())
+            or self.path.endswith((".sock", ".socket"))
+        )
+
+    @property
+    def creatable(self) -> Nodes:
+        missing = (
+            n for n, s in self.states.items() if s.kind is PathKind.MISSING and not s.error
+        )
+        return frozenset(missing if self.may_create else ())
+
+    @property
+    def required(self) -> Nodes:
+        """The nodes on which the service can run with this path."""
+        if self.pin is not None:
+            return frozenset({self.pin[0]})
+        holders = self.holders
+        if self.use is not PathUse.PER_NODE and holders & self.member.allowed:
+            return holders | (self.using & self.present)
+        return self.present | self.creatable | self.unknown
+
+    @property
+    def needs_one_node(self) -> bool:
+        """Whether the deploy has to choose the node: for a pin, or to create the directory."""
+        is_there = (self.holders | self.present) & self.member.allowed
+        return self.use is PathUse.PINNED or (
+            self.use is PathUse.FOUND and self.may_create and not is_there
+        )
+
+
+def path_needs(view: View, members: Sequence[Member], survey: PathSurvey) -> list[PathNeed]:
+    """Return the needs for the paths in the survey."""
+    needs = [
+        PathNeed(
+            member=member,
+            host_path=host_path,
+            states={n.id: survey[path].get(n.id, _NOT_ASKED) for n in view.nodes()},
+            using=nodes_using(view, member, path),
+        )
+        for member in members
+        for path, host_path in host_paths(member.spec).items()
+        if path in survey
+    ]
+    written = {need.path for need in needs if need.host_path.is_writable and _can_pin(need)}
+    return [_with_use(view, need, written) for need in needs]
+
+
+def _can_pin(need: PathNeed) -> bool:
+    spec, special = need.member.spec, (PathKind.SOCKET, PathKind.DEVICE)
+    return (
+        is_data_path(need.path)
+        and is_on(spec.labels, PIN_VOLUMES, default=True)
+        and not (is_spread(spec) or len(need.using) > 1 or need.host_path.is_device)
+        and not need.on_network
+        and not any(state.kind in special for state in need.states.values())
+    )
+
+
+def _with_use(view: View, need: PathNeed, written: set[str]) -> PathNeed:
+    roots = [path for path in written if is_within(need.path, path)]
+    if roots and _can_pin(need):
+        pin = next(_pins(view, need), None)
+        return replace(need, use=PathUse.PINNED, root=min(roots, key=len), pin=pin)
+    spec, is_writable = need.member.spec, need.host_path.is_writable
+    is_anywhere = (
+        need.host_path.always_created
+        or (is_writable and not is_on(spec.labels, PIN_VOLUMES, default=True))
+        or (not need.holders and (is_spread(spec) or not is_data_path(need.path)))
+    )
+    if is_global(spec) or (is_anywhere and need.may_create and not need.on_network):
+        return replace(need, use=PathUse.PER_NODE)
+    return need
+
+
+def _pins(view: View, need: PathNeed) -> Iterator[tuple[NodeID, str]]:
+    """Yield the nodes on which the app has written to the path, unless it is gone there."""
+    member = need.member
+    for identity, hostname in _earlier_nodes(view, need):
+        state = need.states.get(identity)
+        if state is None and member.before is None:
+            continue  # the service and the node were both removed
+        is_gone = state is not None and state.kind is PathKind.MISSING
+        if not is_gone and not is_abandoned(view, member.spec, identity, hostname):
+            yield identity, hostname
+
+
+def _earlier_nodes(view: View, need: PathNeed) -> Iterator[tuple[NodeID, str]]:
+    member = need.member
+    for node in filter(None, map(view.node, need.using)):
+        yield node.id, name_of(node)
+    record = view.keyed(AppPlacement, app_of(member.spec.labels))
+    stored = record.paths.items() if record is not None else ()
+    for service, rules in sorted(stored, key=lambda entry: entry[0] != member.name):
+        for rule in rules:
+            pinned = pinned_node(view, member.spec, rule) if rule.path == need.path else None
+            is_own = service == member.name and member.before is not None
+            if pinned is not None and (is_own or pinned in member.allowed):
+                yield pinned, next(iter(rule.nodes.values()))

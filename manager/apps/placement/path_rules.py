@@ -1,0 +1,179 @@
+"""Turns the need for a path into its rule and its line in the plan, or into a refusal."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from manager.apps.placement.path_needs import Nodes, PathNeed
+from manager.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestrator.slots import name_of
+from manager.view import View
+from shoal.model.app_placement import PathRule, PathUse
+from shoal.model.data_mounts import is_data_path
+from shoal.model.host_path_api import OLD_VERSION
+from shoal.model.host_paths import is_global, is_spread
+from shoal.model.ids import NodeID
+
+_NAMED = 3
+
+
+def node_names(view: View, nodes: Iterable[NodeID]) -> str:
+    names = sorted(_name(view, node) for node in nodes)
+    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
+    return ", ".join(names[:_NAMED]) + more
+
+
+def _name(view: View, identity: NodeID) -> str:
+    node = view.node(identity)
+    return name_of(node) if node is not None else identity
+
+
+class PathOutcome:
+    """What becomes of one path of one service.
+
+    `chosen` is the node of the service's group; `possible` are all that it could have had.
+    """
+
+    def __init__(
+        self, view: View, need: PathNeed, chosen: NodeID | None, possible: Nodes
+    ) -> None:
+        self._view = view
+        self._need = need
+        self._possible = possible
+        self._subject = f"device {need.path}" if need.host_path.is_device else need.path
+        self._known = (need.holders | need.present) & need.member.allowed
+        # Among nodes that cannot be asked, the first task that starts shows where the path is.
+        is_guess = chosen in need.unknown - need.holders and len(possible) > 1
+        self._chosen = need.pin[0] if need.pin is not None else None if is_guess else chosen
+
+    @property
+    def rule(self) -> PathRule:
+        need = self._need
+        rule = PathRule(
+            path=need.path,
+            use=need.use,
+            create=need.may_create,
+            must_exist=need.path in need.member.must_exist,
+        )
+        answered = need.states.keys() - need.unknown
+        if need.pin is not None:
+            return replace(rule, nodes=dict([need.pin]))
+        if need.use is PathUse.PER_NODE:
+            preferred = () if is_spread(need.member.spec) else need.holders
+            is_everywhere = preferred == need.states.keys()
+            lacking = answered - need.present - need.creatable
+            return self._with_nodes(rule, () if is_everywhere else preferred, lacking)
+        if need.needs_one_node and self._chosen is not None:
+            others = () if need.use is PathUse.PINNED else answered - {self._chosen}
+            return self._with_nodes(rule, [self._chosen], others)
+        nodes = need.required & (need.holders | need.present)
+        is_everywhere = nodes == need.states.keys() and (
+            len(nodes) > 1 or not is_data_path(need.path)
+        )
+        if is_everywhere and not need.on_network - need.present:
+            return rule
+        return self._with_nodes(rule, nodes, answered - nodes)
+
+    def _with_nodes(
+        self, rule: PathRule, nodes: Iterable[NodeID], lacking: Iterable[NodeID]
+    ) -> PathRule:
+        named = {node: _name(self._view, node) for node in sorted(nodes)}
+        return replace(rule, nodes=named, lacking=tuple(sorted(lacking)))
+
+    @property
+    def refusal(self) -> str:
+        """Say why the service cannot start, or could start on the wrong data; "" if neither."""
+        need, allowed = self._need, self._need.member.allowed
+        if need.pin is not None:
+            is_ruled_out = self._view.node(need.pin[0]) and need.pin[0] not in allowed
+            return self._pin_ruled_out(need.pin[1]) if is_ruled_out else ""
+        if is_global(need.member.spec):
+            active = {node.id for node in self._view.nodes() if accepts_new_tasks(node)}
+            lacking = (allowed & active) - need.required
+            return self._cannot_create(lacking) if lacking else ""
+        if self._known or not allowed:
+            return ""
+        if not need.required & allowed:
+            return self._cannot_create(allowed)
+        silent = need.unknown & self._possible
+        is_old = all(need.states[node].error == OLD_VERSION for node in silent)
+        is_risk = need.use is not PathUse.PER_NODE and not (is_old and silent == self._possible)
+        if silent and is_risk and (need.may_create or not is_old):
+            return (
+                f"no node that answers has {self._subject}, and {self._silence(silent)}, so it"
+                " may be there. Bring that node back or upgrade it; or create the path on the"
+                " node that is to have it, or name that node in deploy.placement.constraints"
+            )
+        return ""
+
+    def _pin_ruled_out(self, hostname: str) -> str:
+        return (
+            f"its data is in {self._subject} on {hostname}, which its constraints rule out. To"
+            " move it, stop the service, copy the data to the same path on the new node (rsync"
+            f" -a), and add the label shoal.volumes.abandon={hostname} under deploy.labels."
+            " Without a copy, the service then starts with an empty directory"
+        )
+
+    def _cannot_create(self, nodes: Nodes) -> str:
+        need = self._need
+        text = f"{self._subject} does not exist on {node_names(self._view, nodes)}"
+        errors = [error for node in sorted(nodes) if (error := need.states[node].error)]
+        if need.path in need.member.must_exist:
+            text += ", and create_host_path is false"
+        elif need.may_create and errors:
+            text += f", and cannot be created ({errors[0]})"
+        elif not need.host_path.is_device:
+            text += ", and a directory must not take the place of a file or socket"
+        fix = "attach it" if need.host_path.is_device else "create it"
+        if need.present:
+            there = node_names(self._view, need.present)
+            return f"{text}: {fix}, or choose {there} with deploy.placement.constraints"
+        return f"{text}: {fix}, or correct the path"
+
+    def _silence(self, nodes: Nodes) -> str:
+        why = self._need.states[min(nodes)].error
+        return f"{node_names(self._view, nodes)} could not be checked ({why})"
+
+    @property
+    def line(self) -> str:
+        need, rule = self._need, self.rule
+        if rule.use is PathUse.PER_NODE:
+            missing = need.creatable & need.member.allowed
+            created = (
+                f"; it is created on {node_names(self._view, missing)} if a task starts there"
+            )
+            return f"{self._subject} is each node's own{created if missing else ''}"
+        if need.needs_one_node and self._chosen is not None:
+            return f"{self._subject} {self._on_one_node(self._chosen)}"
+        if not self._known:
+            silence = self._silence(need.unknown) if need.unknown else "no node has it"
+            return f"{self._subject} has to exist on the task's node: {silence}"
+        if not rule.nodes:
+            text = "exists on every node, and does not pin the service"
+        else:
+            text = f"exists on {node_names(self._view, rule.nodes)}; the service runs there"
+        if need.on_network:
+            text += "; it is on a network file system"
+        elif need.host_path.is_writable and is_data_path(need.path) and len(need.using) > 1:
+            text += "; the service runs on several nodes already, each with its own files"
+        return f"{self._subject} {text}"
+
+    def _on_one_node(self, node: NodeID) -> str:
+        need = self._need
+        name = need.pin[1] if need.pin is not None else _name(self._view, node)
+        state = need.states.get(node)
+        if state is None or node in need.unknown:
+            text = f"is taken to be on {name}, which could not be checked"
+        else:
+            text = f"exists on {name}" if state.exists else f"is created on {name}"
+        text += "; the service is pinned to that node"
+        if need.use is not PathUse.PINNED:
+            text = text.replace("is pinned to", "runs on")
+        if others := (need.holders or need.present) - {node}:
+            content = "other files" if need.holders else "an empty directory"
+            text += f". It also exists on {node_names(self._view, others)}, with {content}"
+            if need.pin is None:
+                text += "; to use that, name the node in deploy.placement.constraints"
+        if need.pin is None and (silent := need.unknown - {node}):
+            text += f". {self._silence(silent)}"
+        return text

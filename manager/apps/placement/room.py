@@ -1,0 +1,80 @@
+"""Whether a node has room for several services at once."""
+
+from collections.abc import Sequence
+
+import msgspec
+
+from manager.apps.placement.members import Member
+from manager.apps.planner import Action, ServiceStep
+from manager.scheduler.filters import demand_of
+from manager.scheduler.nodeinfo import Load
+from manager.scheduler.pipeline import refusal, relevant_filters
+from manager.store.draft import Draft
+from manager.store.tables import Tables
+from shoal.model.changes import Delete
+from shoal.model.host_paths import concurrent_tasks
+from shoal.model.ids import NodeID
+
+
+class Usage(msgspec.Struct, frozen=True):
+    """What new tasks reserve together. A host port that is listed twice fits nowhere."""
+
+    nano_cpus: int = 0
+    memory_bytes: int = 0
+    ports: tuple[tuple[str, int], ...] = ()
+
+    def __add__(self, other: "Usage") -> "Usage":
+        return Usage(
+            self.nano_cpus + other.nano_cpus,
+            self.memory_bytes + other.memory_bytes,
+            self.ports + other.ports,
+        )
+
+
+class Room:
+    """The free resources of nodes once the tasks that the deploy stops are gone."""
+
+    def __init__(self, view: Tables, steps: Sequence[ServiceStep]) -> None:
+        self._view = Draft(view)
+        for step in steps:
+            stops = step.action in (Action.REMOVE, Action.RECREATE) or step.replaces_tasks
+            if stops and step.before is not None:
+                self._view.apply(map(Delete, view.tasks_of_service(step.before.id)))
+        self._load = Load(self._view)
+        self._taken: dict[NodeID, Usage] = {}
+
+    def usage(self, member: Member) -> Usage:
+        if member.running and not member.is_replaced:
+            return Usage()
+        demand, tasks = demand_of(member.spec, {}), concurrent_tasks(member.spec)
+        return Usage(
+            tasks * demand.resources.nano_cpus,
+            tasks * demand.resources.memory_bytes,
+            tuple(demand.host_ports),
+        )
+
+    def suitable(self, member: Member) -> frozenset[NodeID]:
+        """Return the nodes that could run one task of the service now."""
+        if member.running and not member.is_replaced:
+            return member.running
+        demand = demand_of(member.spec, {})
+        filters = relevant_filters(demand)
+        return frozenset(
+            node.id
+            for node in self._view.nodes()
+            if refusal(demand, node, self._load, filters) is None
+        )
+
+    def fits(self, usage: Usage, identity: NodeID) -> bool:
+        if (node := self._view.node(identity)) is None:
+            return False
+        total = usage + self._taken.get(identity, Usage())
+        free = self._load.available(node, generic=False)
+        return (
+            (not usage.nano_cpus or total.nano_cpus <= free.nano_cpus)
+            and (not usage.memory_bytes or total.memory_bytes <= free.memory_bytes)
+            and (not usage.ports or len(set(total.ports)) == len(total.ports))
+        )
+
+    def take(self, usage: Usage, node: NodeID) -> None:
+        self._taken[node] = usage + self._taken.get(node, Usage())

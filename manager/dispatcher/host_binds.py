@@ -1,0 +1,46 @@
+"""Completes the binds of an app's task for its node. Pure.
+
+The service's spec does not say that a missing directory is to be created: a leader or a
+dispatcher that knows nothing of pins would then create it on any node.
+"""
+
+from msgspec.structs import replace
+
+from manager.scheduler.path_pins import path_rules, pinned_node, placement_of
+from manager.scheduler.volume_hosts import current_spec
+from manager.view import View
+from shoal.model.app_placement import PathRule, PathUse
+from shoal.model.assignment import AssignedTask
+from shoal.model.container import BindOptions
+from shoal.model.host_paths import API_SOCKET_LABEL, api_sockets, bind_source
+from shoal.model.objects import Task
+
+
+def with_host_binds(view: View, task: Task, assigned: AssignedTask) -> AssignedTask:
+    """Let the agent create the directories that belong on its node, and bind its own socket."""
+    spec = task.service_spec
+    if not assigned.container.mounts or placement_of(view, spec) is None:
+        return assigned
+    created = {rule.path for rule in path_rules(view, spec) if _creates(view, task, rule)}
+    mounts = tuple(
+        replace(
+            mount,
+            bind_options=replace(mount.bind_options or BindOptions(), create_mountpoint=True),
+        )
+        if bind_source(mount) in created
+        else mount
+        for mount in assigned.container.mounts
+    )
+    labels = {API_SOCKET_LABEL: "true"} if api_sockets(spec) else {}
+    return replace(
+        assigned,
+        container=replace(assigned.container, mounts=mounts),
+        labels={**assigned.labels, **labels},
+    )
+
+
+def _creates(view: View, task: Task, rule: PathRule) -> bool:
+    if not rule.create or rule.use is PathUse.PER_NODE or task.node_id in rule.nodes:
+        return rule.create
+    is_pin = rule.use is PathUse.PINNED and bool(rule.nodes)
+    return is_pin and pinned_node(view, current_spec(view, task), rule) is None

@@ -1,0 +1,81 @@
+"""Where the tasks of an app of `shoal deploy` run: what its last deploy has found and chosen.
+
+It is no part of the services' specs, so that a change restarts no task.
+"""
+
+from collections.abc import Mapping
+from datetime import datetime
+from enum import StrEnum
+
+import msgspec
+from msgspec import field
+
+from shoal.model.ids import NodeID
+from shoal.model.objects import KeyedObject
+
+
+class PathUse(StrEnum):
+    """How a host path limits the nodes of a service."""
+
+    PINNED = "pinned"
+    """Tasks run on the one node that has the data, or wait for it."""
+    FOUND = "found"
+    """Tasks run on any node that has the path."""
+    PER_NODE = "per node"
+    """Tasks run on any node, each with that node's own directory."""
+
+
+class PathRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """One host path or device of one service.
+
+    Attributes:
+        nodes: the host names of the nodes that have it, or on which it is to be created. A
+            pinned path has one; none until a task starts, if no node could be asked.
+        lacking: nodes that get no task. One that joins later is in neither list: it gets a
+            task only if `nodes` cannot, and never creates the path.
+        create: a missing directory is created on `nodes`; with `PER_NODE` on any node.
+        must_exist: the project has `create_host_path: false`.
+    """
+
+    path: str
+    use: PathUse
+    nodes: Mapping[NodeID, str] = field(default_factory=dict)
+    lacking: tuple[NodeID, ...] = ()
+    create: bool = False
+    must_exist: bool = False
+
+
+class NodeGroup(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """Services that run on one node.
+
+    Attributes:
+        linked: the members that share a volume or a pinned path with another one.
+        is_settled: the node has a task or data of the group. Until then it is only preferred.
+        is_preference: the node is never more than preferred, for a single service's volumes.
+    """
+
+    services: tuple[str, ...]
+    node_id: NodeID
+    linked: tuple[str, ...] = ()
+    is_settled: bool = False
+    is_preference: bool = False
+
+
+class AppPlacement(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Under the app's name. Services go by their full names.
+
+    Attributes:
+        paths: by service. Pins outlive their mounts and services, for rollbacks.
+        planned_at: when a deploy last changed the record.
+        is_removed: the app is gone; only its pins are left, for a later deploy.
+    """
+
+    table = "app-placement"
+    app: str
+    planned_at: datetime
+    paths: Mapping[str, tuple[PathRule, ...]] = field(default_factory=dict)
+    groups: tuple[NodeGroup, ...] = ()
+    is_removed: bool = False
+
+    def group_of(self, service: str) -> NodeGroup | None:
+        return next((group for group in self.groups if service in group.services), None)

@@ -1,0 +1,109 @@
+"""What a service needs of its host: paths, devices, the API socket, loopback ports. Pure."""
+
+import posixpath
+from ipaddress import ip_address
+from typing import NamedTuple
+
+from shoal.model.container import HostConfig, Mount
+from shoal.model.defaults import Mode, host_ports, is_job, job_size, mode_of, replicas_of
+from shoal.model.local_volumes import local_volumes
+from shoal.model.run_options import address_ports, run_options, with_run_options
+from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import Placement
+
+API_SOCKETS = {
+    f"{directory}/{name}": name
+    for directory, name in (
+        ("/var/run", "docker.sock"),
+        ("/run", "docker.sock"),
+        ("/var/run/shoal", "docker.sock"),
+        ("/run/shoal", "docker.sock"),
+        ("/var/run/shoal", "docker-readonly.sock"),
+        ("/run/shoal", "docker-readonly.sock"),
+    )
+}
+"""Sources of binds that stand for a socket in the agent's run directory, with its name."""
+API_SOCKET_LABEL = "shoal.api-socket"
+"""On a task's container: its binds of `API_SOCKETS` lead to the agent of its node."""
+
+
+class HostPath(NamedTuple):
+    """A path that a service binds, or a device.
+
+    `always_created`: the spec itself tells every node to create it.
+    """
+
+    path: str
+    is_writable: bool = False
+    is_device: bool = False
+    always_created: bool = False
+
+
+def bind_source(mount: Mount) -> str:
+    """Return a bind's path in its shortest form; "" for other mounts and for templates."""
+    if mount.type != "bind" or not mount.source.startswith("/") or "{{" in mount.source:
+        return ""
+    return posixpath.normpath("/" + mount.source.lstrip("/"))
+
+
+def host_paths(spec: ServiceSpec) -> dict[str, HostPath]:
+    """Return the paths and devices of a valid spec, without the API socket."""
+    found: dict[str, HostPath] = {}
+    if (devices := run_options(spec.labels).get("device")) is not None:
+        for device in with_run_options(HostConfig(), {"device": devices}).devices:
+            path = posixpath.normpath(device.path_on_host)
+            found[path] = HostPath(path, is_device=True)
+    for mount in _mounts(spec):
+        if (path := bind_source(mount)) and path not in API_SOCKETS:
+            earlier = found.get(path, HostPath(path))
+            found[path] = earlier._replace(
+                is_writable=earlier.is_writable or not mount.read_only,
+                always_created=bool(
+                    mount.bind_options and mount.bind_options.create_mountpoint
+                ),
+            )
+    return found
+
+
+def is_within(path: str, directory: str) -> bool:
+    """Whether a path is the directory or lies below it."""
+    return f"{path}/".startswith(f"{directory.rstrip('/')}/")
+
+
+def api_sockets(spec: ServiceSpec) -> list[str]:
+    """Return the sources by which a service binds the Engine API's socket."""
+    return [path for mount in _mounts(spec) if (path := bind_source(mount)) in API_SOCKETS]
+
+
+def has_loopback_port(spec: ServiceSpec) -> bool:
+    return any(ip_address(port.address).is_loopback for port in address_ports(spec.labels))
+
+
+def is_global(spec: ServiceSpec) -> bool:
+    return mode_of(spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB)
+
+
+def concurrent_tasks(spec: ServiceSpec) -> int:
+    """Return how many tasks a replicated service or job runs at a time."""
+    return job_size(spec).concurrent if is_job(spec) else replicas_of(spec)
+
+
+def is_spread(spec: ServiceSpec) -> bool:
+    """Whether the spec itself asks for tasks on several nodes."""
+    if is_global(spec):
+        return True
+    placement, tasks = spec.task_template.placement or Placement(), concurrent_tasks(spec)
+    volumes = local_volumes(spec)
+    return tasks > 1 and (
+        bool(placement.preferences)
+        or 0 < placement.max_replicas < tasks
+        or any(port.published_port for port in host_ports(spec))
+        or any(".Task.Slot" in volume or ".Node." in volume for volume in volumes)
+        or (bool(volumes) and not is_on(spec.labels, SHARE_VOLUMES))
+    )
+
+
+def _mounts(spec: ServiceSpec) -> tuple[Mount, ...]:
+    container = spec.task_template.container_spec
+    return container.mounts if container is not None else ()
