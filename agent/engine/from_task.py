@@ -5,12 +5,16 @@ task's container is inspected, logged and stopped like any other.
 """
 
 from itertools import count
+from pathlib import Path
+
+from msgspec.structs import replace
 
 from agent.network.desired_state import GWBRIDGE, Attachment
 from shoal.model.addresses import with_link_local_prefix
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, LogConfig, PortBinding, Ulimit
 from shoal.model.endpoint_options import INTERFACE_NAME, LINK_LOCAL_IPS, option_of
+from shoal.model.host_paths import API_SOCKET_LABEL, API_SOCKETS, bind_source
 from shoal.model.ids import ServiceID
 from shoal.model.log_options import usable_options
 from shoal.model.run_options import DOMAINNAME, NETWORK, PUBLISH, with_run_options
@@ -41,6 +45,19 @@ def container_of(task: AssignedTask) -> ContainerCreate:
         exposed_ports={port: {} for port in host.port_bindings},
         host_config=host,
     )
+
+
+def with_own_sockets(task: AssignedTask, run_directory: Path) -> AssignedTask:
+    """Point an app's bind of the Docker socket to this agent, whatever the host has there."""
+    if API_SOCKET_LABEL not in task.labels:
+        return task
+    mounts = tuple(
+        replace(mount, source=str(run_directory / name))
+        if (name := API_SOCKETS.get(bind_source(mount)))
+        else mount
+        for mount in task.container.mounts
+    )
+    return replace(task, container=replace(task.container, mounts=mounts))
 
 
 def attachments_of(task: AssignedTask) -> tuple[Attachment, ...]:

@@ -37,6 +37,7 @@ from manager.orchestrator import (
 )
 from manager.scheduler import (
     anonymous_volumes,
+    app_placements,
     host_mounts,
     outdated_copies,
     rebalance,
@@ -46,6 +47,7 @@ from manager.scheduler import (
 )
 from manager.view import View
 from shoal.model.address_plan import AddressPlan
+from shoal.model.app_placement import AppPlacement
 from shoal.model.app_records import AppEdits, AppOrigin
 from shoal.model.apps import AppVersion, app_of
 from shoal.model.changes import Event
@@ -314,7 +316,15 @@ def _subnets(event: Event, view: View) -> Iterable[str]:
 
 
 @on_change_of(
-    Node, Task, Service, NodeVolumes, VolumeClaim, VolumeHold, OutdatedCopy, AnonymousVolumes
+    Node,
+    Task,
+    Service,
+    NodeVolumes,
+    VolumeClaim,
+    VolumeHold,
+    OutdatedCopy,
+    AnonymousVolumes,
+    AppPlacement,
 )
 def _scheduler(event: Event, view: View) -> Iterable[str]:
     """The one key, if tasks are pending and a change may let the scheduler place them."""
@@ -465,6 +475,12 @@ TABLE: tuple[Row, ...] = (
     ),
     Row("outdated copies", volume_rules.outdated_copies, _single_key, outdated_copies.decide),
     Row("host mounts", volume_rules.host_mounts, _single_key, host_mounts.decide),
+    Row(
+        "app nodes",
+        volume_rules.app_placements,
+        volume_rules.placed_apps,
+        app_placements.decide,
+    ),
     Row("schedule", _scheduler, _single_key, schedule.decide),
     Row("rebalance", _tasks_or_any_node, _services, rebalance.decide, UPDATE_MESSAGE),
     Row("reaper", _reaper, _services_with_remains, reaper.decide, UPDATE_MESSAGE),
