@@ -1,9 +1,11 @@
 """Which tasks get requests: by name, at published ports and through the ingress. Pure."""
 
+from manager.sidecars import linked_services, network_sidecars
 from manager.view import View
 from shoal.model.app_records import AppOrigin
 from shoal.model.apps import SHOAL_DEPLOY, AppVersion
 from shoal.model.objects import Node, Service, Task
+from shoal.model.sidecars import is_sidecar
 from shoal.model.states import NodeState, TaskState, UpdateState
 
 _PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
@@ -16,7 +18,16 @@ def gets_requests(view: View, task: Task) -> bool:
     another replaces it; it must get no requests in all that time.
     """
     node = view.node(task.node_id) if task.node_id is not None else None
-    return node is not None and not is_down(node) and is_wanted_and_running(task)
+    runs = node is not None and not is_down(node) and is_wanted_and_running(task)
+    return runs and not _awaits_sidecars(view, task)
+
+
+def _awaits_sidecars(view: View, task: Task) -> bool:
+    """Whether the task that it replaces still serves, since its sidecars have yet to move."""
+    old = view.task(task.replaces) if task.replaces is not None else None
+    if old is None or not is_wanted_and_running(old) or is_on_down_node(view, old):
+        return False
+    return bool(network_sidecars(view, task.service_spec.name))
 
 
 def is_wanted_and_running(task: Task) -> bool:
@@ -40,6 +51,12 @@ def holds_requests(service: Service) -> bool:
     """
     status = service.update_status
     return service.update is not None and (status is None or status.state not in _PAUSED)
+
+
+def holds_routed_requests(view: View, service: Service) -> bool:
+    """As `holds_requests`; a sidecar's tasks are also replaced by updates of its owners."""
+    linked = linked_services(view, service.spec) if is_sidecar(service.spec) else ()
+    return any(map(holds_requests, (service, *linked)))
 
 
 def is_wanted_and_starting(task: Task) -> bool:

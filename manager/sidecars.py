@@ -38,6 +38,16 @@ def linked_services(view: View, spec: ServiceSpec) -> list[Service]:
     return found
 
 
+def linked_specs(view: View, spec: ServiceSpec) -> list[ServiceSpec]:
+    """Return the specs of those services, and the older ones that their tasks still have."""
+    specs = []
+    for service in linked_services(view, spec):
+        tasks = (task for task in view.tasks_of_service(service.id) if not task.ended)
+        versions = {task.spec_version: task.service_spec for task in tasks}
+        specs += (versions | {service.spec_version: service.spec}).values()
+    return specs
+
+
 def owner_cycle(view: View, spec: ServiceSpec) -> tuple[str, ...]:
     """Return the owners through which the service would join itself; empty if it does not."""
     paths: list[tuple[str, ...]] = [(spec.name, owner) for owner in owner_names(spec)]

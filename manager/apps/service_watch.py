@@ -107,6 +107,10 @@ class ServiceWatch:
         if not self.is_settled:
             self.trouble = self._failure(view, service) or self._stall(view, service, now)
 
+    def restart_clock(self, now: datetime) -> None:
+        """Do not count the time until now, in which the tasks waited for another service."""
+        self._progress_at = now
+
     def cause(self, view: View, service: Service) -> Trouble:
         """Say why the updater has paused the update or rolled it back."""
         ended = [

@@ -54,6 +54,7 @@ from shoal.model.ids import ClusterID, NodeID, ServiceID, TaskID
 from shoal.model.objects import Node, NodeDescription, Service, Task
 from shoal.model.resources import resource_environment
 from shoal.model.run_options import run_options
+from shoal.model.sidecars import NamespaceOwners
 from shoal.model.spec.service import PortConfig
 from shoal.model.spec.task import ContainerSpec, SecretReference
 from shoal.model.states import TaskState
@@ -288,6 +289,7 @@ def _assigned(
     context = context_of(task, node)
     expanded = expand_container(container, context)
     resolved = resolve_secrets_and_configs(view, task, expanded, context, decrypted.open_secret)
+    owners = view.keyed(NamespaceOwners, task.id)
     assigned = AssignedTask(
         id=task.id,
         service_id=task.service_id,
@@ -308,6 +310,7 @@ def _assigned(
         is_last=is_last_to_stop(view, task),
         host_network=is_on_host_network(spec.task_template),
         run_options=run_options(spec.labels),
+        namespace_owners=owners.by_service if owners is not None else {},
         restart_condition=restart_rule(spec).condition.value,
         attached=task.attached.container_id if task.attached is not None else "",
     )

@@ -56,7 +56,8 @@ class IngressDelivery:
                 return obj.status.addresses if is_wanted_and_running(obj) else None
             case Service():
                 is_used = self._table is not None and obj.id in self._table.used
-                return obj.spec, is_used and holds_requests(obj)
+                has_sidecars = bool(self._view.sidecars_of(obj.spec.name))
+                return obj.spec, (is_used or has_sidecars) and holds_requests(obj)
             case Node():
                 return is_down(obj), obj.addr
             case Certificate() | CertificateOrder() | ExposedPorts() | IngressSettings():

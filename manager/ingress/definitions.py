@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from manager.ingress.claims import Routed
 from manager.ingress.servers import servers_of
-from manager.serving import holds_requests
+from manager.serving import holds_routed_requests
 from manager.view import View
 from shoal.model.app_names import service_name
 from shoal.model.apps import app_of
@@ -119,7 +119,7 @@ class Definitions:
             self.used.add(service.id)
             if found.problem:
                 self.report(service, found.problem)
-            elif holds_requests(service):
+            elif holds_routed_requests(self._view, service):
                 self.holding[key] = options.get("server", {}).get("scheme", HTTP)
         return key
 

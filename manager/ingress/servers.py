@@ -7,6 +7,7 @@ from manager.ingress.proxy_service import proxy_service
 from manager.orchestrator.slots import comparable_template
 from manager.orchestrator.update_rules import rolls_back
 from manager.serving import gets_requests
+from manager.sidecars import task_with_network
 from manager.view import View
 from shoal.model.assignment import RoutedPorts
 from shoal.model.defaults import endpoint_of, image_of, is_job, is_on_host_network
@@ -83,7 +84,7 @@ def _as_started(
 
 def _address(view: View, task: Task) -> str:
     node = view.node(task.node_id) if task.node_id is not None else None
-    if node is not None and is_on_host_network(task.spec):
+    if node is not None and is_on_host_network(task_with_network(view, task).spec):
         return f"[{node.addr}]" if ":" in node.addr else node.addr
     return next(iter(task.status.addresses), "")
 
@@ -134,9 +135,10 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
             ports.add(server.get("port") or default_port(_published(spec)) or IMAGE_PORT)
     if not ports:
         return None
+    uses_host_network = is_on_host_network(task_with_network(view, task).spec)
     return RoutedPorts(
         ports=tuple(sorted(ports)),
-        host_address=_address(view, task).strip("[]") if is_on_host_network(task.spec) else "",
+        host_address=_address(view, task).strip("[]") if uses_host_network else "",
         in_update=service.update is not None and not rolls_back(service),
     )
 

@@ -14,8 +14,10 @@ from manager.scheduler.filters import Demand, Filter, demand_of
 from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import refusal, relevant_filters
 from manager.scheduler.volume_hosts import VolumeHosts, pinned_volumes
-from manager.sidecars import is_living, owner_slot, slots_of, tasks_to_join
+from manager.sidecars import is_living, linked_specs, owner_slot, slots_of, tasks_to_join
 from manager.view import View
+from shoal.model.access import privileges
+from shoal.model.access.records import DeployerSidecar
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.defaults import Mode, is_job, job_size, mode_of, replicas_of
 from shoal.model.ids import NodeID, TaskID
@@ -57,6 +59,8 @@ class SidecarPlacement:
 
     def why_owner_is_missing(self, task: Task) -> str | None:
         """Say why a sidecar has no task to join; "" if that task is just being placed."""
+        if why := self._why_forbidden(task):
+            return why
         for name in owner_names(task.service_spec):
             owners, service = self._candidates(task, name), self._view.service_named(name)
             if any(owner.status.state >= TaskState.ASSIGNED for owner in owners):
@@ -106,6 +110,19 @@ class SidecarPlacement:
                 self._moved.add(root.id)
                 why = f"its sidecar {task.service_spec.name} cannot run on its node"
                 yield Group((Update(replace(root, moves=why, updated_at=now)),), why)
+
+    def _why_forbidden(self, task: Task) -> str:
+        """Managers refuse such writes, but two at the same moment do not see each other."""
+        spec = task.service_spec
+        if not is_sidecar(spec) or self._view.keyed(DeployerSidecar, task.service_id) is None:
+            return ""
+        for other in () if any(privileges.of_service(spec)) else linked_specs(self._view, spec):
+            if privilege := next(privileges.of_service(other), ""):
+                return (
+                    f"a deployer has written this service, and {other.name} has {privilege}:"
+                    " an admin must remove it and create it again"
+                )
+        return ""
 
     def _candidates(self, task: Task, owner: str) -> list[Task]:
         tasks = tasks_to_join(self._view, owner, task.slot)

@@ -13,6 +13,7 @@ from itertools import takewhile
 import msgspec
 
 from manager.loops.table import TABLE
+from manager.sidecars import joined_tasks
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from manager.view import NO_TOTALS, NodeTotals
@@ -251,6 +252,10 @@ def never(tables: Tables) -> None:
         if task.ended or task.status.state < TaskState.ASSIGNED:
             continue
         recount(totals.setdefault(task.node_id, NodeTotals()), task)
+        for name, owner in joined_tasks(tables, task).items():
+            assert owner is None or owner.node_id == task.node_id, (
+                f"{task.id} is not with {name}"
+            )
         if tables.node(task.node_id) is None:
             continue
         for port in endpoint_of(task.service_spec).ports:

@@ -76,6 +76,12 @@ class EndedSession(KeyedObject, frozen=True, kw_only=True, gc=False):
     expires: datetime
 
 
+class DeployerSidecar(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """A deployer has written a spec of this sidecar; its name is the service's id."""
+
+    table: ClassVar[str] = "deployer-sidecar"
+
+
 class DeployerImages(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The images that deployers have named in one repository.
 

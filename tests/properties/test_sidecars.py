@@ -1,0 +1,51 @@
+"""Whatever happens to an owner and its sidecars, each ends up in a running task of its owner."""
+
+from collections.abc import Sequence
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from manager.sidecars import joined_tasks
+from shoal.model.spec.service import UpdateConfig
+from shoal.model.spec.task import Placement
+from tests.builders import make_service, make_spec
+from tests.properties.test_convergence import PROFILE, Story, actions, updates
+
+placements = st.sampled_from([None, Placement(constraints=("node.labels.disk==ssd",))])
+
+
+@settings(PROFILE, max_examples=60)
+@given(
+    configs=st.tuples(updates, updates, updates),
+    placement=placements,
+    script=st.lists(st.tuples(actions, st.integers(0, 4)), max_size=12),
+)
+def test_sidecars_come_to_rest_with_their_owners(
+    configs: tuple[UpdateConfig, UpdateConfig, UpdateConfig],
+    placement: Placement | None,
+    script: Sequence[tuple[tuple[str, int], int]],
+) -> None:
+    story = Story(make_spec(name="vpn", replicas=2, update=configs[0]))
+    world = story.world
+    for name, owner, config in (("client", "vpn", configs[1]), ("probe", "client", configs[2])):
+        labels = {"shoal.run.network": f"service:{owner}"}
+        spec = make_spec(name=name, replicas=2, update=config, labels=labels)
+        template = replace(spec.task_template, placement=placement)
+        world.put(make_service(name, replace(spec, task_template=template)))
+    story.go_on(8)
+    for (what, how), rounds in script:
+        world.wait(0.01)
+        story.happen(what, max(how, 1))
+        story.go_on(rounds)
+    story.heal()
+    world.settle()
+    replicated = story.service.spec.mode.replicated
+    assert replicated is not None
+    assert len(world.running("s1")) == replicated.replicas, world.story()
+    for name, owner in (("client", "s1"), ("probe", "client")):
+        tasks = world.running(name)
+        assert len(tasks) == 2, world.story()
+        for task in tasks:
+            (joined,) = joined_tasks(world.tables, task).values()
+            assert joined in world.running(owner), world.story()
