@@ -1,5 +1,6 @@
 """Writes the files of a Compose project for a test, and loads it."""
 
+import subprocess
 import textwrap
 from collections.abc import Mapping
 from pathlib import Path
@@ -16,6 +17,18 @@ def write_files(directory: Path, files: Mapping[str, str | bytes]) -> None:
         if isinstance(content, str):
             content = textwrap.dedent(content).removeprefix("\n").encode()
         path.write_bytes(content)
+
+
+def git(directory: Path, *words: str) -> None:
+    options = ("-c", "user.name=a", "-c", "user.email=a@b", "-c", "protocol.file.allow=always")
+    subprocess.run(["git", *options, *words], cwd=directory, check=True, capture_output=True)
+
+
+def commit_files(directory: Path, files: Mapping[str, str]) -> None:
+    write_files(directory, files)
+    git(directory, "init")
+    git(directory, "add", *files)
+    git(directory, "commit", "-m", "files")
 
 
 def project_of(directory: Path, files: Mapping[str, str | bytes], /, **options: Any) -> Project:

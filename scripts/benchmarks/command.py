@@ -8,6 +8,7 @@ from typing import Any
 
 from scripts.benchmarks import (
     api,
+    binds,
     build,
     dashboard,
     endpoints,
@@ -66,9 +67,8 @@ def main() -> int:
     build_parser = benchmarks.add_parser("build")
     for flag, default in (("files", 5000), ("rounds", 9)):
         build_parser.add_argument(f"--{flag}", type=int, default=default)
-    image_parser = benchmarks.add_parser("image")
-    for flag, default in (("replicas", 20), ("megabytes", 200)):
-        image_parser.add_argument(f"--{flag}", type=int, default=default)
+    _add_image_flags(benchmarks.add_parser("image"))
+    _add_binds_flags(benchmarks.add_parser("binds"))
     benchmarks.add_parser("stalls").add_argument(
         "--parts", nargs="+", choices=stalls.PARTS, default=list(stalls.PARTS)
     )
@@ -86,6 +86,16 @@ def _add_failover_benchmarks(
     lost_host.add_argument("--rounds", type=int, default=10)
     loss.add_argument("--percent", type=float, default=3.0)
     loss.add_argument("--seconds", type=float, default=600.0)
+
+
+def _add_image_flags(parser: argparse.ArgumentParser) -> None:
+    for flag, default in (("replicas", 20), ("megabytes", 200)):
+        parser.add_argument(f"--{flag}", type=int, default=default)
+
+
+def _add_binds_flags(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--megabytes", type=int, default=1000)
+    parser.add_argument("--files", type=int, default=0)
 
 
 def _add_dashboard_flags(parser: argparse.ArgumentParser) -> None:
@@ -139,6 +149,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "store": lambda arguments: store.store(arguments.configs, arguments.rounds),
     "build": lambda arguments: build.build(arguments.files, arguments.rounds),
     "image": lambda arguments: image.image(arguments.replicas, arguments.megabytes),
+    "binds": lambda arguments: binds.binds(arguments.megabytes, arguments.files),
     "schedule": lambda arguments: schedule.schedule(
         arguments.tasks, arguments.nodes, arguments.more, arguments.passes
     ),

@@ -23,22 +23,10 @@ from shoal.cli.binds.scan import Scan, check_unchanged, scan_root
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.project_binds import CONTAINER_USER, MAX_CONTENT_BYTES, BindRoot, PathKind
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES
-from tests.project_files import project_of, write_files
+from tests.project_files import commit_files, git, project_of, write_files
 
 NOBODY = 65534
 VOLUME = Ownership(is_writable=True)
-
-
-def git(directory: Path, *words: str) -> None:
-    options = ("-c", "user.name=a", "-c", "user.email=a@b", "-c", "protocol.file.allow=always")
-    subprocess.run(["git", *options, *words], cwd=directory, check=True, capture_output=True)
-
-
-def commit(directory: Path, files: dict[str, str]) -> None:
-    write_files(directory, files)
-    git(directory, "init")
-    git(directory, "add", *files)
-    git(directory, "commit", "-m", "files")
 
 
 def scan(project: Path, path: str = "./data", volume: str = "data", **root: Any) -> Scan:
@@ -113,7 +101,7 @@ def test_single_file_is_the_image_if_read_only_and_in_a_directory_if_writable(
     found = scan(tmp_path, "./acme.json")
     assert list(unpack(found, found.tracked)) == ["files"]
     assert list(unpack(found, found.untracked)) == ["files", "files/acme.json"]
-    commit(tmp_path, {"real.json": "{}"})
+    commit_files(tmp_path, {"real.json": "{}"})
     found = scan(tmp_path, "./acme.json")
     assert list(unpack(found, found.tracked)) == ["files", "files/acme.json"]
     assert found.untracked == []
@@ -122,10 +110,12 @@ def test_single_file_is_the_image_if_read_only_and_in_a_directory_if_writable(
 
 def test_git_decides_which_files_are_tracked(tmp_path: Path) -> None:
     project = tmp_path / "repository" / "project"
-    commit(tmp_path / "theme", {"css/site.css": ""})
-    commit(project.parent, {"project/data/conf/a": "", "project/data/gone": "", "other": ""})
+    commit_files(tmp_path / "theme", {"css/site.css": ""})
+    commit_files(
+        project.parent, {"project/data/conf/a": "", "project/data/gone": "", "other": ""}
+    )
     git(project, "submodule", "add", str(tmp_path / "theme"), "data/theme")
-    commit(project / "data/wiki", {"page": ""})
+    commit_files(project / "data/wiki", {"page": ""})
     write_files(project, {"data/conf/local": ""})
     (project / "data/gone").unlink()
     found = scan(project)
@@ -140,7 +130,7 @@ def test_git_decides_which_files_are_tracked(tmp_path: Path) -> None:
 @pytest.mark.root
 def test_clone_of_another_user_has_the_same_digest_until_a_chown(tmp_path: Path) -> None:
     first, second = tmp_path / "first", tmp_path / "second"
-    commit(first, {"data/conf/a": "1"})
+    commit_files(first, {"data/conf/a": "1"})
     script = f"umask 002; git clone -q first second; chown -R {NOBODY}:{NOBODY} second"
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)
     git(first, "config", "core.fsmonitor", "touch ran;")
@@ -196,7 +186,7 @@ def test_large_file_needs_little_memory_and_must_not_change_while_read(tmp_path:
 
 
 def test_written_volume_gets_only_tracked_files(tmp_path: Path) -> None:
-    commit(tmp_path, {"data/conf/a": ""})
+    commit_files(tmp_path, {"data/conf/a": ""})
     write_files(tmp_path, {"data/conf/b": "12", "data/db/1": "", "data/db/2": ""})
     os.truncate(tmp_path / "data/db/1", 2 * MAX_CONTENT_BYTES)
     with pytest.raises(InvalidArgument, match=r"\./data is over the limit .*100 GiB"):
@@ -280,7 +270,7 @@ def test_files_from_docker_desktop_are_usable_by_the_container(tmp_path: Path) -
 
 
 def test_only_edits_of_tracked_files_are_uncommitted_changes(tmp_path: Path) -> None:
-    commit(tmp_path, {"data/a": "1", "other": "1"})
+    commit_files(tmp_path, {"data/a": "1", "other": "1"})
     write_files(tmp_path, {"other": "22", "data/new": ""})
     assert not has_uncommitted_changes(tmp_path / "data")
     write_files(tmp_path, {"data/a": "22"})

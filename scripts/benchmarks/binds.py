@@ -1,0 +1,79 @@
+"""Measure a deploy whose project has a large dump, or many small files, in a read-only bind.
+
+The baseline is `tar | sha256sum` of the same folder, in the same run.
+"""
+
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import Any
+
+from scripts.benchmarks.host import Host, one_host
+
+MEGABYTE = 1_000_000
+_FILES_PER_DIRECTORY = 500
+_COMPOSE = """\
+name: binds
+services:
+  db:
+    image: demo/sleep:1
+    pull_policy: never
+    volumes: ["./init:/init:ro"]
+    deploy: {update_config: {monitor: 1ms}}
+"""
+
+
+def binds(megabytes: int, files: int) -> dict[str, Any]:
+    """Return the time and peak memory of a first deploy, and the time of an unchanged one."""
+    with one_host() as host, tempfile.TemporaryDirectory() as directory:
+        project = Path(directory)
+        _write_project(project, megabytes, files)
+        began = time.monotonic()
+        subprocess.run(["sh", "-c", "tar -c init | sha256sum >&2"], cwd=project, check=True)
+        baseline = time.monotonic() - began
+        agent = host.pids()["agent"]
+        before = _peak_megabytes(agent)
+        seconds, client = _deploy(host, project)
+        return {
+            "megabytes": megabytes,
+            "files": files,
+            "seconds": round(seconds, 1),
+            "tar_and_hash_seconds": round(baseline, 1),
+            "ratio": round(seconds / baseline, 1),
+            "unchanged_seconds": round(_deploy(host, project)[0], 1),
+            "client_peak_mb": client,
+            "agent_peak_mb_before": before,
+            "agent_peak_mb": _peak_megabytes(agent),
+        }
+
+
+def _write_project(project: Path, megabytes: int, files: int) -> None:
+    (project / "compose.yaml").write_text(_COMPOSE)
+    (project / "init").mkdir()
+    with (project / "init" / "dump.sql").open("wb") as dump:
+        for _ in range(megabytes):
+            dump.write(os.urandom(MEGABYTE))
+    for number in range(files):
+        folder = project / "init" / str(number // _FILES_PER_DIRECTORY)
+        folder.mkdir(exist_ok=True)
+        (folder / f"file-{number}").write_text(str(number))
+
+
+def _deploy(host: Host, project: Path) -> tuple[float, int]:
+    """Return the seconds and the peak memory in MB of `shoal deploy`."""
+    command = [sys.executable, "-m", "shoal.cli", "deploy", "-H", f"unix://{host.socket}"]
+    began = time.monotonic()
+    process = subprocess.Popen(command, cwd=project, stdout=sys.stderr)
+    _, status, usage = os.wait4(process.pid, 0)
+    process.returncode = os.waitstatus_to_exitcode(status)
+    if process.returncode:
+        raise SystemExit("shoal deploy has failed")
+    return time.monotonic() - began, usage.ru_maxrss * 1024 // MEGABYTE
+
+
+def _peak_megabytes(pid: int) -> int:
+    status = Path(f"/proc/{pid}/status").read_text()
+    return int(status.partition("VmHWM:")[2].split()[0]) * 1024 // MEGABYTE
