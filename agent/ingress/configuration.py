@@ -9,12 +9,13 @@ import msgspec
 from agent.ingress.holding import HOLD_PORT, hold_addresses
 from shoal.model.ingress.certificates import CHALLENGE_PATH, KeyPair
 from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT, LOCAL_PORT, Routing
-from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE
+from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE, OWN_TLS
 from shoal.model.ingress.traefik_options import Options
 
 DIRECTORY = "/run/ingress"
 CHALLENGE_PORT = 8083
 VERSION_PATH = "/api/version"
+_DIAL, _IDLE = "2s", "1s"
 FLAGS = (
     f"--entrypoints.{HTTP}.address=:80",
     f"--entrypoints.{HTTPS}.address=:443",
@@ -27,10 +28,10 @@ FLAGS = (
     "--global.checknewversion=false",
     "--log.nocolor=true",
     # A request for a task on a lost host soon tries another task.
-    "--serverstransport.forwardingtimeouts.dialtimeout=2s",
+    f"--serverstransport.forwardingtimeouts.dialtimeout={_DIAL}",
     # A stopping task waits for idle connections too. And Traefik closes them before common
     # servers do, which would fail a request that is just being sent.
-    "--serverstransport.forwardingtimeouts.idleconntimeout=1s",
+    f"--serverstransport.forwardingtimeouts.idleconntimeout={_IDLE}",
 )
 _TIMEOUTS = "transport.respondingtimeouts"
 LONG_UPLOAD_FLAGS = tuple(
@@ -97,6 +98,8 @@ def configuration_of(
     file: Options = {
         "http": {"routers": routers, "services": services, "middlewares": middlewares}
     }
+    if transports := _own_tls_transports(services):
+        file["http"]["serversTransports"] = transports
     if routing.default_certificate is not None:
         default = certificates[routing.default_certificate]
     first, *pairs = (
@@ -108,6 +111,22 @@ def configuration_of(
     probe = f"/loaded/{hashlib.sha256(msgspec.json.encode(file)).hexdigest()}"
     routers["loaded"] = _router(LOCAL_ENTRY_POINT, probe, NO_SERVICE)
     return Configuration(_as_yaml(file), probe)
+
+
+def _own_tls_transports(services: Options) -> Options:
+    """Return the transports to tasks with a certificate of their own, which is not verified.
+
+    The managers name the tasks' addresses, as they do for plain HTTP.
+    """
+    names = (each.get("loadBalancer", {}).get("serversTransport") for each in services.values())
+    return {
+        name: {
+            "insecureSkipVerify": True,
+            "serverName": name.removeprefix(OWN_TLS).removeprefix("*."),
+            "forwardingTimeouts": {"dialTimeout": _DIAL, "idleConnTimeout": _IDLE},
+        }
+        for name in filter(None, names)
+    }
 
 
 def _held_backends(routing: Routing) -> Options:

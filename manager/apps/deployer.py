@@ -14,6 +14,7 @@ from manager.apps.app_records import AppRecords
 from manager.apps.external_volumes import missing_volumes
 from manager.apps.forecast import forecast
 from manager.apps.images import AskAgent, ImagePinner, with_credentials
+from manager.apps.ingress_ports import check_ingress_ports, with_present_domains
 from manager.apps.kept_files import KeptFiles
 from manager.apps.node_versions import check_node_versions
 from manager.apps.planner import DeployPlan, ObjectStep, Planner
@@ -29,6 +30,7 @@ from manager.store.codec import encode_object
 from manager.store.tables import Tables, tables_of
 from manager.view import View
 from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.app_api import DeployRequest, Plan, RollbackRequest
 from shoal.model.app_records import AppOrigin, ProjectOrigin
@@ -108,6 +110,7 @@ class Deployer:
         await self._operations.barrier.wait()
         version = rollback_version(self._memory, app, request.version)
         target = replace(version_target(self._memory, version), confirmed=request.confirmed)
+        target = with_present_domains(self._memory, target)
         return with_credentials(await self._with_options_checked(target), request.credentials)
 
     async def mark_failed(self, app: str, number: str) -> None:
@@ -179,7 +182,9 @@ class Deployer:
 
         def plan() -> tuple[Tables, DeployPlan]:
             copy = tables_of(objects)
+            notices = check_ingress_ports(copy, target, is_admin=not caller_is_limited())
             made = Planner(copy, target, sealer, now, ids).plan()
+            made = replace(made, notices=(*made.notices, *notices))
             return copy, replace(made, risks=deploy_risks(copy, target, made.services))
 
         copy, planned = await asyncio.to_thread(plan)

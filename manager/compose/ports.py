@@ -7,23 +7,36 @@ on all addresses.
 from ipaddress import ip_address
 
 import msgspec
+from msgspec.structs import replace
 
 from manager.compose.element import Element
-from shoal.model.ingress.host_label import parse_hosts
+from shoal.model.ingress.host_label import (
+    HOST_LABEL,
+    INGRESS_PORTS,
+    TLS_PORT_LABEL,
+    HostRoute,
+    parse_hosts,
+)
 from shoal.model.numbers import parse_integer_in_range
 from shoal.model.run_options import AddressPort
 from shoal.model.spec.service import PortConfig
 
 MAX_PORTS = 2000
 _LAST_PORT = 65535
+_HTTP, _HTTPS = 80, 443
 _PROTOCOLS = ("tcp", "udp", "sctp")
 
 
 class Ports(msgspec.Struct):
-    """The ports that a service publishes on all addresses, and those on one."""
+    """The ports that a service publishes on all addresses, and those on one.
+
+    Attributes:
+        of_ingress: the targets of ports that the ingress takes over, by protocol and number.
+    """
 
     public: list[PortConfig] = []
     of_addresses: list[AddressPort] = []
+    of_ingress: dict[tuple[str, int], int] = {}
 
     def __len__(self) -> int:
         return len(self.public) + len(self.of_addresses)
@@ -35,8 +48,9 @@ def ports_of(service: Element, default_address: str) -> Ports:
     if given.value and service["network_mode"].text() == "host":
         given.notice("not applied: with network_mode: host, the program opens the host's ports")
         return found
+    has_domain = any(service["x-shoal-host"].texts())
     for item in given.items():
-        _add_port(found, item, default_address)
+        _add_port(found, item, default_address, has_domain=has_domain)
         if len(found) > MAX_PORTS:
             given.refuse(f"at most {MAX_PORTS} can be published: use network_mode: host")
             return Ports()
@@ -45,7 +59,7 @@ def ports_of(service: Element, default_address: str) -> Ports:
     return found
 
 
-def _add_port(found: Ports, item: Element, default_address: str) -> None:
+def _add_port(found: Ports, item: Element, default_address: str, *, has_domain: bool) -> None:
     protocol = item["protocol"].choice(*_PROTOCOLS) or "tcp"
     mode = item["mode"].choice("ingress", "host") or "ingress"
     name, target = item["name"].text(), item["target"].integer() or 0
@@ -55,7 +69,9 @@ def _add_port(found: Ports, item: Element, default_address: str) -> None:
     if not 0 < target <= _LAST_PORT:
         item["target"].refuse(f"give the container's port, from 1 to {_LAST_PORT}")
     for published in _port_range(item["published"], item["published"].text() or "0"):
-        if address:
+        if has_domain and (protocol, published) in INGRESS_PORTS:
+            found.of_ingress.setdefault((protocol, published), target)
+        elif address:
             found.of_addresses.append(AddressPort(address, published, target, protocol))
         else:
             found.public.append(
@@ -92,8 +108,40 @@ def _port_range(element: Element, text: str) -> range:
     return range(first, last + 1)
 
 
-def ingress_hosts(service: Element, ports: Ports) -> str:
-    """Return `x-shoal-host` as the value of its label, with the port that the file names."""
+def ingress_labels(service: Element, ports: Ports) -> dict[str, str]:
+    """Return the labels for `x-shoal-host`; those that are not needed are empty."""
+    routes = _routes(service, ports)
+    plain, secure = (ports.of_ingress.get(("tcp", number)) for number in (_HTTP, _HTTPS))
+    tls = secure if secure not in (plain, _HTTP) else None
+    uses_tls = any(route.port == tls for route in routes)
+    if routes and ports.of_ingress:
+        service["ports"].notice(_takeover_notice(ports, routes[0], tls))
+    return {
+        HOST_LABEL: ",".join(map(_route_text, routes)),
+        TLS_PORT_LABEL: str(tls) if uses_tls else "",
+    }
+
+
+def _takeover_notice(ports: Ports, route: HostRoute, tls: int | None) -> str:
+    names = [
+        f"{number}/{protocol}".removesuffix("/tcp") for protocol, number in ports.of_ingress
+    ]
+    text = f"the ingress takes over {', '.join(names)} and forwards https://{route.host}{route.path}"
+    text += f" to the container's port {route.port}" if route.port else " to the service"
+    if route.port == tls:
+        return f"{text}, over TLS"
+    if tls is None:
+        return text
+    secure = _route_text(replace(route, port=tls))
+    return f"{text}. If that only redirects to HTTPS, give the domain as {secure}"
+
+
+def _route_text(route: HostRoute) -> str:
+    return f"{route.host}{route.path}" + (f":{route.port}" if route.port else "")
+
+
+def _routes(service: Element, ports: Ports) -> list[HostRoute]:
+    """Return the entries of `x-shoal-host`, each with the port that the file names."""
     given = service["x-shoal-host"]
     candidates = _exposed(service)
     if candidates and _has_router_without_port(service):
@@ -103,20 +151,22 @@ def ingress_hosts(service: Element, ports: Ports) -> str:
         )
     if not candidates and not ports.public:
         candidates = {one.target for one in ports.of_addresses if one.protocol == "tcp"}
+    if target := ports.of_ingress.get(("tcp", _HTTP)) or ports.of_ingress.get(("tcp", _HTTPS)):
+        candidates = {target}
     if not (text := ",".join(given.texts())):
-        return ""
+        return []
     try:
         routes = parse_hosts(text)
     except ValueError as error:
         given.refuse(str(error))
-        return ""
+        return []
     entries = []
     for route in routes:
-        port = route.port or min(candidates, default=0)
-        entries.append(f"{route.host}{route.path}" + (f":{port}" if port else ""))
+        entries.append(replace(route, port=route.port or min(candidates, default=0)))
         if not route.port and len(candidates) > 1:
-            given.refuse(f"the service has several ports: name one, as in {entries[-1]}")
-    return ",".join(entries)
+            example = _route_text(entries[-1])
+            given.refuse(f"the service has several ports: name one, as in {example}")
+    return entries
 
 
 def _has_router_without_port(service: Element) -> bool:

@@ -12,13 +12,12 @@ from manager.compose.document import Document
 from manager.compose.element import Element
 from manager.compose.mounts import mounts_of
 from manager.compose.networks import attachments_of, binding_address, isolated_network
-from manager.compose.ports import ingress_hosts, ports_of
+from manager.compose.ports import ingress_labels, ports_of
 from manager.compose.run_labels import run_labels
 from manager.compose.security_options import security_options
 from shoal.model.app_names import KEY_LABEL, built_image_name, service_key, service_name
 from shoal.model.defaults import is_job
 from shoal.model.errors import InvalidArgument
-from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.reference import parse_reference
 from shoal.model.shoal_labels import ALIASES
 from shoal.model.spec.network import NetworkSpec
@@ -78,7 +77,7 @@ def convert_service(
         **run_labels(service, ports.of_addresses, other_options),
         ALIASES: ",".join(aliases),
         KEY_LABEL: service_key(key) if is_shortened else "",
-        HOST_LABEL: ingress_hosts(service, ports),
+        **ingress_labels(service, ports),
     }
     spec = ServiceSpec(
         name=name,

@@ -5,8 +5,9 @@ from msgspec.structs import replace
 
 from manager.control.services import Services, ServiceUpdate
 from manager.control.store_writer import StoreWriter
-from manager.ingress.proxy_service import PORTS, is_capable, proxy_service, proxy_spec
+from manager.ingress.proxy_service import is_capable, proxy_service, proxy_spec
 from manager.ingress.status import ingress_status
+from manager.ingress.web_ports import how_to_free, web_ports
 from manager.view import View
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import FailedPrecondition, InvalidArgument
@@ -72,15 +73,13 @@ def _check_ca(pem: str) -> None:
 def _check_cluster(view: View) -> None:
     own = proxy_service(view)
     holders = [
-        f"service {service.spec.name} publishes port {port.published_port}/{port.protocol}"
+        how_to_free(service.spec)
         for service in view.services()
-        for port in service.endpoint.ports
-        if service is not own and (port.protocol or "tcp", port.published_port) in PORTS
+        if service is not own and web_ports(service.spec)
     ]
     if holders:
         raise FailedPrecondition(
-            f"the ingress needs ports 80 and 443, but {' and '.join(holders)}: remove the"
-            " service, or its port with `docker service update --publish-rm`"
+            f"the ingress needs ports 80 and 443, but {'; and '.join(holders)}"
         )
     if own is None and view.service_named(PROXY_SERVICE) is not None:
         raise FailedPrecondition(

@@ -27,8 +27,9 @@ from shoal.model.apps import app_of, short_name
 from shoal.model.compose_files import NOT_KEPT
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
+from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.local_volumes import volume_warnings
-from shoal.model.shoal_labels import SHARE_VOLUMES
+from shoal.model.shoal_labels import HOST_FROM_FLAG, SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import IMAGE_LABEL
 
@@ -47,7 +48,9 @@ def converted(
 ) -> Converted:
     """Convert a document for these services of one app, whose networks go by name."""
     findings, by_name = Findings(), {short_name(spec): spec for spec in stored}
-    app = convert_with_gaps(app_of(stored[0].labels), document, files, {}, findings)
+    app = convert_with_gaps(
+        app_of(stored[0].labels), _with_flags(document, by_name), files, {}, findings
+    )
     present = {key: one for key in app.services if (one := by_name.get(key.replace(".", "-")))}
     services = {}
     for key, service in app.services.items():
@@ -57,6 +60,26 @@ def converted(
             spec = replace(spec, task_template=replace(spec.task_template, networks=()))
         services[key] = replace(service, spec=replace(spec, name=present.get(key, spec).name))
     return Converted(document, with_services(app, services), present, tuple(findings.refusals))
+
+
+def _with_flags(
+    document: Mapping[str, Any], stored: Mapping[str, ServiceSpec]
+) -> Mapping[str, Any]:
+    """Add the domains of `--host` to services with ports: the ingress may have taken some."""
+    services = document.get("services")
+    if not isinstance(services, Mapping):
+        return document
+    changed = dict(services)
+    for key, service in services.items():
+        spec = stored.get(str(key).replace(".", "-"))
+        labels = spec.labels if spec is not None and is_on(spec.labels, HOST_FROM_FLAG) else {}
+        if HOST_LABEL in labels and isinstance(service, Mapping) and service.get("ports"):
+            deploy = service.get("deploy")
+            if not isinstance(deploy, Mapping) or HOST_LABEL not in (
+                deploy.get("labels") or ()
+            ):
+                changed[key] = {"x-shoal-host": labels[HOST_LABEL], **service}
+    return {**document, "services": changed}
 
 
 def as_deployed(

@@ -5,6 +5,7 @@ from manager.view import View
 from shoal.model.constraints import matches, parse
 from shoal.model.container import Mount
 from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.host_label import INGRESS_PORTS
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.ingress.traefik_source import (
     CAPABLE_LABEL,
@@ -24,7 +25,6 @@ from shoal.model.spec.service import (
 )
 from shoal.model.spec.task import ContainerSpec, Placement, Privileges, RestartPolicy, TaskSpec
 
-PORTS = (("tcp", 80), ("tcp", 443), ("udp", 443))
 _SECOND = 1_000_000_000
 
 
@@ -57,7 +57,7 @@ def proxy_spec(spec: IngressSpec) -> ServiceSpec:
         endpoint_spec=EndpointSpec(
             ports=tuple(
                 PortConfig(protocol=protocol, target_port=port, published_port=port)
-                for protocol, port in PORTS
+                for protocol, port in INGRESS_PORTS
             )
         ),
     )

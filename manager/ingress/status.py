@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from manager.ingress.proxy_service import PORTS, is_capable, proxy_service, proxy_tasks
+from manager.ingress.proxy_service import is_capable, proxy_service, proxy_tasks
 from manager.ingress.table import routing_table
 from manager.orchestrator.global_mode import constraints_of
 from manager.orchestrator.slots import creation_order
@@ -10,6 +10,7 @@ from manager.serving import is_down, is_wanted_and_running
 from manager.view import View
 from shoal.model.constraints import first_unmet
 from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus
+from shoal.model.ingress.host_label import INGRESS_PORTS
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, TaskState
@@ -55,7 +56,9 @@ def ingress_status(view: View) -> IngressStatus:
 def _state(service: Service, node: Node, tasks: Sequence[Task]) -> tuple[str, str]:
     if is_down(node):
         return "down", ""
-    if taken := [each for each in node.taken_ports if (each.protocol, each.port) in PORTS]:
+    if taken := [
+        each for each in node.taken_ports if (each.protocol, each.port) in INGRESS_PORTS
+    ]:
         return "failed", "; ".join(map(str, taken))
     if not is_capable(node):
         return "forwarding", "its version of Shoal has no ingress"

@@ -4,7 +4,8 @@ from collections import defaultdict
 from collections.abc import Container, Iterator, Sequence
 from datetime import datetime
 
-from manager.ingress.proxy_service import PORTS, proxy_service
+from manager.ingress.proxy_service import proxy_service
+from manager.ingress.web_ports import web_ports
 from manager.orchestrator.slots import name_of
 from manager.problems.facts import Facts
 from manager.problems.quorum import is_lost
@@ -38,9 +39,7 @@ def missing_ingress(view: View) -> Iterator[Problem]:
     if proxy_service(view) is not None:
         return
     holders = sorted(
-        service.spec.name
-        for service in view.services()
-        if any((p.protocol or "tcp", p.published_port) in PORTS for p in service.endpoint.ports)
+        service.spec.name for service in view.services() if web_ports(service.spec)
     )
     was_on = view.keyed(IngressSettings, SETTINGS) is not None
     domains = {

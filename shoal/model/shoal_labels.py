@@ -11,7 +11,7 @@ from datetime import timedelta
 from shoal.model import run_options
 from shoal.model.container import HostConfig
 from shoal.model.errors import InvalidArgument
-from shoal.model.ingress.host_label import HOST_LABEL, parse_hosts
+from shoal.model.ingress.host_label import HOST_LABEL, TLS_PORT_LABEL, parse_hosts, port_number
 from shoal.model.spec.network import is_alias
 from shoal.model.units import parse_duration
 
@@ -100,11 +100,20 @@ def _host_correction(_: str, text: str) -> str:
     return ""
 
 
+def _port_correction(_: str, text: str) -> str:
+    try:
+        port_number(text)
+    except ValueError as error:
+        return str(error)
+    return ""
+
+
 Check = Callable[[str, str], str]
 """Takes a label's name and value; returns the correction to show, or "" if valid."""
 
 OF_SERVICES: Mapping[str, Check] = {
     HOST_LABEL: _host_correction,
+    TLS_PORT_LABEL: _port_correction,
     JOB_SCHEDULE: _schedule_correction,
     LOCAL_ONLY: _bool_correction,
     ALIASES: _aliases_correction,

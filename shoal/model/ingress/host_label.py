@@ -5,6 +5,9 @@ import re
 import msgspec
 
 HOST_LABEL = "shoal.ingress.host"
+TLS_PORT_LABEL = "shoal.ingress.tls-port"
+"""The container's port that speaks TLS with a certificate of its own."""
+INGRESS_PORTS = (("tcp", 80), ("tcp", 443), ("udp", 443))
 MAX_HOSTS = 100
 _MAX_NAME, _MAX_PORT = 253, 65535
 _WORD = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"

@@ -12,7 +12,7 @@ from functools import lru_cache
 import msgspec
 from msgspec.structs import replace
 
-from shoal.model.ingress.host_label import HOST_LABEL, HostRoute, parse_hosts
+from shoal.model.ingress.host_label import HOST_LABEL, TLS_PORT_LABEL, HostRoute, parse_hosts
 from shoal.model.ingress.rules import Rule, parse_rule
 from shoal.model.ingress.traefik_options import LABELS, REQUIRED, Options, set_option
 from shoal.model.spec.service import ServiceSpec
@@ -20,6 +20,8 @@ from shoal.model.spec.service import ServiceSpec
 HTTP, HTTPS = "http", "https"
 NO_SERVICE = "noop@internal"
 """Traefik's service for routers that only redirect."""
+OWN_TLS = "own-tls:"
+"""With a domain, the name of the transport to a port that has a certificate of its own."""
 _ENTRY_POINTS = {
     HTTP: re.compile(r"(web|http|insecure|unsecured?|plain|public|external|port|80)+"),
     HTTPS: re.compile(r"(web|https?|secured?|ssl|tls|public|external|port|443)+"),
@@ -77,7 +79,7 @@ def routes_of(spec: ServiceSpec) -> Routes:
         name.lower(): value
         for source in (container.labels if container is not None else {}, spec.labels)
         for name, value in source.items()
-        if name == HOST_LABEL or name[:8].lower() == "traefik."
+        if name in (HOST_LABEL, TLS_PORT_LABEL) or name[:8].lower() == "traefik."
     }
     return _parse(spec.name.lower(), tuple(sorted(labels.items()))) if labels else NO_ROUTES
 
@@ -132,6 +134,7 @@ class _LabelReader:
         }
         self._declared = tuple(self._backends)
         self._hosts: tuple[HostRoute, ...] = ()
+        self._tls_port = labels.get(TLS_PORT_LABEL, "").strip()
         try:
             self._hosts = parse_hosts(labels[HOST_LABEL]) if HOST_LABEL in labels else ()
         except ValueError as error:
@@ -141,7 +144,7 @@ class _LabelReader:
         options: Options = {}
         for label, value in labels.items():
             words = label.split(".")[1:]
-            if label == HOST_LABEL or words[0] not in LABELS:
+            if label in (HOST_LABEL, TLS_PORT_LABEL) or words[0] not in LABELS:
                 continue
             try:
                 set_option(options, words, value)
@@ -248,6 +251,9 @@ class _LabelReader:
         options = self._backends.get(name, {})
         if options is not None and port:
             options = {**options, "server": {**options.get("server", {}), "port": port}}
+            if str(port) == self._tls_port:
+                options["server"]["scheme"] = HTTPS
+                options["serversTransport"] = OWN_TLS + route.host
         name = f"{self._service}:{route.host}{route.path}"
         self._backends[name] = options
         return name

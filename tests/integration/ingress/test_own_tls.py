@@ -1,0 +1,42 @@
+"""The ingress reaches a port that speaks TLS with a certificate of its own."""
+
+import ssl
+from contextlib import contextmanager
+from pathlib import Path
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from agent.ingress.default_certificate import self_signed
+from shoal.model.ingress.host_label import TLS_PORT_LABEL
+from tests.integration.ingress.test_traefik import backend, started
+from tests.unit.manager.ingress.apps import Apps, labelled
+
+
+async def test_only_the_tls_port_gets_tls_with_the_domain_as_server_name(
+    tmp_path: Path,
+) -> None:
+    pair, file, names = self_signed(), tmp_path / "own.pem", list[str | None]()
+    file.write_text(pair.chain + pair.key)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(file)
+    context.sni_callback = lambda _socket, name, _context: names.append(name)
+
+    async def answer(request: web.BaseRequest) -> web.StreamResponse:
+        return web.json_response({"name": request.scheme})
+
+    runner = web.ServerRunner(web.Server(answer))
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=context).start()
+        port = runner.addresses[0][1]
+        async with backend("plain") as plain:
+            spec = labelled("x_a", f"a.test:{port},b.test:{plain}")
+            spec = replace(spec, labels={**spec.labels, TLS_PORT_LABEL: str(port)})
+            with contextmanager(started)(tmp_path) as traefik:
+                await traefik.load(Apps(spec))
+                assert (await traefik.seen("https://a.test"))["name"] == "https"
+                assert (await traefik.seen("https://b.test"))["name"] == "plain"
+    finally:
+        await runner.cleanup()
+    assert names == ["a.test"]
