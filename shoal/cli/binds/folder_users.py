@@ -27,7 +27,7 @@ def folder_user(path: Path, excluded: Sequence[str] = ()) -> str:
     try:
         own = mounts()
     except FileNotFoundError:
-        return _writing_process(path)
+        return writing_process(path)
     places = list(_places(path, own))
     ignored = [place for name in excluded for place in _places(path / name, own)]
     for pid, theirs in _mount_tables():
@@ -97,7 +97,8 @@ def _describe(pid: str) -> str:
     return f"container {found[-1]} ({process})" if found else f"a container ({process})"
 
 
-def _writing_process(path: Path) -> str:
+def writing_process(path: Path) -> str:
+    """Describe a process that has a file at or below a path open for writing; else ""."""
     if (lsof := which("lsof") or which("/usr/sbin/lsof")) is None:
         return ""
     try:

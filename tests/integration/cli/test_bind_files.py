@@ -1,25 +1,34 @@
 """Scanning and packing the files of binds, with real files and git."""
 
+import asyncio
 import io
 import os
+import shutil
 import socket
 import subprocess
 import tarfile
 import threading
 import tracemalloc
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import aclosing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
 
+from shoal.cli.apps.bind_files import BindFiles
 from shoal.cli.apps.bind_notices import code_notices, scan_notices
+from shoal.cli.apps.display import PlainDisplay
 from shoal.cli.binds.archive import END_OF_ARCHIVE, Archive, Ownership
 from shoal.cli.binds.entries import Entry
+from shoal.cli.binds.folder_users import folder_user, writing_process
 from shoal.cli.binds.git import has_uncommitted_changes
 from shoal.cli.binds.scan import Scan, check_unchanged, scan_root
+from shoal.cli.client.api import Client
+from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.server import EngineServer
+from shoal.model.app_api import DeployRequest
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.project_binds import CONTAINER_USER, MAX_CONTENT_BYTES, BindRoot, PathKind
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES
@@ -130,13 +139,17 @@ def test_git_decides_which_files_are_tracked(tmp_path: Path) -> None:
 @pytest.mark.root
 def test_clone_of_another_user_has_the_same_digest_until_a_chown(tmp_path: Path) -> None:
     first, second = tmp_path / "first", tmp_path / "second"
+    commit_files(tmp_path / "theme", {"css": ""})
     commit_files(first, {"data/conf/a": "1"})
-    script = f"umask 002; git clone -q first second; chown -R {NOBODY}:{NOBODY} second"
+    git(first, "submodule", "add", str(tmp_path / "theme"), "data/theme")
+    git(first, "commit", "-m", "theme")
+    clone = "git -c protocol.file.allow=always clone -q --recurse-submodules first second"
+    script = f"umask 002; {clone}; chown -R {NOBODY}:{NOBODY} second"
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)
     git(first, "config", "core.fsmonitor", "touch ran;")
     expected = digest(scan(first), Ownership(clone=(0, 0)))
     other = Ownership(clone=(NOBODY, NOBODY))
-    assert names(scan(second).tracked) == ["", "conf", "conf/a"]
+    assert names(scan(second).tracked) == ["", "conf", "conf/a", "theme", "theme/css"]
     assert digest(scan(second), other) == expected
     assert not (first / "ran").exists()
     os.chown(second / "data", 472, 472)
@@ -299,3 +312,47 @@ def test_bind_of_the_build_context_gets_one_notice(tmp_path: Path) -> None:
     assert "(.:/app, ./src:/app/src)" in notice
     assert "--watch" in notice
     assert not list(code_notices(project, ["proxy"]))
+
+
+async def test_older_manager_takes_only_binds_that_become_configs(tmp_path: Path) -> None:
+    text = "services: {web: {image: a, volumes: ['./conf:/conf%s']}}"
+    path = tmp_path / "s"
+    async with EngineServer(Router()) as server, aclosing(Client("old", str(path))) as client:
+        await server.serve_unix(path)
+
+        async def read(mode: str) -> object:
+            files = {"compose.yaml": text % mode, "conf": "1"}
+            project = await asyncio.to_thread(project_of, tmp_path, files)
+            request = DeployRequest(document=project.document)
+            return await BindFiles(client, project, PlainDisplay()).read(request)
+
+        assert await read(":ro") == {}
+        with pytest.raises(FailedPrecondition, match=r"older Shoal.* \./conf .*upgrade all"):
+            await read("")
+
+
+@pytest.mark.root
+def test_folder_user_is_found_by_its_mounts(tmp_path: Path) -> None:
+    write_files(tmp_path, {"my data/db/rows": "", "other/a": "", "target/a": ""})
+    script = "mount --bind 'my data/db' target; echo ready; exec cat"
+    with subprocess.Popen(
+        ["unshare", "--mount", "sh", "-ec", script],
+        cwd=tmp_path,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    ) as process:
+        assert process.stdout is not None
+        assert process.stdout.readline() == b"ready\n"
+        for path in ("my data", "my data/db"):
+            assert f"process {process.pid}" in folder_user(tmp_path / path)
+        assert folder_user(tmp_path / "my data", excluded=["db"]) == ""
+        assert folder_user(tmp_path / "other") == ""
+    assert folder_user(tmp_path / "my data") == ""
+
+
+@pytest.mark.skipif(shutil.which("lsof") is None, reason="needs lsof")
+def test_without_proc_only_a_writing_process_uses_a_folder(tmp_path: Path) -> None:
+    write_files(tmp_path, {"data/rows": "", "conf/a": ""})
+    with (tmp_path / "data/rows").open("a"), (tmp_path / "conf/a").open():
+        assert f"(process {os.getpid()}) is writing" in writing_process(tmp_path / "data")
+        assert writing_process(tmp_path / "conf") == ""
