@@ -1570,11 +1570,13 @@ class NetworkService(_message.Message):
     APP_FIELD_NUMBER: _builtins.int
     FIXED_ADDRESSES_FIELD_NUMBER: _builtins.int
     HOLDING_FIELD_NUMBER: _builtins.int
+    IS_JOB_FIELD_NUMBER: _builtins.int
     network_id: _builtins.str
     service_id: _builtins.str
     name: _builtins.str
     app: _builtins.str
     holding: _builtins.bool
+    is_job: _builtins.bool
     @_builtins.property
     def aliases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -1595,10 +1597,11 @@ class NetworkService(_message.Message):
         app: _builtins.str = ...,
         fixed_addresses: _abc.Iterable[_builtins.str] | None = ...,
         holding: _builtins.bool = ...,
+        is_job: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "app", b"app", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "app", b"app", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "is_job", b"is_job", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

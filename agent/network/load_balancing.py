@@ -18,6 +18,8 @@ MAX_BACKENDS = 1 << 15
 """How many backends a virtual IP can have: the size of a range."""
 
 Backends = tuple[str, ...]
+HOLD: Backends = ("hold",)
+"""In place of backends: there are none, and new TCP connections wait for some."""
 
 
 class VipState(msgspec.Struct, frozen=True, kw_only=True):
@@ -26,12 +28,19 @@ class VipState(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         half: the range in use, 0 or 1.
         stale_backends: how many old backends are still in the other range.
+        held: see `HOLD`.
     """
 
     address: str
     half: int
     backends: Backends
     stale_backends: int = 0
+    held: bool = False
+
+    @property
+    def target(self) -> Backends:
+        """Its backends, or `HOLD`."""
+        return HOLD if self.held else self.backends
 
 
 class VipChange(msgspec.Struct, frozen=True):
@@ -89,17 +98,18 @@ def plan_changes(
 ) -> tuple[VipChange, ...]:
     """Return the changes for these virtual IPs (None: remove); others stay as they are."""
     found: list[VipChange] = []
-    for address, backends in wanted.items():
+    for address, target in wanted.items():
         old = current.get(address)
-        if backends is None:
+        if target is None:
             if old is not None:
                 found.append(VipChange(old, None))
-        elif old is None:
-            found.append(VipChange(None, VipState(address=address, half=0, backends=backends)))
-        elif old.backends != backends:
-            stale_backends, half = len(old.backends), 1 - old.half
+        elif old is None or old.target != target:
             new = VipState(
-                address=address, half=half, backends=backends, stale_backends=stale_backends
+                address=address,
+                half=1 - old.half if old else 0,
+                backends=() if target == HOLD else target,
+                stale_backends=len(old.backends) if old else 0,
+                held=target == HOLD,
             )
             found.append(VipChange(old, new))
     return tuple(found)

@@ -31,7 +31,7 @@ from shoal.model.assignment import (
     TaskNetwork,
 )
 from shoal.model.changes import Event, Failure
-from shoal.model.defaults import endpoint_of
+from shoal.model.defaults import endpoint_of, is_job
 from shoal.model.endpoint_options import fixed_addresses, fixed_mac, has_fixed_address
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.objects import (
@@ -419,6 +419,7 @@ def network_service(service: Service, network: NetworkID, app: str = "") -> Netw
         app=app,
         fixed_addresses=fixed_addresses(service.spec.task_template, network),
         holding=bool(app) and holds_requests(service),
+        is_job=is_job(service.spec),
     )
 
 

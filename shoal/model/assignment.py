@@ -206,6 +206,7 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     app: str = ""
     fixed_addresses: tuple[str, ...] = ()
     holding: bool = False
+    is_job: bool = False
 
     @property
     def key(self) -> str:

@@ -15,6 +15,7 @@ import structlog
 
 from agent.network.desired_state import ClusterNetworks, Endpoint
 from agent.network.dns.container_dns import ContainerDns, DescriptorKeeper, DnsForwarding
+from agent.network.dns.held_virtual_ips import HeldVirtualIps
 from agent.network.dns.network_views import ClusterViews, NetworkView, app_of_container
 from agent.network.subnet_routes import add_routes, missing_routes, several_subnets
 from shoal.model.errors import ClusterError, Internal, Unavailable
@@ -56,6 +57,8 @@ class DnsServiceDiscovery:
     def __init__(self, dns: ContainerDns) -> None:
         self._dns = dns
         self._views = ClusterViews()
+        self._holds = HeldVirtualIps()
+        self._has_holds = asyncio.Event()
         self._networks: ClusterNetworks | None = None
         self._known: dict[str, Endpoint] = {}
         self._routed: dict[str, Mapping[str, tuple[str, ...]]] = {}
@@ -129,7 +132,24 @@ class DnsServiceDiscovery:
     async def set_networks(self, networks: ClusterNetworks) -> None:
         self._networks = networks
         await self._route_to_new_subnets(self._known.values())
-        await self._set_views(_CLUSTER, self._views.update(networks))
+        await self._set_views(_CLUSTER, self._cluster_views(networks))
+
+    def _cluster_views(self, networks: ClusterNetworks) -> Mapping[str, NetworkView]:
+        now = asyncio.get_running_loop().time()
+        views = self._holds.added_to(self._views.update(networks), networks, now)
+        if self._holds.next_end is not None:
+            self._has_holds.set()
+        return views
+
+    async def _end_holds(self) -> None:
+        """A later hold ends later, so one sleep is enough. `ContainerDns` retries failures."""
+        while True:
+            await self._has_holds.wait()
+            self._has_holds.clear()
+            if (end := self._holds.next_end) is not None:
+                await asyncio.sleep(end - asyncio.get_running_loop().time())
+            if self._networks is not None and self._holds.next_end is not None:
+                await self._dns.set_views(_CLUSTER, self._cluster_views(self._networks))
 
     async def set_local_views(self, views: Mapping[str, NetworkView]) -> None:
         """Set the local networks with DNS names; returns when all containers use them."""
@@ -143,6 +163,7 @@ class DnsServiceDiscovery:
         """Answer queries, repair, and retry what failed, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._dns.run(), name="answers")
+            group.create_task(self._end_holds(), name="held virtual IPs")
             while True:
                 await self._retry_needed.wait()
                 await asyncio.sleep(_RETRY_SECONDS)

@@ -41,7 +41,7 @@ class _Table(msgspec.Struct):
     picks: set[PickChain]
 
     def backends(self) -> dict[str, Backends]:
-        return {address: each.backends for address, each in self.vips.items()}
+        return {address: each.target for address, each in self.vips.items()}
 
 
 class ContainerRules:
@@ -197,7 +197,9 @@ class ContainerRules:
         for key, data in self._elements(kind.sizes):
             address = socket.inet_ntop(kind.protocol, key)
             half, count = vip_rules.parse_size(nft.read_value(data))
-            vips[address] = parse_vip_state(address, half, count, keys.pop(key, {}))
+            held = count == vip_rules.HELD
+            state = parse_vip_state(address, half, 0 if held else count, keys.pop(key, {}))
+            vips[address] = msgspec.structs.replace(state, held=held)
         if keys:
             raise ValueError(kind.backends)
         return vips

@@ -36,7 +36,7 @@ _BATCH = struct.pack(">BBH", 0, 0, _SUBSYSTEM)
 _BEGIN_KIND, _END_KIND = 0x10, 0x11
 _END = Request("end of the transaction", _END_KIND, 0, _BATCH)
 
-ACCEPT = 1
+DROP, ACCEPT = 0, 1
 _GOTO = -4
 _REGISTER_VERDICT, _REGISTER, _REGISTER_32 = 0, 1, 8
 _MAP, _EVALUATED = 0x8, 0x20
@@ -317,7 +317,7 @@ def reject() -> bytes:
 
 
 def verdict(code: int, chain: str = "") -> bytes:
-    """Accept the packet, or go to a chain."""
+    """Accept or drop the packet, or go to a chain."""
     where = text(2, chain) if chain else b""
     decision = nested(2, attribute(1, struct.pack(">i", code)), where)
     return _expression("immediate", _number(1, _REGISTER_VERDICT), nested(2, decision))

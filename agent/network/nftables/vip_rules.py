@@ -19,7 +19,7 @@ and a thousand. The first service with a new number of backends also adds a chai
 checks the whole table for a new rule or an element with a verdict). The connection's mark
 carries the number from rule to rule, because nftables before 1.1 crashes when it lists a map of
 a map. Ports do not matter: all protocols pass, ping too. A virtual IP without backends leads to
-`refuse`.
+`refuse`. One that holds connections has the number `HELD`, whose chain drops TCP packets first.
 
 **`ct status dnat accept` must never be removed**: the kernel tracks connections only while a
 rule needs it. Without that rule, removing the last service would reset all established
@@ -43,6 +43,7 @@ _HOOK_OUTPUT = 3
 _NAT_PRIORITY = -100
 _TRANSLATED = 0x20
 _TYPE_BITS = 6
+HELD = 0xFFFF
 
 PickChain = tuple[int, int, int]
 """Address family (4 or 6), half and number of backends of a chain that picks a backend."""
@@ -122,9 +123,11 @@ def replacement(vips: Sequence[VipState]) -> list[Request]:
 
 def pick_chains_for(vips: Iterable[VipState]) -> set[PickChain]:
     """Return the chains that these virtual IPs need."""
-    return {
-        (family(each.address), each.half, len(each.backends)) for each in vips if each.backends
-    }
+    return {(family(each.address), each.half, _count(each)) for each in vips if _count(each)}
+
+
+def _count(vip: VipState) -> int:
+    return HELD if vip.held else len(vip.backends)
 
 
 def change_requests(changes: Sequence[VipChange]) -> list[Request]:
@@ -177,8 +180,7 @@ def _family_requests(kind: Family, changes: Sequence[VipChange]) -> Iterator[Req
     ]
     yield from nft.add_elements(TABLE, kind.backends, backends)
     sizes = [
-        (packed(each.address), nft.value_data(_size(each.half, len(each.backends))))
-        for each in new
+        (packed(each.address), nft.value_data(_size(each.half, _count(each)))) for each in new
     ]
     yield from nft.add_elements(TABLE, kind.sizes, sizes)
     yield from nft.add_elements(TABLE, kind.virtual, added)
@@ -230,6 +232,9 @@ def parse_pick_chain(kind: Family, key: bytes, chain: str) -> PickChain:
 def _pick_rules(pick: PickChain) -> list[list[bytes]]:
     number, half, count = pick
     kind = FAMILIES[number]
+    if count == HELD:
+        tcp = [nft.load_protocol(), nft.equals(bytes([socket.IPPROTO_TCP]))]
+        return [[*tcp, nft.verdict(nft.DROP)]]
     return [
         [nft.random_number(count, half * MAX_BACKENDS), nft.set_ct_mark()],
         [

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from agent.network.load_balancing import HOLD
 from agent.network.netlink.channel import Channel
 from agent.network.nftables.conntrack import count_flows
 from agent.network.nftables.container_rules import ContainerRules
@@ -104,6 +105,27 @@ async def test_new_connections_are_spread_evenly(made: ContainerRules) -> None:
                 assert await ask_datagram(sender) in names
             with pinging("client", target) as pinger:
                 assert ping(pinger)
+
+
+@pytest.mark.parametrize(("vip", "family"), [(VIP, 4), (VIP6, 6)])
+async def test_held_connection_reaches_the_next_backend(
+    made: ContainerRules, inside_client: Channel, vip: str, family: int
+) -> None:
+    made.replace_all({vip: backends("one", family=family)})
+    made.update({vip: HOLD})
+    before = rules("client")
+    restarted = ContainerRules("c", inside_client)
+    restarted.replace_all({vip: HOLD})
+    assert rules("client") == before
+    async with serving("two"), asyncio.TaskGroup() as group:
+        answer = group.create_task(ask("client", vip))
+        await eventually(lambda: "SYN-SENT" in run("client", "ss", "-tn").stdout)
+        restarted.update({vip: backends("two", family=family)})
+        assert await answer == "two"
+    restarted.update({vip: HOLD})
+    restarted.update({vip: ()})
+    with pytest.raises(ConnectionRefusedError):
+        await ask("client", vip)
 
 
 async def test_a_container_may_be_its_own_backend(made: ContainerRules) -> None:

@@ -1,0 +1,63 @@
+"""Which virtual IPs hold new TCP connections, because their only task is being replaced. Pure.
+
+A container drops its SYN packets to such an address, so its kernel repeats them until the new
+task serves. Jobs and starting tasks are not held: the new task may need them to become ready.
+After `HOLD_SECONDS` nobody is.
+"""
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from agent.network.desired_state import ClusterNetworks
+from agent.network.dns.network_views import NetworkView
+from agent.network.dns.task_views import TaskView
+from agent.network.load_balancing import HOLD, canonical
+from shoal.model.assignment import NetworkService
+from shoal.model.defaults import HOLD_SECONDS
+
+
+class HeldVirtualIps:
+    """Remembers since when each service has had no task.
+
+    Attributes:
+        next_end: when the first of the holds in the last views is over; None without any.
+    """
+
+    def __init__(self) -> None:
+        self._ends: dict[str, float] = {}
+        self.next_end: float | None = None
+
+    def added_to(
+        self, views: Mapping[str, NetworkView], networks: ClusterNetworks, now: float
+    ) -> Mapping[str, NetworkView]:
+        """Return the views with the holds that last at this time."""
+        waiting = {key for key, service in networks.services.items() if service.holding}
+        for endpoint in networks.endpoints.values() if waiting else ():
+            if endpoint.serving:
+                waiting.discard(f"{endpoint.network_id}/{endpoint.service_id}")
+        self._ends = {key: self._ends.get(key, now + HOLD_SECONDS) for key in waiting}
+        lasting = {key: end for key, end in self._ends.items() if end > now}
+        self.next_end = min(lasting.values(), default=None)
+        found = dict(views)
+        for service in (networks.services[key] for key in lasting):
+            if (view := found.get(service.network_id)) is not None:
+                found[service.network_id] = _with_hold(view, networks, service)
+        return found
+
+
+def _with_hold(
+    view: NetworkView, networks: ClusterNetworks, held: NetworkService
+) -> NetworkView:
+    holds = {canonical(address): HOLD for address in held.virtual_ips}
+    tasks = dict(view.tasks)
+    for client in networks.endpoints.values():
+        if (client.node_id, client.network_id) != (networks.node_id, held.network_id):
+            continue
+        service = networks.services.get(f"{client.network_id}/{client.service_id}")
+        if client.starting or service is held or (service is not None and service.is_job):
+            continue
+        for address in client.addresses[:1]:
+            task = tasks.get(address, TaskView())
+            tasks[address] = replace(task, virtual_ips={**task.virtual_ips, **holds})
+    return replace(view, tasks=tasks)
