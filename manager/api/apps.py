@@ -60,6 +60,7 @@ class AppHandlers:
         router.add("GET", APPS_PATH, self.list, stream=True)
         router.add("GET", APPS_PATH + "/{app}", self.inspect, stream=True)
         router.add("GET", APPS_PATH + "/{app}/history", self.history, stream=True)
+        router.add("POST", APPS_PATH + "/{app}/binds", self.binds, stream=True)
         router.add("POST", APPS_PATH + "/{app}/plan", self.plan, stream=True)
         router.add("POST", APPS_PATH + "/{app}/deploy", self.deploy, stream=True)
         router.add("POST", APPS_PATH + "/{app}/rollback", self.rollback, stream=True)
@@ -89,6 +90,10 @@ class AppHandlers:
 
     async def history(self, call: Call) -> web.StreamResponse:
         return call.json(history((await self._backend.read(call)).memory, call.parts["app"]))
+
+    async def binds(self, call: Call) -> web.StreamResponse:
+        deployer, request = await self._deployer(), await call.body(DeployRequest)
+        return call.json(await deployer.bind_roots(call.parts["app"], request))
 
     async def plan(self, call: Call) -> web.StreamResponse:
         deployer = await self._deployer()

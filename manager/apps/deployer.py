@@ -18,12 +18,18 @@ from manager.apps.ingress_ports import check_ingress_ports, with_present_domains
 from manager.apps.kept_files import KeptFiles
 from manager.apps.node_versions import check_node_versions
 from manager.apps.planner import DeployPlan, ObjectStep, Planner
+from manager.apps.project_binds import ProjectBinds
 from manager.apps.risks import deploy_risks
 from manager.apps.rollout import Rollout
-from manager.apps.target import Target, origin_of, project_target, version_target
+from manager.apps.target import (
+    Target,
+    origin_of,
+    project_target,
+    version_target,
+    with_reseeded_services,
+)
 from manager.apps.versions import current_specs, rollback_version, stored_versions
 from manager.apps.volume_options import changed_volumes
-from manager.compose.conversion import convert
 from manager.control.operations import Operations
 from manager.control.store_writer import ATTEMPTS
 from manager.store.codec import encode_object
@@ -40,6 +46,7 @@ from shoal.model.compose_files import app_owner
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Config, Network, Secret
+from shoal.model.project_binds import BindRoot
 from shoal.model.risks import RiskyChange
 
 MAX_TIMEOUT = 7 * 24 * 3600
@@ -68,14 +75,20 @@ class Deployer:
 
     async def project(self, app: str, request: DeployRequest) -> Target:
         """Return what a project asks for, with its images pinned."""
-        spec = await asyncio.to_thread(
-            convert, app, request.document, request.files, request.images
-        )
-        await self._operations.barrier.wait()
+        spec, binds = await (await self._binds(app, request)).resolved()
         pinner = ImagePinner(self._memory, self._operations.me, self._ask_agent, request)
         target = await self.with_volumes_checked(project_target(self._memory, spec, request))
-        target = replace(target, previous_origin=self._origin(app))
-        return with_credentials(await pinner.pinned(target), request.credentials)
+        target = replace(target, previous_origin=self._origin(app), binds=binds)
+        target = with_reseeded_services(self._memory, await pinner.pinned(target))
+        return with_credentials(target, request.credentials)
+
+    async def bind_roots(self, app: str, request: DeployRequest) -> list[BindRoot]:
+        """Return the paths of the project whose files a deploy needs."""
+        return await (await self._binds(app, request)).roots()
+
+    async def _binds(self, app: str, request: DeployRequest) -> ProjectBinds:
+        await self._operations.barrier.wait()
+        return ProjectBinds(self._operations, self._ask_agent, app, request)
 
     def _origin(self, app: str) -> ProjectOrigin | None:
         if (stored := self._memory.keyed(AppOrigin, app)) is not None:
@@ -131,7 +144,7 @@ class Deployer:
         changes = await asyncio.to_thread(
             forecast, copy, plan, self._clock.now(), self._operations.ids
         )
-        notices = (*target.app.notices, *plan.notices)
+        notices = (*target.app.notices, *target.binds.details, *plan.notices)
         return Plan(changes=changes, notices=notices, risks=plan.risks)
 
     async def begin(self, target: Target, patience: int) -> Rollout:
@@ -142,6 +155,12 @@ class Deployer:
         if not 0 <= patience <= MAX_TIMEOUT:
             raise InvalidArgument(
                 f"Timeout: give 0 to {MAX_TIMEOUT} seconds, not {patience}", field="Timeout"
+            )
+        if target.binds.not_uploaded:
+            raise InvalidArgument(
+                f"the cluster lacks the files of {', '.join(target.binds.not_uploaded)}: deploy"
+                " again to upload them",
+                field="Binds",
             )
         copy, first = await self._plan(target)
         writer, plan = self._operations.writer, first

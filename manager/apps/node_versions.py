@@ -5,6 +5,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from manager.apps.bind_mounts import mounts_named_image
 from manager.apps.images import AskAgent
 from manager.apps.planner import DeployPlan
 from manager.orchestrator.slots import name_of
@@ -38,6 +39,7 @@ class Feature(msgspec.Struct, frozen=True):
 FEATURES = (
     # One row for each feature.
     Feature("a bind mount of the project's folder", has_project_files, needs_answer=True),
+    Feature("a mount of an image", mounts_named_image),
 )
 
 

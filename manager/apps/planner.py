@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps import versions
+from manager.apps.bind_volumes import record_changes
 from manager.apps.name_clashes import name_clash_notices
 from manager.apps.network_sizes import growth_changes
 from manager.apps.readiness import PAUSED, readiness_of, update_state
@@ -168,6 +169,7 @@ class Planner:
         grown = self._plan_network_sizes()
         all_changes, self._changes = fold(self._changes), []
         self._plan_version()
+        self._plan_bind_record()
         last = versions.stored_versions(self._draft, self._target.app.name)[-1]
         return DeployPlan(
             objects=tuple(self._objects),
@@ -322,6 +324,12 @@ class Planner:
             self._apply(*(Update(self._closed(one)) for one in unfinished))
             self._apply(*versions.adding(draft, version))
 
+    def _plan_bind_record(self) -> None:
+        app, binds = self._target.app.name, self._target.binds
+        self._apply(
+            *record_changes(self._draft, app, binds.volumes, binds.admin_images, self._now)
+        )
+
     def _closed(self, version: AppVersion) -> AppVersion:
         """End an unfinished version. It may have come to run after its client had left."""
         version = versions.settled(self._view, version)
@@ -342,6 +350,7 @@ class Planner:
                 if one.required or restores
             }
             for name, step in self._steps.items()
+            if name not in self._target.reseeded
         }
         return replace(
             version,

@@ -2,6 +2,9 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from msgspec.structs import replace
+
+from manager.apps.bind_mounts import mounts_in, with_mounts
 from manager.apps.manual_edits import edits_of, undone_edits
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.service_risks import adopted_paths, service_risks
@@ -11,6 +14,7 @@ from shoal.model.app_names import built_image_name, service_key
 from shoal.model.apps import app_of, short_name
 from shoal.model.data_mounts import Storage, data_mounts
 from shoal.model.defaults import image_of, is_job
+from shoal.model.objects import Service
 from shoal.model.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.spec.service import ServiceSpec
 
@@ -21,10 +25,11 @@ def deploy_risks(
     """Return the risks of the steps; `view` is the cluster before them."""
     changing = [step for step in steps if step.action is not Action.KEEP]
     risks = list(_other_project(target)) if changing or target.is_unbuilt else []
+    risks += target.binds.risks
     writers = _writers_outside(view, target.app.name)
     for step in changing:
         risks += _undone_edits(view, target, step)
-        old = step.before
+        old = step.before and _without_volumes(step.before, target.binds.released)
         mounts = data_mounts(old.spec, adopted_paths(view, old)) if old is not None else {}
         if step.action is Action.REMOVE:
             risks += _removal(step.spec, mounts, steps)
@@ -34,6 +39,13 @@ def deploy_risks(
             risks += service_risks(view, old, step.spec)
             risks += _image_change(target, old.spec, step.spec, mounts)
     return tuple(risks)
+
+
+def _without_volumes(service: Service, volumes: frozenset[str]) -> Service:
+    if not volumes:
+        return service
+    mounts = (mount for mount in mounts_in(service.spec) if mount.source not in volumes)
+    return replace(service, spec=with_mounts(service.spec, mounts))
 
 
 def _other_project(target: Target) -> Iterator[RiskyChange]:

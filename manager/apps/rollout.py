@@ -10,9 +10,12 @@ import structlog
 from manager.apps.address_budget import AddressBudget
 from manager.apps.app_records import AppRecords
 from manager.apps.app_writer import AppWriter
+from manager.apps.bind_notices import left_out_notices
+from manager.apps.bind_volumes import bind_volumes
 from manager.apps.image_volumes import image_volume_notices
 from manager.apps.images import AskAgent
 from manager.apps.planner import Action, DeployPlan
+from manager.apps.seed_states import volume_states
 from manager.apps.service_rollout import Phase, ServiceRollout
 from manager.apps.service_specs import has_open_replicas
 from manager.apps.service_watch import Trouble
@@ -33,6 +36,7 @@ Send = Callable[[DeployEvent], Awaitable[None]]
 STORE_SECONDS = 60.0
 """How long a deploy waits for a store that does not answer."""
 _NAMED = 5
+_SEED_STATE_SECONDS = 5.0
 _LOOK_SECONDS = 0.5
 _REST_SECONDS = 0.05
 """In a busy cluster something changes all the time."""
@@ -85,7 +89,21 @@ class Rollout:
         _log.info("deploy ended", app=self._app, summary=verdict.summary)
         for notice in await image_volume_notices(self._memory, self._services, self._ask_agent):
             await send(DeployEvent(notice=notice))
+        for notice in await self._left_out_notices():
+            await send(DeployEvent(notice=notice))
         await send(DeployEvent(verdict=verdict))
+
+    async def _left_out_notices(self) -> list[str]:
+        steps = (step for step in self._plan.services if step.action is not Action.KEEP)
+        volumes = bind_volumes(step.spec for step in steps if step.action is not Action.REMOVE)
+        states = await volume_states(
+            self._memory, volumes.values(), self._ask_agent, _SEED_STATE_SECONDS
+        )
+        return [
+            notice
+            for path, volume in volumes.items()
+            for notice in left_out_notices(path, volume, states[volume])
+        ]
 
     async def _follow(self, send: Send) -> None:
         answered_at = self._clock.monotonic()
@@ -139,7 +157,7 @@ class Rollout:
         """Services that now match the project have no manual edits left."""
         deployed = {
             name for name, service in self._services.items() if service.phase is Phase.SUCCEEDED
-        }
+        } - self._target.reseeded
         wanted = self._target.app.services.items()
         unscaled = {name for name, service in wanted if has_open_replicas(service.spec)}
         records = AppRecords(self._operations, self._clock, self._app)

@@ -6,8 +6,10 @@ from graphlib import CycleError, TopologicalSorter
 import msgspec
 from msgspec.structs import replace
 
+from manager.apps.bind_mounts import seeds_of
 from manager.apps.external_volumes import named_volumes
 from manager.apps.service_specs import with_network_names
+from manager.apps.shared_seeds import reseeded_services, without_deleted_seeds
 from manager.apps.versions import current_specs
 from manager.compose.app_spec import AppService, AppSpec, Condition, Dependency
 from manager.control.lookup import visible_networks
@@ -16,10 +18,30 @@ from shoal.model.app_api import DeployRequest
 from shoal.model.app_names import service_key
 from shoal.model.app_records import ProjectOrigin
 from shoal.model.apps import AppVersion, app_of, short_name
+from shoal.model.bind_records import BindVolume
 from shoal.model.compose_files import WrittenProject
 from shoal.model.errors import InvalidArgument
 from shoal.model.local_volumes import volume_warnings
+from shoal.model.risks import RiskyChange
 from shoal.model.spec.service import ServiceSpec
+
+
+class BindOutcome(msgspec.Struct, frozen=True, kw_only=True):
+    """What the binds of the project's folder mean for a deploy, beside their mounts.
+
+    Attributes:
+        volumes: by path; with `admin_images`, what the deploy adds to `AppBinds`.
+        not_uploaded: paths whose files the cluster lacks. Only a plan can do without them.
+        released: volumes without data of the app that no bind needs any more.
+        details: notices that only a dry run shows.
+    """
+
+    volumes: Mapping[str, BindVolume] = msgspec.field(default_factory=dict)
+    admin_images: tuple[str, ...] = ()
+    not_uploaded: tuple[str, ...] = ()
+    released: frozenset[str] = frozenset()
+    details: tuple[str, ...] = ()
+    risks: tuple[RiskyChange, ...] = ()
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,6 +59,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         resolved_tags: services whose image is whatever its tag points to now.
         previous_origin: the project that the app was last deployed from.
         confirmed: as in `DeployRequest`.
+        reseeded: services that were not chosen, and only get the new seed of a shared volume.
     """
 
     app: AppSpec
@@ -51,11 +74,13 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     origin: ProjectOrigin | None = None
     previous_origin: ProjectOrigin | None = None
     confirmed: tuple[str, ...] | None = None
+    binds: BindOutcome = BindOutcome()
+    reseeded: frozenset[str] = frozenset()
 
 
 def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
     """Return the part of a project that the request chooses."""
-    chosen = _chosen(app, request)
+    chosen = chosen_services(app, request)
     names = {key: service.spec.name for key, service in app.services.items()}
     services = {
         names[key]: replace(
@@ -115,7 +140,24 @@ def with_services(app: AppSpec, services: Mapping[str, AppService]) -> AppSpec:
     )
 
 
-def _chosen(app: AppSpec, request: DeployRequest) -> set[str]:
+def with_reseeded_services(view: View, target: Target) -> Target:
+    """Add the services that share a bind's volume with those of the target."""
+    app = target.app
+    others = {
+        service.spec.name: service
+        for service in reseeded_services(view, app.name, app.services)
+        if service.spec.name not in target.removed
+    }
+    notices = (
+        f"service {short_name(service.spec)} restarts too: its volume gets new files"
+        for service in others.values()
+    )
+    app = replace(app, services={**app.services, **others}, notices=(*app.notices, *notices))
+    return replace(target, app=app, reseeded=frozenset(others))
+
+
+def chosen_services(app: AppSpec, request: DeployRequest) -> set[str]:
+    """Return the keys of the services that a request deploys."""
     chosen = set(request.services or app.services)
     if unknown := sorted(chosen - app.services.keys()):
         raise InvalidArgument(
@@ -149,11 +191,13 @@ def version_target(view: View, version: AppVersion) -> Target:
         order = list(TopologicalSorter(waits).static_order())
     except CycleError:  # deploys of single services from different files can leave a circle
         order, waits = list(waits), {name: {} for name in waits}
+    current = current_specs(view, version.app)
+    specs = without_deleted_seeds(version.services, current)
     # By name, because a network that was created again has another id.
     names = {identity: network.name for identity, network in version.networks.items()}
     services = {
         name: AppService(
-            spec=with_network_names(version.services[name], names),
+            spec=with_network_names(specs[name], names),
             depends_on=tuple(
                 # An old migration often fails on a newer database; the rest still goes back.
                 Dependency(
@@ -172,8 +216,7 @@ def version_target(view: View, version: AppVersion) -> Target:
         for spec in version.networks.values()
         if spec.name not in present and app_of(spec.labels) == version.app
     )
-    current = current_specs(view, version.app)
-    notices = _volume_notices([*version.services.values(), *current.values()])
+    notices = tuple(_volume_notices(list(specs.values()), list(current.values())))
     return Target(
         app=AppSpec(name=version.app, services=services, networks=networks, notices=notices),
         removed=tuple(sorted(current.keys() - services.keys())),
@@ -181,9 +224,14 @@ def version_target(view: View, version: AppVersion) -> Target:
     )
 
 
-def _volume_notices(specs: list[ServiceSpec]) -> tuple[str, ...]:
-    volumes = {volume for spec in specs for volume in named_volumes(spec)}
-    if not volumes:
-        return ()
-    names = ", ".join(sorted(volumes))
-    return (f"a rollback leaves volumes alone: the data in {names} stays as it is now",)
+def _volume_notices(wanted: list[ServiceSpec], current: list[ServiceSpec]) -> Iterator[str]:
+    today = seeds_of(current)
+    reseeded = {name for name, images in seeds_of(wanted).items() if images != today.get(name)}
+    volumes = {volume for spec in (*wanted, *current) for volume in named_volumes(spec)}
+    if names := ", ".join(sorted(volumes - reseeded)):
+        yield f"a rollback leaves volumes alone: the data in {names} stays as it is now"
+    if names := ", ".join(sorted(reseeded)):
+        yield (
+            f"the project's files in {names} go back to this version; what the app wrote there"
+            " stays as it is now"
+        )

@@ -14,6 +14,7 @@ from shoal.model.alerts import AlertSilence
 from shoal.model.app_records import AppEdits, AppOrigin
 from shoal.model.apps import AppVersion, VersionState
 from shoal.model.backup import LastBackup
+from shoal.model.bind_records import AppBinds
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.certificates import Certificate
@@ -54,7 +55,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
         match after:
             case Task() | ServiceVersion() | DeployerImages():
                 continue
-            case AppEdits() | AppOrigin() | NetworkDemand():
+            case AppBinds() | AppEdits() | AppOrigin() | NetworkDemand():
                 continue
             case LastBackup():
                 yield Description("backup", "create", "")

@@ -33,6 +33,21 @@ class Dependency(msgspec.Struct, frozen=True, kw_only=True):
     required: bool = True
 
 
+class ProjectBind(msgspec.Struct, frozen=True, kw_only=True):
+    """A bind mount of the project's folder.
+
+    Attributes:
+        path: `.`, `./data` or `../shared`.
+        config: the config that it has become. Without one, the spec has no mount for it yet.
+    """
+
+    path: str
+    target: str
+    read_only: bool = False
+    must_exist: bool = False
+    config: str = ""
+
+
 class AppService(msgspec.Struct, frozen=True, kw_only=True):
     """A service of an app.
 
@@ -45,6 +60,7 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
     spec: ServiceSpec
     depends_on: tuple[Dependency, ...] = ()
     pull_policy: str = ""
+    binds: tuple[ProjectBind, ...] = ()
 
 
 class AppSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -52,6 +68,7 @@ class AppSpec(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         services: by their names in the document; each comes after those that it depends on.
+        volume_keys: the keys of the top-level volumes, by their names in the cluster.
         notices: sentences for the user on what works otherwise than under Compose.
     """
 
@@ -61,4 +78,5 @@ class AppSpec(msgspec.Struct, frozen=True, kw_only=True):
     secrets: tuple[PayloadSpec, ...] = ()
     configs: tuple[PayloadSpec, ...] = ()
     external_volumes: frozenset[str] = frozenset()
+    volume_keys: Mapping[str, str] = msgspec.field(default_factory=dict)
     notices: tuple[str, ...] = ()

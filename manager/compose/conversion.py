@@ -6,12 +6,15 @@ depends on the cluster's state (ids, free ports, external objects) is left to `m
 
 from collections.abc import Mapping
 
+from msgspec.structs import replace
+
 from manager.compose.app_spec import AppService, AppSpec, Condition
 from manager.compose.dependencies import ordered_dependencies
 from manager.compose.document import Document, is_external
 from manager.compose.element import MAX_REFUSALS, Element, Findings, TooManyRefusals
 from manager.compose.mounts import volume_options
 from manager.compose.networks import DEFAULT, further_names, network_spec
+from manager.compose.project_binds import bound_device, writable_paths
 from manager.compose.secrets_and_configs import payload_specs
 from manager.compose.service import NO_MODELS, UNRESOLVED, as_job, convert_service, pull_policy
 from manager.compose.spec_checks import check_converted_service
@@ -28,14 +31,17 @@ def convert(
     document: Mapping[str, object],
     files: Mapping[str, bytes],
     images: Mapping[str, str],
+    written_paths: frozenset[str] = frozenset(),
 ) -> AppSpec:
     """Return the app. `images` has the references of images that were built, by service.
+
+    `written_paths` are the paths of the project whose volumes hold data of the app.
 
     Raises:
         InvalidArgument: with one line for each element that is refused.
     """
     findings = Findings()
-    app = convert_with_gaps(name, document, files, images, findings)
+    app = convert_with_gaps(name, document, files, images, findings, written_paths)
     if findings.refusals:
         raise InvalidArgument.listing(tuple(findings.refusals))
     return app
@@ -47,12 +53,14 @@ def convert_with_gaps(
     files: Mapping[str, bytes],
     images: Mapping[str, str],
     findings: Findings,
+    written_paths: frozenset[str] = frozenset(),
 ) -> AppSpec:
     """Like `convert`, but leave out what is refused, and add that to `findings`."""
     root = Element(document, "", findings)
     try:
         _check_top_level(root)
-        app = _app(Document(name, root, files), images, findings)
+        source = Document(name, root, files, written_paths)
+        app = _app(replace(source, writable_paths=writable_paths(source)), images, findings)
         root.refuse_unknown_keys()
     except TooManyRefusals:
         last = f"only the first {MAX_REFUSALS} faults are shown"
@@ -102,7 +110,7 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         if (first := keys_by_name.setdefault(spec.name.lower(), key)) != key:
             service.refuse(f"{first} is named {spec.name} too: rename one of the two")
         services[key] = AppService(
-            spec=spec, depends_on=waits, pull_policy=pull_policy(service)
+            spec=spec, depends_on=waits, pull_policy=pull_policy(service), binds=converted.binds
         )
         configs.update({one.name: one for one in converted.configs})
         if converted.network is not None:
@@ -117,6 +125,11 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         secrets=secrets,
         configs=tuple(configs.values()),
         external_volumes=external_volumes,
+        volume_keys={
+            document.name_of("volumes", key): key
+            for key, volume in document.root["volumes"].entries().items()
+            if not bound_device(volume)
+        },
         notices=tuple(findings.notices),
     )
 

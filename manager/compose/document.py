@@ -15,12 +15,17 @@ _NAME_LENGTHS = {"networks": NAME_LENGTH, "secrets": 64, "configs": 64}
 class Document(msgspec.Struct, frozen=True):
     """A loaded Compose document, and the contents of the files that it names.
 
-    `app` is empty when a service of no app is edited.
+    Attributes:
+        app: empty when a service of no app is edited.
+        written_paths: the paths of the project whose volumes hold data of the app.
+        writable_paths: those that a service binds without `:ro`.
     """
 
     app: str
     root: Element
     files: Mapping[str, bytes]
+    written_paths: frozenset[str] = frozenset()
+    writable_paths: frozenset[str] = frozenset()
 
     def labels(self, given: Element) -> dict[str, str]:
         """Return the given labels and the one that makes an object part of the app."""

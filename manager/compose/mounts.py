@@ -6,26 +6,34 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
+from manager.compose.app_spec import ProjectBind
 from manager.compose.document import Document, is_external, note_settings_of_external
 from manager.compose.element import Element
 from manager.compose.host_binds import bind_options, host_bind
+from manager.compose.project_binds import (
+    bound_device,
+    can_be_config,
+    device_path,
+    is_project_bind,
+    project_bind,
+)
 from manager.compose.secrets_and_configs import config_of_bind
-from shoal.model.container import DriverConfig, Mount, TmpfsOptions, VolumeOptions
+from shoal.model.container import DriverConfig, ImageOptions, Mount, TmpfsOptions, VolumeOptions
 from shoal.model.plugins import is_volume_plugin
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.task import ConfigReference
 
 _REFUSED_TYPES = {
     "cluster": "there are no CSI volumes: use a named volume, with NFS in its driver_opts",
-    "image": "services cannot mount images: use COPY --from=IMAGE in a Dockerfile",
     "npipe": "named pipes are for Windows: bind a Unix socket",
 }
 
 
 class Mounts(msgspec.Struct):
-    """The mounts of a service, and the configs that stand in for binds of project files."""
+    """The mounts of a service, and its binds of the project, and the configs for some."""
 
     mounts: list[Mount] = []
+    binds: list[ProjectBind] = []
     configs: list[PayloadSpec] = []
     references: list[ConfigReference] = []
 
@@ -41,34 +49,21 @@ def mounts_of(document: Document, service: Element) -> Mounts:
     for _, mount in own:
         inherited.pop(posixpath.normpath(mount.target), None)
     for item, mount in (*own, *inherited.values()):
-        if mount.type != "bind" or mount.source.startswith("/"):
+        if not is_project_bind(mount):
             found.mounts.append(mount)
-        elif mount.read_only and mount.source in document.files:
+        elif can_be_config(document, mount) and mount.source == item["source"].text():
             config, reference = config_of_bind(document, item)
             found.configs.append(config)
             found.references.append(reference)
+            found.binds.append(replace(project_bind(item, mount), config=config.name))
         else:
-            _refuse_relative_bind(item, mount)
+            found.binds.append(project_bind(item, mount))
     found.mounts += map(_tmpfs, service["tmpfs"].texts())
     return found
 
 
-def _refuse_relative_bind(item: Element, mount: Mount) -> None:
-    if mount.read_only:
-        item.refuse(
-            f"{mount.source!r} is no regular file, and hosts do not have the project's folder:"
-            " mount each file with :ro, or COPY the directory in a Dockerfile"
-        )
-    else:
-        item.refuse(
-            f"hosts do not have the project's folder, so they cannot write to {mount.source!r}:"
-            f" use a named volume for data (NAME:{mount.target}), :ro for a single file, COPY"
-            " and develop.watch for code, or an absolute path of the host"
-        )
-
-
 def _mount(document: Document, item: Element) -> Mount:
-    kind = item["type"].choice("volume", "bind", "tmpfs", *_REFUSED_TYPES) or "volume"
+    kind = item["type"].choice("volume", "bind", "tmpfs", "image", *_REFUSED_TYPES) or "volume"
     mount = Mount(
         type=kind,
         source=item["source"].text(),
@@ -89,6 +84,9 @@ def _mount(document: Document, item: Element) -> Mount:
     for other, options in given.items():
         if options and other != kind:
             item[other].refuse(f"these are no options of a {kind} mount: remove them")
+    if kind == "image":
+        subpath = item["image"]["subpath"].text()
+        return replace(mount, image_options=ImageOptions(subpath=subpath) if subpath else None)
     if kind == "volume":
         return _volume(document, item, mount)
     if kind == "bind":
@@ -117,6 +115,8 @@ def _volume(document: Document, item: Element, mount: Mount) -> Mount:
             f" newer images: name it (NAME:{mount.target}) for data, or set the label"
             " shoal.volumes.pin=false to get a new one with each task"
         )
+    if path := device_path(document, item):
+        return replace(mount, type="bind", source=path)
     if not is_named:
         return replace(mount, volume_options=None if options == declared else options)
     return replace(
@@ -132,10 +132,9 @@ def volume_options(document: Document, key: str) -> VolumeOptions:
         return VolumeOptions()
     driver, options = declared["driver"], declared["driver_opts"]
     config = DriverConfig(name=driver.text(), options=options.text_map())
-    if not is_volume_plugin(config.name) and config.options.get("device", "").startswith("."):
-        options["device"].refuse(
-            "hosts do not have the project's folder: give an absolute path"
-        )
+    is_relative = config.options.get("device", "").startswith(".")
+    if is_relative and not is_volume_plugin(config.name) and not bound_device(declared):
+        options["device"].refuse("add `o: bind` for a directory, or give an absolute path")
     return VolumeOptions(
         labels=document.labels(declared["labels"]),
         driver_config=config if config.name or options.is_given else None,

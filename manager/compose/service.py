@@ -7,6 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.compose import deployment
+from manager.compose.app_spec import ProjectBind
 from manager.compose.container import container_spec
 from manager.compose.document import Document
 from manager.compose.element import Element
@@ -58,6 +59,7 @@ class ConvertedService(msgspec.Struct, frozen=True):
     configs: Sequence[PayloadSpec]
     network: NetworkSpec | None
     ports: int
+    binds: tuple[ProjectBind, ...]
 
 
 def convert_service(
@@ -104,7 +106,7 @@ def convert_service(
     )
     for warning in task_warnings(spec.task_template):
         deploy["placement"].notice(warning.partition(": ")[2])
-    return ConvertedService(spec, mounts.configs, isolated, len(ports))
+    return ConvertedService(spec, mounts.configs, isolated, len(ports), tuple(mounts.binds))
 
 
 def as_job(service: Element, spec: ServiceSpec) -> ServiceSpec:

@@ -24,9 +24,11 @@ from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.pacing import LARGE_BYTES
+from shoal.model.access.privileges import of_service
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import IdSource
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.store_usage import STORE_FULL_ADVICE
 
 _log = structlog.get_logger(__name__)
@@ -56,6 +58,10 @@ async def _admit_admins(_: Sequence[Change]) -> None:
         raise Unavailable("the manager is starting; try again", retry_after=1.0)
 
 
+async def _privileges_in_spec(spec: ServiceSpec) -> list[str]:
+    return list(of_service(spec))
+
+
 class StoreWriter:
     """Writes the changes that functions like `Decide` return, with their `audit` entries."""
 
@@ -70,6 +76,8 @@ class StoreWriter:
         self._audit = audit
         self.admit: Callable[[Sequence[Change]], Awaitable[None]] = _admit_admins
         """Raises if the caller may not make the changes; set by whoever lets roles in."""
+        self.privileges: Callable[[ServiceSpec], Awaitable[list[str]]] = _privileges_in_spec
+        """What `admit` counts as the privileges of a service; set with it."""
         self._memory = memory
         self._barrier = barrier
         self._commit = GroupCommit(Commit(store, memory, ids))

@@ -8,6 +8,7 @@ import contextlib
 import errno
 from collections.abc import Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 
 import structlog
 
@@ -20,6 +21,10 @@ from shoal.model.access.records import AccessSettings, DeployerImages, User
 from shoal.model.changes import Change
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Node
+from shoal.model.spec.service import ServiceSpec
+
+if TYPE_CHECKING:
+    from manager.dashboard.store_limits import StoreLimits
 
 _log = structlog.get_logger(__name__)
 
@@ -30,15 +35,24 @@ _RENEWAL_CHECK_SECONDS = 86400.0
 def limit_writes(backend: Backend, config: HostConfig) -> None:
     """Have writes checked, also while the port is closed: deployers' images outlast them."""
     backend.operations.writer.admit = partial(_admit, backend, config)
+    backend.operations.writer.privileges = partial(_privileges, backend, config)
 
 
 async def _admit(backend: Backend, config: HostConfig, changes: Sequence[Change]) -> None:
     if caller_is_limited() or backend.operations.memory.all_keyed(DeployerImages):
-        await import_in_thread("manager.dashboard.store_limits")
-        from manager.dashboard.host_resources import HostResources
-        from manager.dashboard.store_limits import StoreLimits
+        await (await _limits(backend, config)).admit(changes)
 
-        await StoreLimits(backend.access, HostResources(backend, config)).admit(changes)
+
+async def _privileges(backend: Backend, config: HostConfig, spec: ServiceSpec) -> list[str]:
+    return await (await _limits(backend, config)).privileges(spec)
+
+
+async def _limits(backend: Backend, config: HostConfig) -> "StoreLimits":
+    await import_in_thread("manager.dashboard.store_limits")
+    from manager.dashboard.host_resources import HostResources
+    from manager.dashboard.store_limits import StoreLimits
+
+    return StoreLimits(backend.access, HostResources(backend, config))
 
 
 async def listen_when_wanted(backend: Backend, config: HostConfig) -> None:

@@ -19,7 +19,9 @@ from shoal.model.access.privileges import refuse
 from shoal.model.apps import AppVersion
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.defaults import endpoint_of, host_ports, image_registry, secret_and_config_ids
+from shoal.model.local_volumes import may_be_same, volume_mounts
 from shoal.model.objects import Config, Network, Secret, Service
+from shoal.model.project_binds import bind_path, seed_images
 from shoal.model.reference import parse_reference
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
@@ -74,17 +76,17 @@ class StoreLimits:
             if (
                 before
                 and image in images_of(before.spec)
-                and await self._privileges(before.spec)
+                and await self.privileges(before.spec)
             ):
                 continue  # admitted earlier, and out of deployers' reach since
-            if found := await self._privileges(spec):
+            if found := await self.privileges(spec):
                 raise deployer_images.refusal(image, f"service {spec.name} has {found[0]}")
 
     async def _check_names(self, changes: NameChanges) -> None:
         async for spec in paced(list(self._kept_specs())):
             for name in changes.used_by(spec):
                 subject = f"image {name} is for service {spec.name}, which has"
-                refuse(subject, await self._privileges(spec))
+                refuse(subject, await self.privileges(spec))
 
     def _kept_specs(self) -> Iterator[ServiceSpec]:
         for service in self._view.services():
@@ -96,15 +98,36 @@ class StoreLimits:
     async def _check_service(self, service: Service, *, stays: bool) -> None:
         before, name = self._view.service(service.id), service.spec.name
         if before is not None:
-            refuse(f"service {name} has", await self._privileges(before.spec))
+            refuse(f"service {name} has", await self.privileges(before.spec))
         if stays:
-            found = (*await self._privileges(service.spec), *_secrets_moved(before, service))
+            found = (*await self.privileges(service.spec), *_secrets_moved(before, service))
             refuse(f"service {name} asks for", (*found, *self._login_moved(before, service)))
+            await self._check_seeds(before, service)
         for other, effect in list(
             route_conflicts(self._view, before, service if stays else None)
         ):
             subject = f"service {name} asks for {effect} service {other.spec.name}, which has"
-            refuse(subject, await self._privileges(other.spec))
+            refuse(subject, await self.privileges(other.spec))
+
+    async def _check_seeds(self, before: Service | None, after: Service) -> None:
+        """A seed may be the script that a privileged service runs from the same volume."""
+        old, new = (
+            {
+                (mount.source, *seed_images(mount))
+                for mount in _container(service).mounts
+                if bind_path(mount)
+            }
+            for service in (before, after)
+        )
+        unchanged = {seed for seed in old if "{{" not in "".join(seed)}
+        for volume in sorted({seed[0] for seed in new - unchanged}):
+            async for spec in paced(list(self._kept_specs())):
+                if any(may_be_same(volume, mount.source) for mount in volume_mounts(spec)):
+                    subject = (
+                        f"service {after.spec.name} copies files to volume {volume} of service"
+                        f" {spec.name}, which has"
+                    )
+                    refuse(subject, await self.privileges(spec))
 
     def _login_moved(self, before: Service | None, after: Service) -> Iterator[str]:
         """A manager of version 0.1 would send the login to the new registry."""
@@ -118,9 +141,10 @@ class StoreLimits:
         async for spec in paced(list(self._kept_specs())):
             if config.id in secret_and_config_ids(spec.task_template):
                 subject = f"config {config.name} is for service {spec.name}, which has"
-                refuse(subject, await self._privileges(spec))
+                refuse(subject, await self.privileges(spec))
 
-    async def _privileges(self, spec: ServiceSpec) -> list[str]:
+    async def privileges(self, spec: ServiceSpec) -> list[str]:
+        """Return what gives a service power over its host."""
         container = spec.task_template.container_spec or ContainerSpec()
         ports = [one.published_port for one in (*endpoint_of(spec).ports, *host_ports(spec))]
         volumes = [one.source for one in container.mounts if one.type == "volume"]

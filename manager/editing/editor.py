@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from manager.apps.folder_sources import deployed_sources, with_relative_sources
 from manager.apps.target import Target
 from manager.editing.drift import Drift, Place, drift_of
 from manager.editing.edits import Converted, converted, edit_target
@@ -147,7 +148,10 @@ class Editor:
 
     def _read(self, project: WrittenProject) -> _Reading:
         reader = KeptReader(project)
-        files = converted(reader.document(), project.stand_ins, self._stored)
+        document, directory = reader.document(), project.directory
+        sources = deployed_sources(document, directory, self._stored)
+        document = with_relative_sources(document, directory, sources)
+        files = converted(document, project.stand_ins, self._stored)
         # Without their lines, which an edit moves.
         warnings = (one.partition(": ")[2] for one in reader.warnings)
         app = replace(files.app, notices=(*warnings, *files.app.notices))

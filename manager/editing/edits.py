@@ -6,11 +6,14 @@ digest, nor a default that clients spell differently, nor what Compose cannot sa
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence
+from posixpath import normpath
 from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from manager.apps.bind_mounts import mounts_in, with_mounts
+from manager.apps.bind_volumes import bind_volumes
 from manager.apps.service_specs import (
     with_shared_volumes,
     with_update_defaults,
@@ -20,6 +23,7 @@ from manager.apps.target import Target, references_of, with_services
 from manager.compose.app_spec import AppService, AppSpec
 from manager.compose.conversion import convert_with_gaps
 from manager.compose.element import Findings
+from manager.compose.project_binds import path_below
 from manager.control.spec_defaults import canonical_service
 from manager.editing.merging import merged
 from manager.view import View
@@ -29,6 +33,7 @@ from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.local_volumes import volume_warnings
+from shoal.model.project_binds import bind_path
 from shoal.model.shoal_labels import HOST_FROM_FLAG, SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import IMAGE_LABEL
@@ -48,13 +53,13 @@ def converted(
 ) -> Converted:
     """Convert a document for these services of one app, whose networks go by name."""
     findings, by_name = Findings(), {short_name(spec): spec for spec in stored}
-    app = convert_with_gaps(
-        app_of(stored[0].labels), _with_flags(document, by_name), files, {}, findings
-    )
+    name, paths = app_of(stored[0].labels), frozenset(bind_volumes(stored))
+    app = convert_with_gaps(name, _with_flags(document, by_name), files, {}, findings, paths)
     present = {key: one for key in app.services if (one := by_name.get(key.replace(".", "-")))}
     services = {}
     for key, service in app.services.items():
-        spec, written = canonical_service(service.spec), document["services"][key]
+        spec = canonical_service(_with_stored_binds(service, present.get(key)))
+        written = document["services"][key]
         has_default = app.name and (key not in present or present[key].task_template.networks)
         if not (has_default or written.get("networks") or written.get("network_mode")):
             spec = replace(spec, task_template=replace(spec.task_template, networks=()))
@@ -80,6 +85,23 @@ def _with_flags(
             ):
                 changed[key] = {"x-shoal-host": labels[HOST_LABEL], **service}
     return {**document, "services": changed}
+
+
+def _with_stored_binds(service: AppService, stored: ServiceSpec | None) -> ServiceSpec:
+    """Binds of the project's folder keep the mounts that their deploy has given them."""
+    targets = [normpath(bind.target) for bind in service.binds if not bind.config]
+    if stored is None or not targets:
+        return service.spec
+    own = mounts_in(service.spec)
+    listed = {normpath(mount.target) for mount in own}
+    kept = (
+        mount
+        for mount in mounts_in(stored)
+        if (target := normpath(mount.target)) not in listed
+        if target in targets
+        or (bind_path(mount) and any(path_below(target, top) for top in targets))
+    )
+    return with_mounts(service.spec, (*own, *kept))
 
 
 def as_deployed(
@@ -218,6 +240,15 @@ def _lacking(changed: AppSpec, before: Converted, after: Converted) -> Iterator[
                 yield (
                     f"{kind} {one.name}: its content is not here: create it first and declare"
                     " it as external, or use `shoal deploy`"
+                )
+    for key, service in after.app.services.items():
+        earlier = before.app.services.get(key)
+        is_deployed = earlier is not None and (key in before.stored or service == earlier)
+        for bind in service.binds:
+            if not bind.config and not (earlier and is_deployed and bind in earlier.binds):
+                yield (
+                    f"services.{key}.volumes: {bind.path} is in the project's folder, which is"
+                    " not here: add or change this bind with `shoal deploy`"
                 )
     for key in _new_builds(before, after):
         was_built = "build" in before.document["services"].get(key, {})

@@ -12,6 +12,7 @@ from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
 from shoal.model.app_records import AppEdits, AppOrigin
 from shoal.model.apps import AppVersion
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
+from shoal.model.bind_records import AppBinds
 from shoal.model.compose_files import ComposeFiles
 from shoal.model.ingress.certificates import (
     AcmeAccount,
@@ -42,6 +43,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AlertChannel,  # alert-channel/<name>
     AlertSettings,  # alert-settings/settings
     AlertSilence,  # alert-silence/<what it matches>
+    AppBinds,  # app-binds/<app>
     AppEdits,  # app-edits/<app>
     AppOrigin,  # app-origin/<app>
     AppVersion,  # app-version/<app>/<number>

@@ -9,6 +9,7 @@ starts.
     GET  /shoal/v1/volume/seed?name=   SeedState of a volume on one host
 """
 
+import posixpath
 import re
 from collections.abc import Iterator
 from enum import StrEnum
@@ -72,11 +73,13 @@ class LocalBind(SwarmJSON, frozen=True, kw_only=True):
         tracked: of a read-only root, all of it. Of a volume, the root directory and the files
             that Git tracks; None if the path is missing.
         untracked: the other files of a volume. None if there are none, or if `is_written`.
+        is_written: as in the `BindRoot`, so the manager knows why `untracked` is None.
     """
 
     kind: str
     tracked: Content | None = None
     untracked: Content | None = None
+    is_written: bool = False
 
 
 class BindRoot(FullJSON, frozen=True, kw_only=True):
@@ -146,6 +149,12 @@ def is_uploaded(image: str) -> bool:
     """Whether this has the form of `UploadedFiles.image`: its digest alone identifies it."""
     name, _, digest = image.partition("@")
     return is_upload_name(name) and _MANIFEST_DIGEST.fullmatch(digest) is not None
+
+
+def folder_path(source: str, directory: str) -> str:
+    """Return an absolute path relative to the project's `directory`; empty if it is outside."""
+    path, top = posixpath.normpath(source), directory.rstrip("/")
+    return f".{path.removeprefix(top)}" if top and f"{path}/".startswith(f"{top}/") else ""
 
 
 def is_data_image(image: str) -> bool:

@@ -25,6 +25,7 @@ class RiskKind(StrEnum):
     EDIT_UNDONE = "edit-undone"
     VOLUME_SHARED = "volume-shared"
     VOLUME_DETACHED = "volume-detached"
+    UNTRACKED_FILES = "untracked-files"
     DRAIN = "drain"
 
 

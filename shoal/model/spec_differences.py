@@ -1,10 +1,13 @@
 """Names what differs between two specs, without the values, which may be secret. Pure."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from shoal.model.apps import short_name
+from shoal.model.container import Mount
+from shoal.model.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, bind_path, is_uploaded
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import IMAGE_LABEL
 
@@ -36,8 +39,28 @@ def _fields(old: msgspec.Struct, new: msgspec.Struct) -> Iterator[str]:
             yield from _fields(before, after)
         elif name == "labels" and {**before, IMAGE_LABEL: ""} == {**after, IMAGE_LABEL: ""}:
             yield "image"
+        elif name == "mounts" and _differ_in_files_only(before, after):
+            yield "files"
         else:
             yield _word(name)
+
+
+def _differ_in_files_only(before: Sequence[Mount], after: Sequence[Mount]) -> bool:
+    is_reordered = all(mount in before for mount in after)
+    return not is_reordered and _without_files(before) == _without_files(after)
+
+
+def _without_files(mounts: Iterable[Mount]) -> dict[str, Mount]:
+    """Return the mounts by target, without the images of the project's files."""
+    found = {}
+    for mount in mounts:
+        found[mount.target], options = mount, mount.volume_options
+        if mount.type == "image" and is_uploaded(mount.source):
+            found[mount.target] = replace(mount, source="")
+        elif options is not None and bind_path(mount):
+            labels = {**options.labels, TRACKED_LABEL: "", UNTRACKED_LABEL: ""}
+            found[mount.target] = replace(mount, volume_options=replace(options, labels=labels))
+    return found
 
 
 def named_fields(spec: msgspec.Struct) -> Iterator[tuple[str, object]]:

@@ -21,7 +21,11 @@ from shoal.cli.binds.git import has_uncommitted_changes
 from shoal.cli.binds.scan import Scan, check_unchanged, scan_root
 from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
-from shoal.cli.compose.relative_binds import relative_binds, relative_devices
+from shoal.cli.compose.relative_binds import (
+    binds_folder_by_path,
+    relative_binds,
+    relative_devices,
+)
 from shoal.model.app_api import APPS_PATH, DeployRequest, Progress
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.project_binds import (
@@ -104,7 +108,7 @@ class BindFiles:
         binds = list(relative_binds(project.document))
         sources = [b.source for b in binds if not (b.read_only and b.source in project.files)]
         sources += relative_devices(project.document)
-        if not binds and not sources:
+        if not (binds or sources or binds_folder_by_path(project.document, project.directory)):
             return []
         path = f"{APPS_PATH}/{project.name}/binds"
         try:
@@ -204,6 +208,7 @@ class BindFiles:
                 kind=scan.kind,
                 tracked=contents.get((scan.root.path, False)),
                 untracked=contents.get((scan.root.path, True)),
+                is_written=scan.root.is_written,
             )
             for scan in self._scans
         }

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from shoal.model.compose.key_paths import KeyPath
+from shoal.model.project_binds import folder_path
 
 
 class RelativeBind(NamedTuple):
@@ -40,6 +41,15 @@ def relative_devices(document: Mapping[str, Any]) -> Iterator[str]:
         is_bind = {"bind", "rbind"} & set(str(options.get("o", "")).split(","))
         if is_bind and not str(options.get("device", "/")).startswith("/"):
             yield str(options["device"])
+
+
+def binds_folder_by_path(document: Mapping[str, Any], directory: Path) -> bool:
+    """Whether a bind has an absolute source in the project's folder, which nodes may lack."""
+    return any(
+        mount["type"] == "bind" and folder_path(mount["source"], str(directory))
+        for service in document["services"].values()
+        for mount in service.get("volumes", ())
+    )
 
 
 def real_source(directory: Path, source: str) -> Path:

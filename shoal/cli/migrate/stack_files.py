@@ -19,11 +19,19 @@ from shoal.model.app_names import KEY_LABEL
 from shoal.model.apps import app_of, has_shortened_name, short_name
 from shoal.model.compose.compose_settings import own_labels
 from shoal.model.compose.compose_text import compose_document, document_text, given
+from shoal.model.container import Mount
 from shoal.model.defaults import is_job
 from shoal.model.endpoint_options import OPTIONS, has_endpoint_options
 from shoal.model.errors import NotFound
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.local_volumes import local_volumes
+from shoal.model.project_binds import (
+    PATH_LABEL,
+    TRACKED_LABEL,
+    UNTRACKED_LABEL,
+    bind_path,
+    is_uploaded,
+)
 from shoal.model.spec.secrets_and_configs import templating_of
 from shoal.model.spec.service import ServiceSpec
 
@@ -112,7 +120,7 @@ class _Writer:
         )
         mounts = (
             replace(one, source=DOCKER_SOCKETS[0]) if one.source == DEFAULT_SOCKET else one
-            for one in container.mounts
+            for one in map(_without_seed, container.mounts)
             if (one.type or "bind") in _MOUNT_TYPES
         )
         template = replace(
@@ -187,6 +195,18 @@ class _Writer:
         )
 
 
+def _without_seed(mount: Mount) -> Mount:
+    """The labels of a bind's volume name images that only this cluster has."""
+    if mount.volume_options is None or not bind_path(mount):
+        return mount
+    labels = {
+        name: value
+        for name, value in mount.volume_options.labels.items()
+        if name not in (PATH_LABEL, TRACKED_LABEL, UNTRACKED_LABEL)
+    }
+    return replace(mount, volume_options=replace(mount.volume_options, labels=labels))
+
+
 def _looks_chosen(subnet: str) -> bool:
     """Both clusters hand out 10.0.N.0/24 by themselves, so the Swarm may have used those up."""
     return ":" not in subnet and not (subnet.startswith("10.0.") and subnet.endswith("/24"))
@@ -241,7 +261,12 @@ def _notes(spec: ServiceSpec) -> Iterator[str]:
     if has_endpoint_options(spec):
         yield "fixed addresses and interface settings are left out: a Swarm has none"
     for mount in container.mounts:
-        if (mount.type or "bind") not in _MOUNT_TYPES:
+        if is_uploaded(mount.source):
+            yield (
+                f"the project's files at {mount.target} are left out: copy them to the Swarm's"
+                " nodes and bind them, or add them to the image"
+            )
+        elif (mount.type or "bind") not in _MOUNT_TYPES:
             yield f"the {mount.type} mount at {mount.target} is left out"
     for volume in local_volumes(spec):
         yield f"the files of volume {volume} are not in the export"

@@ -43,6 +43,7 @@ class Directories(msgspec.Struct, frozen=True, kw_only=True):
                 "services.*.extends.file": self._compose_file,
                 "services.*.label_file.[]": self._absolute,
                 "services.*.volumes.[]": self._mount,
+                "volumes.*": self._volume,
             }
         )
 
@@ -73,6 +74,15 @@ class Directories(msgspec.Struct, frozen=True, kw_only=True):
     def _ssh(self, entry: str) -> str:
         name, _, paths = entry.partition("=")
         return f"{name}={','.join(map(self._absolute, paths.split(',')))}" if paths else name
+
+    def _volume(self, volume: dict[str, Any] | None) -> dict[str, Any] | None:
+        options = (volume or {}).get("driver_opts") or {}
+        device, flags = str(options.get("device", "")), str(options.get("o", "")).split(",")
+        if volume is None or volume.get("driver", "local") != "local":
+            return volume
+        if not device or device.startswith("{{") or not {"bind", "rbind"} & set(flags):
+            return volume
+        return volume | {"driver_opts": options | {"device": self._in_project(device)}}
 
     def _mount(self, mount: dict[str, Any]) -> dict[str, Any]:
         if mount["type"] != "bind":

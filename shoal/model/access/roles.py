@@ -144,7 +144,7 @@ TABLE = (
     *_rows(ADMIN, "DELETE", "/secrets/{id}"),
     # Apps
     *_rows(VIEWER, "GET", _V1 + "/apps", _V1 + "/apps/{app}", _V1 + "/apps/{app}/history"),
-    *_rows(DEPLOYER, "POST", _V1 + "/apps/{app}/plan|deploy|rollback"),
+    *_rows(DEPLOYER, "POST", _V1 + "/apps/{app}/binds|plan|deploy|rollback"),
     *_rows(DEPLOYER, "POST", _V1 + "/apps/{app}/versions/{number}/fail"),
     *_rows(DEPLOYER, "GET", _V1 + "/apps/{app}/removal"),
     *_rows(DEPLOYER, "DELETE", _V1 + "/apps/{app}"),

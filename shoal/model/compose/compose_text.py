@@ -190,6 +190,7 @@ class _Service:
             )
         options = {
             "volume": {"nocopy": volume.no_copy, "subpath": volume.subpath},
+            "image": {"subpath": mount.image_options and mount.image_options.subpath},
             "bind": {
                 "propagation": bind.propagation,
                 "create_host_path": bind.create_mountpoint,

@@ -5,9 +5,10 @@ when the container is created.
 """
 
 import posixpath
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from shoal.model.container import Mount
+from shoal.model.project_binds import PATH_LABEL, bind_path, is_uploaded, seed_images
 from shoal.model.validate.spec_errors import Wording
 
 PROPAGATIONS = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
@@ -39,7 +40,7 @@ def _check_mount(mount: Mount, path: str, wording: Wording) -> None:
             f"{path}.Type",
             f"mount type unknown: {mount.type!r} is none of {', '.join(_TYPES)}",
         )
-    for field, sentence in (*_path_faults(mount), *_option_faults(mount)):
+    for field, sentence in (*_path_faults(mount), *_option_faults(mount), *_seed_faults(mount)):
         raise wording.invalid(
             f"{path}.{field}", f'invalid mount config for type "{mount.type}": {sentence}'
         )
@@ -107,6 +108,20 @@ def _option_faults(mount: Mount) -> list[tuple[str, str]]:
     if any(not _is_option(option) for option in (tmpfs.options if tmpfs is not None else ())):
         found.append(("TmpfsOptions.Options", "an option is a name, or a name and a value"))
     return found
+
+
+def _seed_faults(mount: Mount) -> Iterator[tuple[str, str]]:
+    """Yield what is wrong with the labels by which `shoal deploy` fills a volume."""
+    images = list(seed_images(mount))
+    if not all(map(is_uploaded, images)):
+        yield "VolumeOptions.Labels", "a seed must be an image that shoal deploy has uploaded"
+    if images and not bind_path(mount):
+        yield "VolumeOptions.Labels", f"a seed needs the label {PATH_LABEL}"
+    driver = mount.volume_options.driver_config if mount.volume_options else None
+    has_driver = driver is not None and (driver.options or driver.name not in ("", "local"))
+    if bind_path(mount) and (has_driver or not mount.source):
+        sentence = f"the label {PATH_LABEL} is for a named volume without driver options"
+        yield "VolumeOptions.Labels", sentence
 
 
 def _leaves_volume(subpath: str) -> bool:

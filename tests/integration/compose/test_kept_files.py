@@ -179,7 +179,7 @@ async def test_what_needs_the_folder_says_so(cluster: AppCluster) -> None:
         ("key.txt", "other.txt", "secret shop_of_file: its content is not here"),
         ("(not kept)", "new", "others can read this file"),
         ("web.env", ".env", "the cluster does not have .env"),
-        ("./run.sh:", "./new.sh:", "hosts do not have the project's folder"),
+        ("./run.sh:", "./new.sh:", "change this bind with `shoal deploy`"),
         ("${LEVEL}", "${API_KEY}", "API_KEY has no value here"),
         ("[db]", "[nobody]", "nobody"),
     ):

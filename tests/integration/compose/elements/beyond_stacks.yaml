@@ -54,6 +54,7 @@ services:
       - {type: volume, source: data, target: /data, volume: {subpath: a, labels: {a: b}}}
       - {type: bind, source: /srv, target: /srv, bind: {create_host_path: true, recursive: disabled, selinux: Z}}
       - {type: tmpfs, target: /tmp, tmpfs: {mode: 01777}}
+      - {type: image, source: example/assets, target: /assets, image: {subpath: a}}
   served:
     image: example/web:1
     attach: true

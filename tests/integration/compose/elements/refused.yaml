@@ -15,7 +15,6 @@ services:
     gpus: [{capabilities: [tpu], options: {a: b}}]
     deploy: {resources: {reservations: {devices: [{capabilities: [gpu], options: {a: b}}]}}}
     volumes:
-      - {type: image, source: example/assets, target: /a, image: {subpath: a}}
       - {type: cluster, source: data, target: /b}
     networks:
       front:

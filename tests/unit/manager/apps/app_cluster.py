@@ -81,7 +81,7 @@ class AppCluster:
         self.agent_version = __version__
         self.events: list[DeployEvent] = []
         self.registry_headers: list[str] = []
-        self._deployer = Deployer(manager.operations, manager.clock, self._answer)
+        self._deployer = Deployer(manager.operations, manager.clock, self.answer)
         self.remover = AppRemover(manager.operations, manager.clock, APP)
         self._agents = agents
         self._started: set[TaskID] = set()
@@ -121,13 +121,15 @@ class AppCluster:
             put = Put(keys.routes_key(node.id).encode(), encode(record))
             await self.manager.etcd.client().txn((), (put,))
 
-    async def roll_out(self, target: Target, patience: int) -> Verdict:
+    async def roll_out(
+        self, target: Target, patience: int, deployer: Deployer | None = None
+    ) -> Verdict:
         self.events = events = [DeployEvent(notice=one) for one in target.app.notices]
 
         async def send(event: DeployEvent) -> None:
             events.append(event)
 
-        await (await self._deployer.begin(target, patience)).run(send)
+        await (await (deployer or self._deployer).begin(target, patience)).run(send)
         assert events[-1].verdict is not None
         return events[-1].verdict
 
@@ -156,7 +158,7 @@ class AppCluster:
     def versions(self) -> dict[int, str]:
         return {entry.version: entry.state for entry in history(self.memory, APP)}
 
-    async def _answer(
+    async def answer(
         self, _: NodeID, path: str, headers: Mapping[str, str]
     ) -> tuple[int, bytes]:
         if path == "/version":

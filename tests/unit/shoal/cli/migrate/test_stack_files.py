@@ -54,5 +54,21 @@ def test_only_the_first_stack_creates_a_shared_network() -> None:
     ]
 
 
+def test_project_files_get_a_note_and_volumes_lose_their_seed() -> None:
+    image = f"shoal.invalid/files:{'a' * 64}@sha256:{'b' * 64}"
+    options = {"Labels": {"io.shoal.bind.path": "./data", "io.shoal.bind.tracked": image}}
+    mounts = [
+        {"Type": "image", "Source": image, "Target": "/site"},
+        {"Type": "volume", "Source": "a_data", "Target": "/data", "VolumeOptions": options},
+    ]
+    spec = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "a", "Mounts": mounts}}}
+    service = msgspec.convert({"ID": "s", "Spec": spec}, Service)
+    result = export(Inventory(services={"s": service}), [])
+    text = result.files["services.yaml"].decode()
+    assert "a_data:/data" in text
+    assert "shoal" not in text
+    assert any("the project's files at /site are left out" in note for note in result.notes)
+
+
 def test_the_name_of_a_stack_does_not_lead_out_of_the_directory() -> None:
     assert list(export(cluster_of("../x"), []).files) == ["..%2Fx.yaml"]

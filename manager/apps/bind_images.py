@@ -1,0 +1,97 @@
+"""Finds the uploaded images that a deploy can use again instead of a new upload."""
+
+import asyncio
+from collections.abc import Iterable, Iterator, Sequence
+from urllib.parse import urlencode
+
+from manager.apps.bind_mounts import mounts_in
+from manager.apps.bind_volumes import admin_images
+from manager.apps.images import AskAgent
+from manager.apps.seed_states import VolumeState
+from manager.apps.versions import current_specs, stored_versions
+from manager.control.operations import Operations
+from manager.view import managers_in
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.ids import NodeID
+from shoal.model.project_binds import content_digest, is_data_image, is_uploaded, seed_images
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import NodeState
+
+_SECONDS = 10.0
+_AT_ONCE = 16
+_OK = 200
+
+
+class ReusableImages:
+    """For one request. Only images of the app's own services and last version count."""
+
+    def __init__(self, operations: Operations, app: str, ask: AskAgent) -> None:
+        self._operations = operations
+        self._view = view = operations.memory
+        self._ask = ask
+        self._trusted = admin_images(view, app)
+        self._specs = list(current_specs(view, app).values())
+        for version in stored_versions(view, app)[-1:]:  # it may have been rolled back
+            self._specs += version.services.values()
+        self._found: dict[str, bool] = {}
+        self._connections = asyncio.Semaphore(_AT_ONCE)
+
+    async def for_path(
+        self,
+        preferred: Iterable[str],
+        volume: str,
+        state: VolumeState,
+        users: Sequence[ServiceSpec],
+    ) -> dict[str, str]:
+        """Return images by content digest, for a volume or (without one) a read-only path.
+
+        `preferred` are those that the services have now, so that they need not restart.
+        """
+        images = list(filter(is_uploaded, dict.fromkeys((*preferred, *self._in_specs(volume)))))
+        trusted = [image for image in images if image in self._trusted]
+        if trusted != images and not caller_is_limited() and await self._is_privileged(users):
+            images = trusted
+        reusable: dict[str, str] = {}
+        for image in images:
+            digest = content_digest(image)
+            is_applied = is_data_image(image) and state.has_applied(digest)
+            if digest not in reusable and (is_applied or await self._exists(image)):
+                reusable[digest] = image
+        return reusable
+
+    def _in_specs(self, volume: str) -> Iterator[str]:
+        for mount in (mount for spec in self._specs for mount in mounts_in(spec)):
+            if not volume and mount.type == "image":
+                yield mount.source
+            elif volume and mount.source == volume:
+                yield from seed_images(mount)
+
+    async def _is_privileged(self, specs: Sequence[ServiceSpec]) -> bool:
+        try:
+            return any([await self._operations.writer.privileges(spec) for spec in specs])
+        except Unavailable:
+            return True  # a node does not say whether a volume is a host mount
+
+    async def _exists(self, image: str) -> bool:
+        """Managers' hosts keep the copies, so the others are asked last."""
+        if image not in self._found:
+            ready = {node.id for node in self._view.nodes() if node.state is NodeState.READY}
+            me, managers = {self._operations.me}, ready & managers_in(self._view).keys()
+            self._found[image] = False
+            for nodes in (me, managers - me, ready - managers - me):
+                async with asyncio.TaskGroup() as group:
+                    asked = [group.create_task(self._has(node, image)) for node in nodes]
+                if any(task.result() for task in asked):
+                    self._found[image] = True
+                    break
+        return self._found[image]
+
+    async def _has(self, node: NodeID, image: str) -> bool:
+        path = f"/shoal/images/allow?{urlencode({'image': image})}"
+        try:
+            async with self._connections, asyncio.timeout(_SECONDS):
+                status, _ = await self._ask(node, path, {})
+        except (ClusterError, TimeoutError):
+            return False
+        return status == _OK

@@ -1,0 +1,114 @@
+"""Decides which paths of a project are volumes, and names those. Pure.
+
+Invariant: a path whose volume may hold data of the app keeps that volume, whatever is added to
+the project or removed from it.
+"""
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from hashlib import sha256
+
+import msgspec
+
+from manager.compose.app_spec import AppSpec, ProjectBind
+from manager.compose.project_binds import path_below
+from shoal.model.bind_records import BindVolume
+from shoal.model.errors import InvalidArgument
+
+_MAX_READABLE = 80
+
+
+class Layout(msgspec.Struct, frozen=True):
+    """The volumes of a project by path. Binds outside of them are read-only, and images."""
+
+    volumes: Mapping[str, BindVolume]
+
+    def root_of(self, path: str) -> str:
+        """Return the path of the innermost volume that contains a path; else the path."""
+        around = (root for root in self.volumes if path_below(path, root) is not None)
+        return max(around, key=len, default=path)
+
+    def volumes_below(self, path: str) -> dict[str, str]:
+        """Return the paths of the volumes strictly below a path, by their relative paths."""
+        return {rest: root for root in sorted(self.volumes) if (rest := path_below(root, path))}
+
+    def roots(self, binds: Iterable[ProjectBind]) -> list[str]:
+        """Return the paths whose files these binds show."""
+        found: set[str] = set()
+        for bind in binds:
+            if not bind.config:
+                found |= {self.root_of(bind.path), *self.volumes_below(bind.path).values()}
+        return sorted(found)
+
+
+def layout_of(
+    app: AppSpec,
+    known: Mapping[str, BindVolume],
+    written: Collection[str],
+    taken: Collection[str],
+) -> Layout:
+    """Return the layout of a whole project.
+
+    Args:
+        app: all its services, not only those that a deploy chooses.
+        known: the volumes that the app has, by path.
+        written: the paths of those that may hold data of the app.
+        taken: the names of volumes that stand for something else.
+    """
+    binds = [bind for service in app.services.values() for bind in service.binds]
+    binds = [bind for bind in binds if not bind.config]
+    # The project has replaced the path with a declared volume of the same name.
+    handed_over = {
+        name for name in app.volume_keys.keys() - app.external_volumes if name in taken
+    }
+    volumes = {
+        path: volume
+        for path, volume in known.items()
+        if volume.name not in handed_over
+        if any(
+            (path in written or not bind.read_only) and _overlap(bind.path, path)
+            for bind in binds
+        )
+    }
+    if refusals := list(_declared_twice(app, volumes)):
+        raise InvalidArgument.listing(refusals)
+    new: list[str] = []
+    for path in sorted({bind.path for bind in binds if not bind.read_only}, key=len):
+        if all(path_below(path, root) is None for root in (*volumes, *new)):
+            new.append(path)
+    used = {*taken, *app.volume_keys, *(volume.name for volume in known.values())}
+    wanted = Counter(map(_readable, new))
+    for path in new:
+        name = f"{app.name}_{_readable(path)}"
+        is_lossy = not path.isascii() or len(path) > _MAX_READABLE
+        if is_lossy or name in used or wanted[_readable(path)] > 1:
+            name = _unique(name, f"{app.name}/{path}", used)
+        volumes[path] = BindVolume(name=name)
+    return Layout(volumes)
+
+
+def _overlap(first: str, second: str) -> bool:
+    return path_below(first, second) is not None or path_below(second, first) is not None
+
+
+def _readable(path: str) -> str:
+    parts = ["parent" if part == ".." else part for part in path.split("/") if part != "."]
+    return re.sub(r"[^a-zA-Z0-9_.-]+", "-", "-".join(parts) or "project")[:_MAX_READABLE]
+
+
+def _unique(name: str, seed: str, used: Collection[str]) -> str:
+    while True:
+        seed = sha256(seed.encode()).hexdigest()
+        if (candidate := f"{name.rstrip('-')}-{seed[:8]}") not in used:
+            return candidate
+
+
+def _declared_twice(app: AppSpec, volumes: Mapping[str, BindVolume]) -> Iterator[str]:
+    """An external volume of that name is a way to share the data on purpose."""
+    for path, volume in volumes.items():
+        if volume.name in app.volume_keys and volume.name not in app.external_volumes:
+            yield (
+                f"volumes.{app.volume_keys[volume.name]}: its name would be {volume.name}, but"
+                f" that volume holds the data of {path}: give it another key or `name`"
+            )

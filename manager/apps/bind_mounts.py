@@ -1,0 +1,138 @@
+"""Turns a service's binds of the project's folder into mounts. Pure."""
+
+import posixpath
+from collections.abc import Iterable, Iterator, Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.bind_layout import Layout
+from manager.compose.app_spec import AppService, ProjectBind
+from manager.compose.project_binds import path_below
+from shoal.model.container import ImageOptions, Mount, VolumeOptions
+from shoal.model.project_binds import (
+    CONTENT_ROOT,
+    PATH_LABEL,
+    TRACKED_LABEL,
+    UNTRACKED_LABEL,
+    bind_path,
+    is_uploaded,
+)
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ContainerSpec
+from shoal.model.stack_labels import APP_LABEL
+
+
+class Images(msgspec.Struct, frozen=True):
+    """The images with the files of one path. A read-only path has only the first."""
+
+    tracked: str = ""
+    untracked: str = ""
+
+    @classmethod
+    def of(cls, mount: Mount) -> "Images":
+        if mount.type == "image":
+            return cls(mount.source)
+        labels = mount.volume_options.labels if mount.volume_options else {}
+        return cls(labels.get(TRACKED_LABEL, ""), labels.get(UNTRACKED_LABEL, ""))
+
+
+class BindMounts(msgspec.Struct, frozen=True):
+    """Makes the mounts of one app; `images` has an entry for each path that they show."""
+
+    app: str
+    layout: Layout
+    images: Mapping[str, Images]
+
+    def added_to(self, service: AppService) -> AppService:
+        mounts = [mount for bind in service.binds for mount in self.of(service, bind)]
+        if not mounts:
+            return service
+        return replace(
+            service, spec=with_mounts(service.spec, (*mounts_in(service.spec), *mounts))
+        )
+
+    def of(self, service: AppService, bind: ProjectBind) -> Iterator[Mount]:
+        """Yield the mount of a bind, and on top of it the volumes of paths below it."""
+        if bind.config:
+            return
+        yield self._mount(bind.path, bind.target, read_only=bind.read_only)
+        top = posixpath.normpath(bind.target)
+        others = [item.target for item in (*mounts_in(service.spec), *service.binds)]
+        covers = [path for path in map(posixpath.normpath, others) if path_below(path, top)]
+        for rest, path in self.layout.volumes_below(bind.path).items():
+            target = posixpath.join(top, rest)
+            if all(path_below(target, cover) is None for cover in covers):
+                yield self._mount(path, target, read_only=bind.read_only)
+
+    def _mount(self, path: str, target: str, *, read_only: bool) -> Mount:
+        root = self.layout.root_of(path)
+        if (volume := self.layout.volumes.get(root)) is None:
+            return Mount(
+                type="image",
+                source=self.images[root].tracked,
+                target=target,
+                read_only=True,
+                image_options=ImageOptions(subpath=CONTENT_ROOT),
+            )
+        options = VolumeOptions(
+            no_copy=True,
+            labels={APP_LABEL: self.app, PATH_LABEL: root},
+            subpath=posixpath.basename(root)
+            if volume.is_file
+            else path_below(path, root) or "",
+        )
+        mount = Mount(
+            type="volume",
+            source=volume.name,
+            target=target,
+            read_only=read_only,
+            volume_options=options,
+        )
+        return _with_seed(mount, self.images[root])
+
+
+def with_seeds(spec: ServiceSpec, seeds: Mapping[str, Images]) -> ServiceSpec:
+    """Return the spec with other images for those of its bind volumes that `seeds` names."""
+    if not any(bind_path(mount) for mount in mounts_in(spec)):
+        return spec
+    mounts = (
+        _with_seed(mount, seeds[mount.source])
+        if bind_path(mount) and mount.source in seeds
+        else mount
+        for mount in mounts_in(spec)
+    )
+    return with_mounts(spec, mounts)
+
+
+def seeds_of(specs: Iterable[ServiceSpec]) -> dict[str, Images]:
+    """Return the images of bind volumes by volume; if specs disagree, the first counts."""
+    mounts = [mount for spec in specs for mount in mounts_in(spec) if bind_path(mount)]
+    return {mount.source: Images.of(mount) for mount in reversed(mounts)}
+
+
+def _with_seed(mount: Mount, images: Images) -> Mount:
+    options = mount.volume_options or VolumeOptions()
+    labels = {
+        **options.labels,
+        TRACKED_LABEL: images.tracked,
+        UNTRACKED_LABEL: images.untracked,
+    }
+    labels = {name: value for name, value in labels.items() if value}
+    return replace(mount, volume_options=replace(options, labels=labels))
+
+
+def mounts_in(spec: ServiceSpec) -> tuple[Mount, ...]:
+    container = spec.task_template.container_spec
+    return container.mounts if container is not None else ()
+
+
+def with_mounts(spec: ServiceSpec, mounts: Iterable[Mount]) -> ServiceSpec:
+    template = spec.task_template
+    container = replace(template.container_spec or ContainerSpec(), mounts=tuple(mounts))
+    return replace(spec, task_template=replace(template, container_spec=container))
+
+
+def mounts_named_image(spec: ServiceSpec) -> bool:
+    """Whether a service mounts an image that is no upload of the project's files."""
+    return any(m.type == "image" and not is_uploaded(m.source) for m in mounts_in(spec))

@@ -1,0 +1,157 @@
+"""Says what the binds of the project's folder become, and which of that is risky. Pure."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from manager.apps.bind_contents import Root
+from manager.apps.bind_mounts import BindMounts, Images, mounts_in
+from manager.apps.seed_states import VolumeState
+from manager.compose.app_spec import AppService, AppSpec, ProjectBind
+from manager.view import View
+from shoal.model.apps import short_name
+from shoal.model.project_binds import Content, PathKind, content_digest
+from shoal.model.risks import RiskKind, RiskyChange, service_risk
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.units import format_size
+
+_NAMED = 5
+
+
+def bind_lines(
+    view: View, app: AppSpec, service: AppService, mounts: BindMounts, roots: Mapping[str, Root]
+) -> Iterator[tuple[str, bool]]:
+    """Yield a line for each bind of a service, and whether the deploy creates or changes it."""
+    present = view.service_named(service.spec.name)
+    before = present.spec if present is not None else ServiceSpec()
+    for bind in service.binds:
+        if bind.config:
+            text, is_same = (
+                f"becomes config {bind.config}",
+                _has_config(view, app, before, bind),
+            )
+        else:
+            text = _outcome(bind, roots[mounts.layout.root_of(bind.path)])
+            is_same = all(mount in mounts_in(before) for mount in mounts.of(service, bind))
+        yield f"service {short_name(service.spec)}: {bind.path} {text}", not is_same
+
+
+def _has_config(view: View, app: AppSpec, spec: ServiceSpec, bind: ProjectBind) -> bool:
+    container = spec.task_template.container_spec
+    data = [config.data for config in app.configs if config.name == bind.config]
+    ids = {
+        reference.config_id
+        for reference in (container.configs if container is not None else ())
+        if reference.config_name == bind.config
+    }
+    return any(config.id in ids and config.data in data for config in view.configs())
+
+
+def _outcome(bind: ProjectBind, root: Root) -> str:
+    if (volume := root.wanted_volume) is None:
+        if root.is_missing:
+            return "does not exist, and becomes an empty read-only directory"
+        return f"becomes part of the version, read-only ({_amount(root.contents)})"
+    if bind.path != root.path:
+        return f"becomes part of volume {volume.name}, which stands for {root.path}"
+    if not root.is_writable:
+        return (
+            f"stays volume {volume.name}, because that has data that the app wrote; the service"
+            " stays on its node"
+        )
+    text = f"becomes volume {volume.name}, pinned to a node; {_filling(root)}"
+    if volume.is_file and not bind.read_only and not root.keeps_data:
+        text += ". If the service only reads the file, :ro lets it move freely"
+    return text
+
+
+def _filling(root: Root) -> str:
+    if root.keeps_data:
+        return "it keeps the app's data, and gets only files that Git tracks"
+    if any(content.files for content in root.contents):
+        return f"it gets a copy of the project's {_amount(root.contents)}"
+    if (
+        root.local is not None
+        and root.local.kind == PathKind.MISSING
+        and root.images != Images()
+    ):
+        return "it keeps the file of an earlier deploy, which the project lacks now"
+    return "it starts empty"
+
+
+def _amount(contents: Sequence[Content]) -> str:
+    files = sum(content.files for content in contents)
+    size = format_size(sum(content.size for content in contents))
+    return f"{files} file{'' if files == 1 else 's'}, {size}"
+
+
+def silence_notices(root: Root) -> Iterator[str]:
+    if root.volume is not None and root.state.silent and not root.state.is_written:
+        yield (
+            f"{root.path}: {', '.join(root.state.silent)} does not say whether the app has"
+            f" written to volume {root.volume.name}, so it gets only files that Git tracks"
+        )
+
+
+def changed_notices(root: Root) -> Iterator[str]:
+    """For a dry run: name the project's files that the app has changed in the volume."""
+    for node, copy in sorted(root.state.copies.items()):
+        if root.volume is not None and copy.changed:
+            yield (
+                f"{root.path}: a deploy leaves out the files that the app has changed in volume"
+                f" {root.volume.name} on {node}: {_some(copy.changed, copy.changed_count)}"
+            )
+
+
+def left_out_notices(path: str, volume: str, state: VolumeState) -> Iterator[str]:
+    """After a rollout: name the project's files that did not reach the volume."""
+    for node, copy in sorted(state.copies.items()):
+        if copy.left_out:
+            yield (
+                f"{path}: not copied to volume {volume} on {node}, to keep what the app wrote:"
+                f" {_some(copy.left_out, copy.left_out_count)}"
+            )
+
+
+def _some(names: Sequence[str], count: int) -> str:
+    shown = names[:_NAMED]
+    return ", ".join(shown) + (f" and {count - len(shown)} more" if count > len(shown) else "")
+
+
+def root_risks(root: Root, user: ServiceSpec) -> Iterator[RiskyChange]:
+    """Yield the risks of a volume that `user` mounts."""
+    if root.volume is None:
+        return
+    name, untracked = root.volume.name, root.untracked
+    if not root.is_known and root.state.is_written:
+        text = (
+            f"{root.path} becomes volume {name}, which exists on"
+            f" {', '.join(sorted(root.state.copies))} with other data. The service gets that"
+            " data, and none of the folder's files that Git does not track. To start from the"
+            " folder, rename it and its bind"
+        )
+        yield service_risk(RiskKind.VOLUME_SHARED, user, text)
+    if untracked is None or not untracked.files:
+        return
+    is_named = content_digest((root.current or Images()).untracked) == untracked.digest
+    is_there = untracked.digest in root.reusable and root.state.exists
+    if not (root.state.has_applied(untracked.digest) or (is_named and is_there)):
+        text = (
+            f"{root.path} has files that Git does not track ({_amount([untracked])}), and they"
+            f" are copied to volume {name}. That brings along the data of Docker Compose, but"
+            " also a development database: to start without them, move them out of the folder"
+        )
+        yield service_risk(RiskKind.UNTRACKED_FILES, user, text)
+
+
+def takeover_risks(
+    view: View, service: AppService, app: AppSpec, former: Mapping[str, str]
+) -> Iterator[RiskyChange]:
+    """A declared volume may have the name of a path's; `former` has those paths by volume."""
+    present = view.service_named(service.spec.name)
+    before = {mount.source for mount in mounts_in(present.spec)} if present else set()
+    declared = {mount.source for mount in mounts_in(service.spec)} - app.external_volumes
+    for name in sorted((declared & former.keys()) - before):
+        text = (
+            f"volume {name} holds the data that the app wrote to {former[name]}. To start with"
+            " an empty volume, give it another name"
+        )
+        yield service_risk(RiskKind.VOLUME_SHARED, service.spec, text)

@@ -1,0 +1,103 @@
+"""Finds binds that name the project's folder by an absolute path, such as `${PWD}/conf`.
+
+If the folder is on a laptop, no node has that path, and the bind travels like a relative one.
+"""
+
+import posixpath
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Any
+
+from manager.apps.bind_mounts import mounts_in
+from manager.apps.bind_volumes import bind_volumes, known_volumes
+from manager.apps.images import AskAgent
+from manager.apps.path_survey import survey_paths
+from manager.apps.versions import current_specs
+from manager.compose.project_binds import path_below
+from manager.view import View
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.project_binds import bind_path, folder_path, is_uploaded
+from shoal.model.spec.service import ServiceSpec
+
+Document = Mapping[str, Any]
+
+
+async def travelling_sources(
+    view: View, ask: AskAgent, app: str, document: Document, directory: str
+) -> set[str]:
+    """Return the absolute sources to treat as relative. What a bind is now, it stays."""
+    specs = list(current_specs(view, app).values())
+    mounts = (mount for spec in specs for mount in mounts_in(spec))
+    on_hosts = {posixpath.normpath(mount.source) for mount in mounts if mount.type == "bind"}
+    sources = {
+        source
+        for source, _ in _binds(document, directory)
+        if all(path_below(posixpath.normpath(source), path) is None for path in on_hosts)
+    }
+    found = sources & deployed_sources(document, directory, specs, known_volumes(view, app))
+    if caller_is_limited():  # a deployer may not bind a host's path anyway
+        return sources
+    survey = await survey_paths(view, ask, sources - found)
+    return found | {
+        source
+        for source, states in survey.items()
+        if not any(state.exists for state in states.values())
+    }
+
+
+def deployed_sources(
+    document: Document,
+    directory: str,
+    specs: Collection[ServiceSpec],
+    volumes: Iterable[str] = (),
+) -> set[str]:
+    """Return the absolute sources that have travelled in an earlier deploy."""
+    paths = {*volumes, *bind_volumes(specs)}
+    mounts = [mount for spec in specs for mount in mounts_in(spec)]
+    targets = {m.target for m in mounts if bind_path(m) or is_uploaded(m.source)}
+    on_hosts = {mount.source for mount in mounts if mount.type == "bind"}
+    return {
+        source
+        for source, target in _binds(document, directory)
+        if source not in on_hosts
+        if target in targets or folder_path(source, directory) in paths
+    }
+
+
+def with_relative_sources(
+    document: Document, directory: str, sources: Collection[str]
+) -> Document:
+    """Return the document with these absolute sources of binds made relative."""
+    if not sources:
+        return document
+    services = dict(document["services"])
+    for key, mounts in _volume_lists(document):
+        changed = [
+            {**mount, "source": folder_path(mount["source"], directory)}
+            if _source(mount) in sources
+            else mount
+            for mount in mounts
+        ]
+        services[key] = {**services[key], "volumes": changed}
+    return {**document, "services": services}
+
+
+def _binds(document: Document, directory: str) -> Iterator[tuple[str, str]]:
+    """Yield source and target of each bind of an absolute path in the directory."""
+    for _, mounts in _volume_lists(document):
+        for mount in mounts:
+            if folder_path(_source(mount), directory):
+                yield mount["source"], str(mount.get("target"))
+
+
+def _volume_lists(document: Document) -> Iterator[tuple[str, list[Any]]]:
+    """The conversion, which comes later, refuses whatever has another form."""
+    services = document.get("services")
+    for key, service in services.items() if isinstance(services, Mapping) else ():
+        if isinstance(service, Mapping) and isinstance(service.get("volumes"), list):
+            yield key, service["volumes"]
+
+
+def _source(mount: object) -> str:
+    if isinstance(mount, Mapping) and mount.get("type") == "bind":
+        return str(mount.get("source"))
+    return ""

@@ -1,0 +1,203 @@
+"""Resolves the binds of the project's folder for a plan or a deploy.
+
+See `shoal.model.project_binds`, and "Binds of the project's folder" in docs/design/apps.md.
+"""
+
+import asyncio
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from manager.apps import bind_notices
+from manager.apps.bind_contents import Root
+from manager.apps.bind_images import ReusableImages
+from manager.apps.bind_layout import Layout, layout_of
+from manager.apps.bind_mounts import BindMounts, Images, mounts_in, seeds_of
+from manager.apps.bind_volumes import bind_volumes, known_volumes, taken_names
+from manager.apps.folder_sources import (
+    Document,
+    deployed_sources,
+    travelling_sources,
+    with_relative_sources,
+)
+from manager.apps.images import AskAgent
+from manager.apps.seed_states import VolumeState, volume_states
+from manager.apps.target import BindOutcome, chosen_services
+from manager.apps.versions import current_specs
+from manager.compose.app_spec import AppService, AppSpec
+from manager.compose.conversion import convert
+from manager.control.operations import Operations
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.app_api import DeployRequest
+from shoal.model.errors import InvalidArgument
+from shoal.model.project_binds import BindRoot
+from shoal.model.risks import RiskyChange
+
+
+class ProjectBinds:
+    """Converts the project of one request."""
+
+    def __init__(
+        self, operations: Operations, ask: AskAgent, app: str, request: DeployRequest
+    ) -> None:
+        self._view = view = operations.memory
+        self._ask = ask
+        self._app = app
+        self._request = request
+        self._current = current_specs(view, app)
+        self._known = known_volumes(view, app)
+        self._reusable = ReusableImages(operations, app, ask)
+        self._states: dict[str, VolumeState] = {}
+
+    async def roots(self) -> list[BindRoot]:
+        """Return the paths whose files the client has to describe."""
+        _, layout, roots = await self._survey(await self._document(has_files=True))
+        return [
+            BindRoot(
+                path=path,
+                volume=root.volume.name if root.volume is not None else "",
+                excluded=_outermost(layout.volumes_below(path)),
+                is_new=root.volume is not None and not root.state.exists,
+                is_written=root.state.may_be_written,
+                known=tuple(sorted(root.reusable)),
+            )
+            for path, root in roots.items()
+        ]
+
+    async def resolved(self) -> tuple[AppSpec, BindOutcome]:
+        """Return the project, with the mounts of binds in the specs of the chosen services."""
+        document = await self._document(has_files=bool(self._request.binds))
+        app, layout, roots = await self._survey(document)
+        if refusals := [refusal for root in roots.values() for refusal in root.refusals()]:
+            raise InvalidArgument.listing(refusals)
+        volumes = {path: v for path, root in roots.items() if (v := root.wanted_volume)}
+        images = {path: root.images for path, root in roots.items()}
+        mounts = BindMounts(app.name, Layout({**layout.volumes, **volumes}), images)
+        chosen = self._chosen(app)
+        lines = dict(
+            line
+            for service in chosen.values()
+            for line in bind_notices.bind_lines(self._view, app, service, mounts, roots)
+        )
+        notices = [line for line, is_changed in lines.items() if is_changed]
+        details = [line for line, is_changed in lines.items() if not is_changed]
+        for root in roots.values():
+            notices += bind_notices.silence_notices(root)
+            details += bind_notices.changed_notices(root)
+        uploads = (content.image for root in roots.values() for content in root.contents)
+        outcome = BindOutcome(
+            volumes=volumes,
+            admin_images=() if caller_is_limited() else tuple(filter(None, uploads)),
+            not_uploaded=tuple(path for path, root in roots.items() if root.lacks_upload),
+            released=frozenset(
+                volume.name
+                for path, volume in self._known.items()
+                if path not in layout.volumes and not self._states[volume.name].may_be_written
+            ),
+            details=tuple(details),
+            risks=tuple(self._risks(app, layout, roots)),
+        )
+        services = {**app.services, **{key: mounts.added_to(s) for key, s in chosen.items()}}
+        return replace(app, services=services, notices=(*app.notices, *notices)), outcome
+
+    def _chosen(self, app: AppSpec) -> dict[str, AppService]:
+        keys = chosen_services(app, self._request)
+        return {key: service for key, service in app.services.items() if key in keys}
+
+    async def _document(self, *, has_files: bool) -> Document:
+        """For a client that sends no files, absolute paths keep their meaning."""
+        document, origin = self._request.document, self._request.origin
+        if origin is None:
+            return document
+        if has_files:
+            sources = await travelling_sources(
+                self._view, self._ask, self._app, document, origin.directory
+            )
+        else:
+            sources = deployed_sources(document, origin.directory, self._current.values())
+        return with_relative_sources(document, origin.directory, sources)
+
+    async def _survey(self, document: Document) -> tuple[AppSpec, Layout, dict[str, Root]]:
+        view, request = self._view, self._request
+        self._states = await volume_states(
+            view, [volume.name for volume in self._known.values()], self._ask
+        )
+        mounted = bind_volumes(self._current.values())
+        written = frozenset(
+            path
+            for path, volume in self._known.items()
+            if (state := self._states[volume.name]).is_written
+            or (state.silent and path in mounted)
+        )
+        app = await asyncio.to_thread(
+            convert, self._app, document, request.files, request.images, written
+        )
+        binds = [bind for service in self._chosen(app).values() for bind in service.binds]
+        has_binds = any(service.binds for service in app.services.values())
+        taken = taken_names(view, self._app) if has_binds else ()
+        layout = layout_of(app, self._known, written, taken)
+        new = {volume.name for volume in layout.volumes.values()} - self._states.keys()
+        self._states |= await volume_states(view, new, self._ask)
+        roots = {path: await self._root(app, layout, path) for path in layout.roots(binds)}
+        return app, layout, roots
+
+    async def _root(self, app: AppSpec, layout: Layout, path: str) -> Root:
+        volume = layout.volumes.get(path)
+        name = volume.name if volume is not None else ""
+        state = self._states.get(name, VolumeState())
+        users = [s for s in app.services.values() if path in layout.roots(s.binds)]
+        binds = [bind for service in users for bind in service.binds]
+        specs = [service.spec for service in users]
+        specs += [s for s in self._current.values() if name in bind_volumes([s]).values()]
+        current = self._current_images(app, path, name)
+        preferred = (current.tracked, current.untracked) if current is not None else ()
+        return Root(
+            path=path,
+            volume=volume,
+            state=state,
+            is_known=volume is not None and volume == self._known.get(path),
+            is_writable=any(not b.read_only and path in layout.roots([b]) for b in binds),
+            must_exist=any(bind.must_exist and bind.path == path for bind in binds),
+            current=current,
+            reusable=await self._reusable.for_path(preferred, name, state, specs),
+            local=self._request.binds.get(path),
+        )
+
+    def _current_images(self, app: AppSpec, path: str, volume: str) -> Images | None:
+        """Return the images that services have for a path, first those of chosen services."""
+        running = [
+            (service, self._current[service.spec.name])
+            for service in self._chosen(app).values()
+            if service.spec.name in self._current
+        ]
+        if volume:
+            return seeds_of([*(spec for _, spec in running), *self._current.values()]).get(
+                volume
+            )
+        for service, spec in running:
+            targets = {bind.target for bind in service.binds if bind.path == path}
+            for mount in mounts_in(spec):
+                if mount.type == "image" and mount.target in targets:
+                    return Images.of(mount)
+        return None
+
+    def _risks(
+        self, app: AppSpec, layout: Layout, roots: Mapping[str, Root]
+    ) -> Iterator[RiskyChange]:
+        services = self._chosen(app).values()
+        for path, root in roots.items():
+            user = next(service for service in services if path in layout.roots(service.binds))
+            yield from bind_notices.root_risks(root, user.spec)
+        former = {
+            volume.name: path
+            for path, volume in self._known.items()
+            if self._states[volume.name].may_be_written
+        }
+        for service in services:
+            yield from bind_notices.takeover_risks(self._view, service, app, former)
+
+
+def _outermost(paths: Mapping[str, str]) -> tuple[str, ...]:
+    return tuple(
+        path for path in paths if not any(path.startswith(f"{other}/") for other in paths)
+    )

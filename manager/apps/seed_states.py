@@ -1,0 +1,81 @@
+"""Asks the nodes that have a volume whether the app has written to it."""
+
+import asyncio
+from collections.abc import Iterable
+from urllib.parse import urlencode
+
+import msgspec
+
+from manager.apps.bind_volumes import nodes_with
+from manager.apps.images import AskAgent
+from manager.orchestrator.slots import name_of
+from manager.view import View
+from shoal.model.errors import ClusterError
+from shoal.model.objects import Node
+from shoal.model.project_binds import SEED_PATH, SeedState
+from shoal.model.states import NodeState
+
+_SECONDS = 20.0
+_AT_ONCE = 16
+_OK = 200
+
+
+class VolumeState(msgspec.Struct, frozen=True):
+    """The copies of a volume by node name, and the nodes that may have one and do not say."""
+
+    copies: dict[str, SeedState] = {}
+    silent: tuple[str, ...] = ()
+
+    @property
+    def exists(self) -> bool:
+        return bool(self.copies or self.silent)
+
+    @property
+    def is_written(self) -> bool:
+        return any(copy.is_written for copy in self.copies.values())
+
+    @property
+    def may_be_written(self) -> bool:
+        return self.is_written or bool(self.silent)
+
+    def has_applied(self, digest: str) -> bool:
+        return bool(self.copies) and all(digest in c.applied for c in self.copies.values())
+
+
+async def volume_states(
+    view: View, volumes: Iterable[str], ask: AskAgent, seconds: float = _SECONDS
+) -> dict[str, VolumeState]:
+    """Return the state of each volume; a node that takes more than `seconds` is silent."""
+    connections = asyncio.Semaphore(_AT_ONCE)
+
+    async def state_on(node: Node, volume: str) -> SeedState | None:
+        if node.state is not NodeState.READY:
+            return None
+        try:
+            async with connections, asyncio.timeout(seconds):
+                status, body = await ask(
+                    node.id, f"{SEED_PATH}?{urlencode({'name': volume})}", {}
+                )
+            return msgspec.json.decode(body, type=SeedState) if status == _OK else None
+        except (ClusterError, TimeoutError, msgspec.MsgspecError):
+            return None
+
+    async with asyncio.TaskGroup() as group:
+        asked = {
+            volume: [
+                (name_of(node), group.create_task(state_on(node, volume)))
+                for node in nodes_with(view, volume)
+            ]
+            for volume in volumes
+        }
+    return {
+        volume: _combined([(node, task.result()) for node, task in tasks])
+        for volume, tasks in asked.items()
+    }
+
+
+def _combined(answers: list[tuple[str, SeedState | None]]) -> VolumeState:
+    return VolumeState(
+        copies={node: state for node, state in answers if state is not None and state.exists},
+        silent=tuple(sorted(node for node, state in answers if state is None)),
+    )

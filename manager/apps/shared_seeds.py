@@ -1,0 +1,50 @@
+"""Keeps the seed of a bind's volume the same in all services that mount it. Pure.
+
+Each task seeds the volume before it starts, so one with an older seed would undo a deploy.
+"""
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from manager.apps.bind_mounts import Images, seeds_of, with_seeds
+from manager.apps.service_specs import with_network_names
+from manager.compose.app_spec import AppService
+from manager.view import View
+from shoal.model.defaults import is_job, job_schedule
+from shoal.model.project_binds import is_data_image
+from shoal.model.spec.network import PREDEFINED_IDS
+from shoal.model.spec.service import ServiceSpec
+
+
+def reseeded_services(
+    view: View, app: str, deployed: Mapping[str, AppService]
+) -> Iterator[AppService]:
+    """Yield the app's other services that share a volume, with the deployed seed.
+
+    A job without a schedule is left alone: a new spec would run it again.
+    """
+    seeds = seeds_of(service.spec for service in deployed.values())
+    for service in view.services_of_app(app) if seeds else ():
+        spec = service.spec
+        if spec.name in deployed or (is_job(spec) and not job_schedule(spec)):
+            continue
+        if (reseeded := with_seeds(spec, seeds)) != spec:
+            names: dict[str, str] = {
+                identity: name for name, identity in PREDEFINED_IDS.items()
+            }
+            names |= {network.id: network.name for network in view.networks()}
+            yield AppService(spec=with_network_names(reseeded, names))
+
+
+def without_deleted_seeds(
+    version: Mapping[str, ServiceSpec], current: Mapping[str, ServiceSpec]
+) -> dict[str, ServiceSpec]:
+    """For a rollback: hosts delete large untracked files once applied, so today's stay."""
+    today = seeds_of(current.values())
+    seeds = {
+        volume: replace(images, untracked=today.get(volume, Images()).untracked)
+        for volume, images in seeds_of(version.values()).items()
+        if is_data_image(images.untracked) and volume in today
+    }
+    return {name: with_seeds(spec, seeds) for name, spec in version.items()}

@@ -1,0 +1,151 @@
+"""Deploys projects with binds as the `shoal` command does, from a folder that is a dict."""
+
+from collections.abc import Mapping
+from hashlib import sha256
+from typing import Any, NamedTuple
+from urllib.parse import parse_qs, urlsplit
+
+from manager.apps.bind_mounts import mounts_in
+from manager.apps.deployer import Deployer
+from manager.store.codec import encode
+from shoal.model.app_api import DeployRequest, Plan, Verdict
+from shoal.model.container import Mount
+from shoal.model.errors import Unavailable
+from shoal.model.host_path_api import HOST_PATHS_PATH
+from shoal.model.ids import NodeID
+from shoal.model.project_binds import (
+    SEED_PATH,
+    BindRoot,
+    Content,
+    LocalBind,
+    PathKind,
+    SeedState,
+    content_digest,
+    image_name,
+    seed_images,
+)
+from tests.unit.manager.apps.app_cluster import APP, AppCluster
+
+
+class Local(NamedTuple):
+    """What the folder has at a path; a text stands for all tracked or untracked files."""
+
+    tracked: str = "tracked"
+    untracked: str = ""
+    kind: PathKind = PathKind.DIRECTORY
+    size: int = 1000
+
+
+def binding(*volumes: str, **more: Any) -> dict[str, Any]:
+    """Return a service with binds such as `./data:/data:ro`, or named volumes."""
+    mounts = [
+        {
+            "type": "bind" if source[0] in "./" else "volume",
+            "source": source,
+            "target": target,
+            "read_only": bool(options),
+        }
+        for source, target, *options in (volume.split(":") for volume in volumes)
+    ]
+    return {"image": "web", "volumes": mounts, **more}
+
+
+class BindProject:
+    """`states` is what nodes say about volumes; None stands for a node that does not answer."""
+
+    def __init__(self, cluster: AppCluster, app: str = APP) -> None:
+        self.cluster = cluster
+        self.app = app
+        self.folder: dict[str, Local] = {}
+        self.states: dict[str, SeedState | None] = {}
+        self.images: set[str] = set()
+        self.on_hosts: set[str] = set()
+        self.uploads = 0
+        manager = cluster.manager
+        self.deployer = Deployer(manager.operations, manager.clock, self._answer)
+
+    async def roots(self, document: Mapping[str, Any], **options: Any) -> dict[str, BindRoot]:
+        request = DeployRequest(document=document, **options)
+        return {root.path: root for root in await self.deployer.bind_roots(self.app, request)}
+
+    async def request(
+        self, document: Mapping[str, Any], *, upload: bool, **options: Any
+    ) -> DeployRequest:
+        roots = await self.roots(document, **options)
+        binds = {path: self._scan(root, upload=upload) for path, root in roots.items()}
+        return DeployRequest(document=document, binds=binds, **options)
+
+    async def plan(self, document: Mapping[str, Any], **options: Any) -> Plan:
+        request = await self.request(document, upload=False, **options)
+        return await self.deployer.dry_run(await self.deployer.project(self.app, request))
+
+    async def deploy(self, document: Mapping[str, Any], **options: Any) -> Verdict:
+        return await self.send(await self.request(document, upload=True, **options))
+
+    async def send(self, request: DeployRequest) -> Verdict:
+        target = await self.deployer.project(self.app, request)
+        verdict = await self.cluster.roll_out(target, 0, self.deployer)
+        for service in self.cluster.memory.services_of_app(self.app):
+            for mount in mounts_in(service.spec):
+                state = self.states.get(mount.source, SeedState())
+                if mount.type == "volume" and state is not None and not state.is_written:
+                    applied = tuple(map(content_digest, seed_images(mount)))
+                    self.states[mount.source] = SeedState(exists=True, applied=applied)
+        return verdict
+
+    def write_to(self, volume: str, **more: Any) -> None:
+        self.states[volume] = SeedState(exists=True, is_written=True, **more)
+
+    def mounts(self, service: str) -> dict[str, Mount]:
+        found = self.cluster.memory.service_named(f"{self.app}_{service}")
+        assert found is not None
+        return {mount.target: mount for mount in mounts_in(found.spec)}
+
+    def sources(self, service: str) -> dict[str, str]:
+        """Return `VOLUME[/SUBPATH]` or `image` by target, with `:ro` if it is read-only."""
+        return {target: _source(mount) for target, mount in self.mounts(service).items()}
+
+    def _scan(self, root: BindRoot, *, upload: bool) -> LocalBind:
+        missing = Local(tracked="" if root.volume else "nothing", kind=PathKind.MISSING)
+        local = self.folder.get(root.path, missing)
+
+        def content(text: str, *, untracked: bool) -> Content | None:
+            if not text:
+                return None
+            digest = sha256(text.encode()).hexdigest()
+            found = Content(digest=digest, files=2, size=local.size)
+            if not upload or digest in root.known:
+                return found
+            self.uploads += 1
+            image = f"{image_name(found, untracked=untracked)}@sha256:{self.uploads:064x}"
+            self.images.add(image)
+            return Content(digest=digest, files=2, size=local.size, image=image)
+
+        return LocalBind(
+            kind=local.kind.value,
+            tracked=content(local.tracked, untracked=False),
+            untracked=None if root.is_written else content(local.untracked, untracked=True),
+            is_written=root.is_written,
+        )
+
+    async def _answer(
+        self, node: NodeID, path: str, headers: Mapping[str, str]
+    ) -> tuple[int, bytes]:
+        url = urlsplit(path)
+        if url.path == HOST_PATHS_PATH:
+            kinds = {True: "directory", False: "missing"}
+            paths = parse_qs(url.query)["path"]
+            return 200, encode({path: {"Kind": kinds[path in self.on_hosts]} for path in paths})
+        if url.path == SEED_PATH:
+            if (state := self.states.get(parse_qs(url.query)["name"][0], SeedState())) is None:
+                raise Unavailable("no answer")
+            return 200, encode(state)
+        if url.path == "/shoal/images/allow" and parse_qs(url.query)["image"][0] in self.images:
+            return 200, b"{}"
+        return await self.cluster.answer(node, path, headers)
+
+
+def _source(mount: Mount) -> str:
+    subpath = mount.volume_options.subpath if mount.volume_options else ""
+    name = "image" if mount.type == "image" else f"{mount.source}/{subpath}".rstrip("/")
+    return name + (":ro" if mount.read_only else "")

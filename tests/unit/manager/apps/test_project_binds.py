@@ -1,0 +1,316 @@
+"""Deploys of projects that bind paths of their folder."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from manager.apps.bind_mounts import Images
+from shoal.model.app_api import DeployRequest, Plan
+from shoal.model.app_records import ProjectOrigin
+from shoal.model.errors import InvalidArgument
+from shoal.model.project_binds import (
+    MAX_KEPT_UNTRACKED_BYTES,
+    PathKind,
+    SeedState,
+)
+from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
+from tests.unit.manager.apps.bind_project import BindProject, Local, binding
+
+DATA = project(db=binding("./data:/data"))
+FILE = Local(kind=PathKind.FILE)
+
+
+def actions(plan: Plan) -> dict[str, tuple[str, ...]]:
+    services = (change for change in plan.changes if change.kind == "service")
+    return {change.name: (change.action, *change.fields) for change in services}
+
+
+@simulated
+async def test_each_kind_of_bind_becomes_a_mount_and_one_line(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    app.folder = {"./site": Local("site"), "./acme.json": FILE}
+    document = project(
+        web=binding("./site:/site:ro", "./acme.json:/acme.json", "./a.conf:/a.conf:ro"),
+        db=binding("./data:/data"),
+        backup=binding("./data/dumps:/dumps:ro", "./none:/none:ro"),
+    )
+    files = {"./a.conf": b"a"}
+    lines = (await app.plan(document, files=files)).notices
+    await app.deploy(document, files=files)
+    assert app.sources("web") == {"/site": "image:ro", "/acme.json": "shop_acme.json/acme.json"}
+    assert app.sources("db") == {"/data": "shop_data"}
+    assert app.sources("backup") == {"/dumps": "shop_data/dumps:ro", "/none": "image:ro"}
+    assert len(lines) == 6
+    assert shop.notices.splitlines() == list(lines)
+    for expected in (
+        "web: ./site becomes part of the version, read-only (2 files, 1",
+        ":ro lets it move freely",
+        "web: ./a.conf becomes config shop_a.conf-",
+        "db: ./data becomes volume shop_data, pinned to a node; it starts empty",
+        "backup: ./data/dumps becomes part of volume shop_data",
+        "backup: ./none does not exist",
+    ):
+        assert expected in shop.notices
+    uploads = app.uploads
+    assert not (await app.deploy(document, files=files)).changed
+    assert (shop.notices, app.uploads) == ("", uploads)
+    assert len((await app.plan(document, files=files)).notices) == 6
+
+
+@simulated
+async def test_changed_files_update_the_service_and_roll_back(shop: AppCluster) -> None:
+    app, document = BindProject(shop), project(web=binding("./site:/s:ro", "./conf:/c"))
+    app.folder = {"./site": Local("1"), "./conf": Local("a")}
+    await app.deploy(document)
+    first = app.mounts("web")
+    assert actions(await app.plan(document)) == {"web": ("keep",)}
+    app.folder = {"./site": Local("2"), "./conf": Local("b")}
+    assert actions(await app.plan(document)) == {"web": ("update", "files")}
+    await app.deploy(document)
+    await shop.rollback()
+    assert app.mounts("web") == first
+    assert "files in shop_conf go back" in shop.notices
+    assert "leaves volumes alone" not in shop.notices
+
+
+@simulated
+async def test_untracked_files_are_a_risk_once_and_never_join_data(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    app.folder = {"./data": Local(untracked="laptop", size=5_000_000)}
+    (risk,) = (await app.plan(DATA)).risks
+    assert risk.kind == "untracked-files"
+    assert "2 files, 5" in risk.message
+    await app.deploy(DATA, confirmed=(risk.message,))
+    seeded = app.mounts("db")
+    assert not (await app.plan(DATA)).risks
+    app.folder = {"./data": Local(untracked="newer")}
+    stale = await app.request(DATA, upload=True)
+    app.write_to("shop_data")
+    assert not (await app.send(stale)).changed
+    assert not (await app.deploy(DATA)).changed
+    app.folder = {}
+    assert not (await app.deploy(DATA)).changed
+    assert app.mounts("db") == seeded
+
+
+@simulated
+async def test_volume_on_a_silent_node_counts_as_written(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    app.folder = {"./data": Local(untracked="first")}
+    await app.deploy(DATA)
+    state, app.states["shop_data"] = app.states["shop_data"], None
+    app.folder = {"./data": Local(untracked="second")}
+    assert (await app.roots(DATA))["./data"].is_written
+    assert not (await app.deploy(DATA)).changed
+    assert "does not say whether the app has written" in shop.notices
+    request = await app.request(DATA, upload=True)
+    app.states["shop_data"] = state
+    assert not (await app.send(request)).changed
+    await shop.remover.remove()
+    app.states["shop_data"] = None
+    with pytest.raises(InvalidArgument, match="not known whether it holds data"):
+        await app.plan(DATA)
+
+
+@simulated
+async def test_only_images_that_a_host_has_are_known(shop: AppCluster) -> None:
+    app, document = BindProject(shop), project(web=binding("./site:/s:ro", "./data:/data"))
+    big = Local(untracked="dump", size=MAX_KEPT_UNTRACKED_BYTES + 1)
+    app.folder = {"./site": Local("site"), "./data": big}
+    await app.deploy(document)
+    app.images.remove(Images.of(app.mounts("web")["/data"]).untracked)
+    assert not (await app.deploy(document)).changed
+    assert app.uploads == 3
+    stale = await app.request(document, upload=True)
+    app.images.remove(app.mounts("web")["/s"].source)
+    app.states["shop_data"] = SeedState()
+    with pytest.raises(InvalidArgument, match=r"lacks the files of \./data, \./site"):
+        await app.send(stale)
+    assert (await app.plan(document)).risks
+    assert (await app.deploy(document)).changed
+    assert app.uploads == 5
+
+
+@simulated
+async def test_rollback_does_not_ask_for_deleted_data_images(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    for text in "12":
+        app.folder = {"./data": Local(text, f"dump {text}", size=MAX_KEPT_UNTRACKED_BYTES + 1)}
+        await app.deploy(DATA)
+    second = Images.of(app.mounts("db")["/data"])
+    await shop.rollback()
+    restored = Images.of(app.mounts("db")["/data"])
+    assert restored.untracked == second.untracked
+    assert restored.tracked != second.tracked
+
+
+@simulated
+async def test_child_stays_a_volume_below_a_new_parent(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    await app.deploy(project(db=binding("./data/db:/db")))
+    document = project(db=binding("./data/db:/db"), web=binding("./data:/d", ".:/src:ro"))
+    roots = await app.roots(document)
+    assert {path: root.excluded for path, root in roots.items()} == {
+        ".": ("data",),
+        "./data": ("db",),
+        "./data/db": (),
+    }
+    await app.deploy(document)
+    assert app.sources("db") == {"/db": "shop_data-db"}
+    assert app.sources("web") == {
+        "/d": "shop_data",
+        "/d/db": "shop_data-db",
+        "/src": "image:ro",
+        "/src/data": "shop_data:ro",
+        "/src/data/db": "shop_data-db:ro",
+    }
+
+
+@simulated
+async def test_path_keeps_its_volume_after_removal_of_the_app(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    await app.deploy(project(db=binding("./data:/d", "data:/x")) | {"volumes": {"data": {}}})
+    volume = app.sources("db")["/d"]
+    app.write_to(volume)
+    assert volume in (await shop.remover.remove()).kept_volumes
+    document = project(db=binding("./data/db:/d"))
+    assert not (await app.plan(document)).risks
+    await app.deploy(document)
+    assert app.sources("db") == {"/d": f"{volume}/db"}
+
+
+@simulated
+async def test_declared_volume_cannot_take_a_paths_volume_silently(shop: AppCluster) -> None:
+    app, volumes = BindProject(shop), {"volumes": {"data": {}}}
+    await app.deploy(DATA)
+    app.write_to("shop_data")
+    with pytest.raises(InvalidArgument, match=r"volumes.data: .* holds the data of \./data"):
+        await app.plan(project(db=binding("./data:/data", "data:/other")) | volumes)
+    assert not (await app.plan(project(db=binding("data:/data")) | volumes)).risks
+    (risk,) = (await app.plan(project(cache=binding("data:/c:ro")) | volumes)).risks
+    assert "holds the data that the app wrote to ./data" in risk.message
+
+
+@simulated
+async def test_other_apps_volume_is_not_used(shop: AppCluster) -> None:
+    await BindProject(shop, "shop_a").deploy(project(db=binding("./b:/b")))
+    (root,) = (await BindProject(shop).roots(project(db=binding("./a_b:/b")))).values()
+    assert root.volume.startswith("shop_a_b-")
+
+
+@simulated
+async def test_read_only_frees_a_file_unless_the_app_wrote_it(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    app.folder = {"./a": FILE, "./b": FILE}
+    await app.deploy(project(web=binding("./a:/a", "./b:/b")))
+    app.write_to("shop_b")
+    document, files = project(web=binding("./a:/a:ro", "./b:/b:ro")), {"./a": b"a", "./b": b"b"}
+    assert not (await app.plan(document, files=files)).risks
+    await app.send(DeployRequest(document=document, files=files))
+    assert app.sources("web") == {"/b": "shop_b/b:ro"}
+    assert "./b stays volume shop_b" in shop.notices
+
+
+@simulated
+async def test_file_with_data_does_not_become_a_directory(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    app.folder = {"./data": FILE}
+    await app.deploy(DATA)
+    app.write_to("shop_data")
+    app.folder = {}
+    assert not (await app.deploy(DATA)).changed
+    app.folder = {"./data": Local()}
+    with pytest.raises(InvalidArgument, match="is a directory, but volume shop_data has it as"):
+        await app.plan(DATA)
+
+
+@simulated
+async def test_new_files_reach_services_that_were_not_chosen(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    shared = binding("./conf:/conf")
+    document = project(web=shared, worker=shared, other=binding("./other:/other:ro"))
+    app.folder = {"./conf": Local("1")}
+    await app.deploy(document)
+    app.folder = {"./conf": Local("2")}
+    assert list(await app.roots(document, services=("web",))) == ["./conf"]
+    before = app.mounts("worker")
+    await app.deploy(document, services=("web",))
+    assert before != app.mounts("worker") == app.mounts("web")
+    assert "worker restarts too" in shop.notices
+    assert not (await app.deploy(document)).changed
+
+
+@simulated
+async def test_files_that_the_app_changed_are_named(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    app.folder = {"./data": Local("1")}
+    await app.deploy(DATA)
+    app.write_to(
+        "shop_data", changed=("a",), changed_count=3, left_out=("a",), left_out_count=1
+    )
+    app.folder = {"./data": Local("2")}
+    assert (await app.plan(DATA)).notices[-1].endswith(": a and 2 more")
+    await app.deploy(DATA)
+    assert shop.notices.endswith("to keep what the app wrote: a")
+
+
+@simulated
+async def test_volumes_from_and_bound_devices_share_the_paths_volume(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    options = {"type": "none", "o": "bind", "device": "./data"}
+    document = project(
+        db=binding("./data:/data"),
+        copy={"image": "web", "volumes_from": ["db:ro"]},
+        web=binding("store:/store"),
+    )
+    await app.deploy(document | {"volumes": {"store": {"driver_opts": options}}})
+    assert app.sources("copy") == {"/data": "shop_data:ro"}
+    assert app.sources("web") == {"/store": "shop_data"}
+
+
+@simulated
+async def test_absolute_path_in_the_folder_travels_if_no_node_has_it(shop: AppCluster) -> None:
+    app, origin = BindProject(shop), ProjectOrigin(directory="/home/me/shop")
+    app.on_hosts = {"/home/me/shop/logs"}
+    paths = ("shop/conf:/conf:ro", "shop/data:/data", "shop/logs:/logs", "shop2:/other")
+    document = project(web=binding(*(f"/home/me/{path}" for path in paths)))
+    await app.deploy(document, origin=origin)
+    assert app.sources("web") == {
+        "/conf": "image:ro",
+        "/data": "shop_data",
+        "/logs": "/home/me/shop/logs",
+        "/other": "/home/me/shop2",
+    }
+    app.on_hosts = {"/home/me/shop/conf", "/home/me/shop/data"}
+    assert not (await app.deploy(document, origin=origin)).changed
+
+
+@simulated
+async def test_requests_that_cannot_be_deployed_are_refused(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    with pytest.raises(InvalidArgument, match=r"\./data: .* shoal command of version 0\.3"):
+        await shop.deploy(DATA)
+    strict: dict[str, Any] = binding("./data:/data")
+    strict["volumes"][0]["bind"] = {"create_host_path": False}
+    with pytest.raises(InvalidArgument, match=r"\./data does not exist"):
+        await app.plan(project(db=strict))
+    app.folder = {"./data": Local()}
+    request = await app.request(DATA, upload=True)
+    local = request.binds["./data"]
+    assert local.tracked is not None
+    foreign = replace(local, tracked=replace(local.tracked, image="alpine"))
+    with pytest.raises(InvalidArgument, match="invalid digest or image"):
+        await app.send(replace(request, binds={"./data": foreign}))
+
+
+@simulated
+async def test_nodes_before_0_3_block_only_a_new_use(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    shop.agent_version = "0.2.0"
+    with pytest.raises(InvalidArgument, match=r"db uses a bind .* on all nodes: upgrade"):
+        await app.plan(DATA)
+    shop.agent_version = "0.3.0"
+    await app.deploy(DATA)
+    shop.agent_version = "0.2.0"
+    assert (await app.deploy(DATA, force_recreate=True)).succeeded
