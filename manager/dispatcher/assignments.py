@@ -12,6 +12,7 @@ from typing import TypeVar
 
 import msgspec
 
+from manager.dispatcher.host_binds import with_host_binds
 from manager.dispatcher.networks import (
     NetworkAssignments,
     assigned_network,
@@ -314,7 +315,7 @@ def _assigned(
         restart_condition=restart_rule(spec).condition.value,
         attached=task.attached.container_id if task.attached is not None else "",
     )
-    return assigned, resolved
+    return with_host_binds(view, task, assigned), resolved
 
 
 def _with_claims(container: ContainerSpec, task: Task) -> ContainerSpec:

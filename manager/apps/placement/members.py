@@ -6,14 +6,14 @@ import msgspec
 
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.target import Target
-from manager.orchestrator.slots import creation_order, name_of
+from manager.orchestrator.slots import compare_specs, creation_order, name_of
 from manager.scheduler.app_nodes import live_tasks
 from manager.scheduler.volume_claims import has_started, is_abandoned, meets_constraints
 from manager.view import View
 from shoal.model.app_placement import AppPlacement, PathRule
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID
-from shoal.model.objects import Service
+from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -22,7 +22,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         is_changed: the deploy creates or updates it.
-        is_replaced: it gets new tasks.
+        is_replaced: none of its tasks stays.
         running: the nodes of its present tasks.
         allowed: the nodes that its constraints allow and that it has not abandoned.
         rules: the stored ones, by path.
@@ -67,7 +67,7 @@ def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathR
         spec=spec,
         before=step.before,
         is_changed=step.action is not Action.KEEP,
-        is_replaced=step.action in (Action.CREATE, Action.RECREATE) or step.replaces_tasks,
+        is_replaced=not staying_tasks(view, step),
         running=frozenset(t.node_id for t in live_tasks(view, [spec.name]) if t.node_id),
         allowed=frozenset(
             node.id
@@ -78,6 +78,20 @@ def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathR
         rules={rule.path: rule for rule in rules},
         must_exist=must_exist,
     )
+
+
+def staying_tasks(view: View, step: ServiceStep) -> list[Task]:
+    """Return the tasks that go on; new constraints replace only those that they rule out."""
+    if step.before is None or step.action in (Action.REMOVE, Action.RECREATE):
+        return []
+    if not compare_specs(step.before.spec, step.spec)[1]:
+        return []
+    return [
+        task
+        for task in live_tasks(view, [step.spec.name])
+        if task.node_id and (node := view.node(task.node_id))
+        if meets_constraints(step.spec, node)
+    ]
 
 
 def nodes_using(view: View, member: Member, path: str) -> frozenset[NodeID]:

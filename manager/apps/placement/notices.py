@@ -60,7 +60,7 @@ def _why_apart(
 ) -> str:
     if is_spread(member.spec):
         return "its settings spread its tasks"
-    if member.running and (group is None or not member.is_replaced):
+    if group is None or not member.is_replaced:
         return f"already runs on {node_names(view, member.running)}"
     where = (
         f"runs on {node_names(view, [nodes[group]])}" if group in nodes else "runs elsewhere"

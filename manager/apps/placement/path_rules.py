@@ -170,8 +170,8 @@ class PathOutcome:
         if need.use is not PathUse.PINNED:
             text = text.replace("is pinned to", "runs on")
         if others := (need.holders or need.present) - {node}:
-            content = "other files" if need.holders else "an empty directory"
-            text += f". It also exists on {node_names(self._view, others)}, with {content}"
+            text += f". It also exists on {node_names(self._view, others)}"
+            text += "" if need.holders else ", empty"
             if need.pin is None:
                 text += "; to use that, name the node in deploy.placement.constraints"
         if need.pin is None and (silent := need.unknown - {node}):

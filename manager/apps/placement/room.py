@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 import msgspec
 
-from manager.apps.placement.members import Member
-from manager.apps.planner import Action, ServiceStep
+from manager.apps.placement.members import Member, staying_tasks
+from manager.apps.planner import ServiceStep
 from manager.scheduler.filters import demand_of
 from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import refusal, relevant_filters
@@ -37,14 +37,13 @@ class Room:
     def __init__(self, view: Tables, steps: Sequence[ServiceStep]) -> None:
         self._view = Draft(view)
         for step in steps:
-            stops = step.action in (Action.REMOVE, Action.RECREATE) or step.replaces_tasks
-            if stops and step.before is not None:
+            if step.before is not None and not staying_tasks(view, step):
                 self._view.apply(map(Delete, view.tasks_of_service(step.before.id)))
         self._load = Load(self._view)
         self._taken: dict[NodeID, Usage] = {}
 
     def usage(self, member: Member) -> Usage:
-        if member.running and not member.is_replaced:
+        if not member.is_replaced:
             return Usage()
         demand, tasks = demand_of(member.spec, {}), concurrent_tasks(member.spec)
         return Usage(
@@ -55,7 +54,7 @@ class Room:
 
     def suitable(self, member: Member) -> frozenset[NodeID]:
         """Return the nodes that could run one task of the service now."""
-        if member.running and not member.is_replaced:
+        if not member.is_replaced:
             return member.running
         demand = demand_of(member.spec, {})
         filters = relevant_filters(demand)
