@@ -21,6 +21,7 @@ from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
+from shoal.model.project_binds import SEED_PATH, SeedState
 from shoal.model.volume_transfer import (
     ARCHIVE_PATH,
     USE_PATH,
@@ -49,6 +50,7 @@ class VolumeArchiveHandlers:
             ("GET", ARCHIVE_PATH, self.read),
             ("POST", ARCHIVE_PATH, self.replace),
             ("POST", USE_PATH, self.unmark),
+            ("GET", SEED_PATH, self.seed_state),
         ):
             streams = method != "DELETE" and path != USE_PATH
             router.add(method, path, partial(self._on_its_node, handler), stream=streams)
@@ -61,6 +63,15 @@ class VolumeArchiveHandlers:
 
     async def use(self, call: Call) -> web.StreamResponse:
         return call.json(await self._use(call.text("name")))
+
+    async def seed_state(self, call: Call) -> web.StreamResponse:
+        try:
+            volume = self._plain(call.text("name"))
+        except NotFound:
+            return call.json(SeedState())
+        except FailedPrecondition:  # it is never seeded
+            return call.json(SeedState(exists=True, is_written=True))
+        return call.json(await self._engine.seeder.state(volume))
 
     async def read(self, call: Call) -> web.StreamResponse:
         volume = self._plain(call.text("name"))
@@ -90,9 +101,11 @@ class VolumeArchiveHandlers:
         try:
             await volume_archives.unpack(call.chunks(1 << 18), staged)
             volume = await asyncio.to_thread(self._volumes.ensure, name, labels=labels)
-            await self._check_replaceable(call)
-            volume_archives.exchange(staged, Path(volume.mountpoint))
-            await asyncio.to_thread(sync_file_system, staged)
+            async with self._engine.seeder.lock(name):
+                await self._check_replaceable(call)
+                async with self._engine.seeder.replacing(volume, labels):
+                    volume_archives.exchange(staged, Path(volume.mountpoint))
+                    await asyncio.to_thread(sync_file_system, staged)
             await asyncio.to_thread(self._volumes.unmark, name)
         finally:
             await uninterrupted(asyncio.to_thread(remove_tree_if_possible, staged))
@@ -157,7 +170,7 @@ class VolumeArchiveHandlers:
         return VolumeUse(
             exists=True,
             has_files=has_files,
-            labels=volume.labels,
+            labels=await self._engine.seeder.labels(volume),
             users=users,
             disk_used=disk.used,
         )

@@ -5,13 +5,13 @@ mode of the directory itself. gzip's checksum shows an archive that broke off on
 """
 
 import asyncio
-import ctypes
 import os
 from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 
+from agent import renames
 from agent.images.blobs import sync_file_system
 from shoal.common.child_processes import child_process
 from shoal.model.errors import FailedPrecondition
@@ -19,7 +19,6 @@ from shoal.model.errors import FailedPrecondition
 _TAR = ("tar", "--file=-", "--use-compress-program=gzip -1", "--warning=none")
 _KEPT = ("--numeric-owner", "--acls", "--xattrs", "--xattrs-include=*")
 _FILES_CHANGED = 1
-_AT_FDCWD, _RENAME_EXCHANGE = -100, 2
 
 
 async def pack(directory: Path, write: Callable[[bytes], Awaitable[None]]) -> None:
@@ -69,12 +68,9 @@ async def _tar(
                 raise FailedPrecondition("; ".join(said.splitlines()[:2]) or "tar was killed")
 
 
-def exchange(one: Path, other: Path) -> None:
+def exchange(staged: Path, volume: Path) -> None:
     """Swap two directories in one step: a crash leaves the old files or the new ones."""
-    rename = ctypes.CDLL(None, use_errno=True).renameat2
-    _check(rename(_AT_FDCWD, bytes(one), _AT_FDCWD, bytes(other), _RENAME_EXCHANGE), other)
-
-
-def _check(result: int, path: Path) -> None:
-    if result != 0:
-        raise FailedPrecondition(f"cannot write {path}: {os.strerror(ctypes.get_errno())}")
+    try:
+        renames.exchange(staged, volume)
+    except OSError as error:
+        raise FailedPrecondition(f"cannot write {volume}: {error.strerror}") from error

@@ -20,7 +20,7 @@ from agent.engine.container import Container
 from agent.engine.interfaces import Images
 from agent.engine.limits import Machine
 from agent.engine.log_settings import is_kept
-from agent.engine.mounts import propagation, requests
+from agent.engine.mounts import project_volumes, propagation, requests
 from agent.engine.mounts.plugin_volumes import PluginVolumeMounts
 from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.networks.links import Links
@@ -38,6 +38,7 @@ from agent.runtime.runtime import Bundle
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.container import BindOptions, HostConfig
 from shoal.model.linux import CAPABILITIES
+from shoal.model.project_binds import bind_path
 
 ROOT = "fs"
 _TMPFS_DEFAULTS = ("noexec", "nosuid", "nodev")
@@ -102,11 +103,16 @@ class BundlePreparer:
         """Mount the container's root, volumes and images; fill new volumes from the image."""
         root = await self.mount_root(container)
         await self.volumes.mount(container.record)
-        await self.plugin_mounts.find_remote(container, self.volumes.names(container.record))
+        with_options = self.volumes.names(container.record)
+        await self.plugin_mounts.find_remote(container, with_options)
         await self.plugin_mounts.mount(container, root)
         await self.plugin_mounts.prepare_remote(container, root)
         images = {each.image for each in container.record.mounts if each.image}
         layers_by_image = {each: await self._images.layers(each) for each in images}
+        if any(map(bind_path, container.record.host_config.mounts)):
+            await asyncio.to_thread(
+                project_volumes.prepare, container.record, root, with_options
+            )
         await asyncio.to_thread(self.prepared_mounts.mount, container, layers_by_image)
         if container.record.populate:
             async with self.volumes.lock_for_filling(container.record):

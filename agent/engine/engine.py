@@ -71,6 +71,7 @@ from agent.plugins.host import HostPlugins
 from agent.runtime.oci import rootfs
 from agent.runtime.runtime import Attachment, Runtime
 from agent.runtime.task_controller import RuntimeFailure
+from agent.seeding.seeder import Seeder
 from agent.state_files import StateFiles
 from agent.tree_sizes import TreeSizes
 from agent.volumes import Volumes
@@ -123,7 +124,7 @@ class Engine:
         self._clock = clock
         self._stack = AsyncExitStack()
         self.runtime = runtime
-        self.volumes = volumes
+        self.volumes, self.seeder = volumes, Seeder(volumes)
         state, run = settings.directory.parent, settings.bundles.parent
         self.plugins = HostPlugins(state, locations_of(run), volumes, files, clock)
         self.sizes = TreeSizes()

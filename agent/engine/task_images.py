@@ -8,7 +8,7 @@ from typing import Protocol
 from agent.engine.trusted_images import TrustPolicy, check_images
 from agent.images.image import Image, Progress
 from agent.images.progress import PullProgress, run_concurrently
-from agent.runtime.task_controller import RuntimeFailure
+from agent.runtime.task_controller import FilesMissing, RuntimeFailure
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied
 from shoal.model.project_binds import is_uploaded
@@ -30,10 +30,6 @@ class ImagePuller(TrustPolicy, Protocol):
     def unpacked_files(self, name: str) -> AbstractAsyncContextManager[Path]:
         """As `agent.images.project_files.unpacked_files`."""
         ...
-
-
-class FilesMissing(RuntimeFailure):
-    """No node that can be reached has an uploaded image."""
 
 
 class TaskImages:

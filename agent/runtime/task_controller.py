@@ -32,6 +32,10 @@ class RuntimeFailure(ClusterError):
         self.exit_code = exit_code
 
 
+class FilesMissing(RuntimeFailure):
+    """No node that can be reached has an uploaded image."""
+
+
 class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     """What a task's status reports about its container."""
 

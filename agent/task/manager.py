@@ -31,7 +31,7 @@ DRAIN_SECONDS = 3.0
 ROUTED_DRAIN_SECONDS = 30.0
 """The same behind Traefik: more than a stuck one lives, less than managers' `STOP_MARGIN`."""
 PROGRESS_SECONDS = 60.0
-"""Interval of progress reports while a task is prepared; well below the deadline of updates."""
+"""Interval of progress reports until a task has started; well below the deadline of updates."""
 RETRIES = Backoff(first=0.25, cap=30.0)
 
 Report = Callable[[TaskID, TaskStatus], None]
@@ -132,7 +132,7 @@ class TaskManager:
             work = group.create_task(self._run_step(step), name=f"{step} {self._task.id}")
             watch = group.create_task(self._interrupt(step, work), name="interrupt")
             work.add_done_callback(lambda _: watch.cancel())
-            if step is Step.PREPARE:
+            if step in (Step.PREPARE, Step.START):
                 progress_reports = group.create_task(self._report_progress(), name="tell")
                 work.add_done_callback(lambda _: progress_reports.cancel())
         return None if work.cancelled() else work.result()
@@ -142,11 +142,11 @@ class TaskManager:
         work.cancel()
 
     async def _report_progress(self) -> None:
-        """Report how far the preparation is, as long as there is progress."""
+        """Report how far a pull or a copy is, as long as there is progress."""
         last_progress = self._controller.progress()
         while True:
             await asyncio.sleep(PROGRESS_SECONDS)
-            if (progress := self._controller.progress()) != last_progress:
+            if (progress := self._controller.progress()) not in ("", last_progress):
                 last_progress = progress
                 self._set_status(
                     machine.with_progress(self._status, progress, self._clock.now())

@@ -31,6 +31,7 @@ _OPENAT2 = 437
 _OPEN_ATTEMPTS = 100_000  # a few microseconds each
 _RESOLVE_IN_ROOT = 0x10
 _RESOLVE_BENEATH = 0x08
+_RESOLVE_NO_SYMLINKS = 0x04
 _RESOLVE_NO_MAGICLINKS = 0x02
 _READ_LIMIT = 8 << 20
 _PER_CONTAINER = {"pts", "shm", "fd", "mqueue"}  # in /dev; each container has its own
@@ -157,6 +158,13 @@ def open_inside(rootfs: Path, path: str, flags: int) -> int:
 
 def _open_inside(rootfs: Path, path: str, flags: int) -> int:
     return _open_at(rootfs, path, _OpenHow(flags, 0, _RESOLVE_IN_ROOT))
+
+
+def open_without_symlinks(directory: Path, path: str, flags: int) -> int:
+    """Open a path below `directory`; ELOOP if any part of it is a symlink."""
+    return _open_at(
+        directory, path, _OpenHow(flags, 0, _RESOLVE_BENEATH | _RESOLVE_NO_SYMLINKS)
+    )
 
 
 def bind_subpath(directory: Path, path: str, mountpoint: Path) -> None:

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from agent.engine.controller import Credentials, EngineController
 from agent.engine.engine import Engine
-from agent.engine.task_images import FilesMissing, TaskImages
+from agent.engine.task_images import TaskImages
 from agent.images.image import Image, ImageConfig, Progress
-from agent.runtime.task_controller import RuntimeFailure
+from agent.runtime.task_controller import FilesMissing, RuntimeFailure
 from agent.secrets_and_configs import SecretsAndConfigs
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, Mount
