@@ -1,0 +1,78 @@
+"""Turns a service into a job if it exits with 0 during the deploy that creates it. Pure.
+
+The deciders of replicated and global services ask here before they restart a task, so the
+command cannot run twice, however slow the deploy is to notice its end.
+"""
+
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from manager.view import View
+from shoal.model.apps import AppVersion, VersionState, app_of
+from shoal.model.changes import Change, Decision, Group, Update
+from shoal.model.errors import InvalidArgument
+from shoal.model.objects import JobStatus, Service
+from shoal.model.one_shot import as_one_shot, may_run_once
+from shoal.model.states import TaskState
+from shoal.model.validate.service import check_service
+
+LONGEST_DEPLOY = timedelta(hours=1)
+"""A version whose client has left stays unfinished, but its deploy does not last for ever."""
+
+
+def conversion(view: View, service: Service, now: datetime) -> Decision | None:
+    """Return the change of the service, its tasks and its app's version, if that is due."""
+    if not may_run_once(service.spec) or (version := _creating(view, service, now)) is None:
+        return None
+    tasks = [
+        task
+        for task in view.tasks_of_service(service.id)
+        if task.desired_state is TaskState.RUNNING and task.status.state <= TaskState.COMPLETE
+    ]
+    if not any(task.status.state is TaskState.COMPLETE for task in tasks):
+        return None
+    spec, status = as_one_shot(service.spec), JobStatus(last_execution=service.created_at)
+    try:
+        check_service(spec)
+    except InvalidArgument:  # it has a setting that only services can have
+        return None
+    number = service.spec_version + 1
+    job = replace(
+        service,
+        spec=spec,
+        spec_version=number,
+        job_status=status,
+        update=None,
+        update_status=None,
+        updated_at=now,
+    )
+    changes: list[Change] = [Update(job)]
+    changes += (
+        Update(
+            replace(
+                task,
+                service_spec=spec,
+                spec_version=number,
+                job_iteration=status.iteration,
+                desired_state=TaskState.COMPLETE,
+                updated_at=now,
+            )
+        )
+        for task in tasks
+    )
+    changes.append(Update(replace(version, services={**version.services, spec.name: spec})))
+    return Decision(groups=(Group(tuple(changes), reason="it exited with 0: it is a job"),))
+
+
+def _creating(view: View, service: Service, now: datetime) -> AppVersion | None:
+    """Return the version whose deploy has created the service and has not ended."""
+    app = app_of(service.spec.labels)
+    if not app or service.spec_version != 1 or now > service.created_at + LONGEST_DEPLOY:
+        return None
+    version = max(view.all_keyed(AppVersion, app), key=lambda v: v.number, default=None)
+    if version is None or version.state is not VersionState.UNFINISHED or version.restores:
+        return None
+    is_created_by_it = version.updated_at <= service.created_at
+    is_its_spec = version.services.get(service.spec.name) == service.spec
+    return version if is_created_by_it and is_its_spec else None

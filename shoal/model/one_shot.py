@@ -1,0 +1,47 @@
+"""Services without a restart policy that turned out to run once, and became jobs. Pure."""
+
+from msgspec.structs import replace
+
+from shoal.model.defaults import is_job, replicas_of
+from shoal.model.spec.service import GlobalJob, ReplicatedJob, ServiceMode, ServiceSpec
+from shoal.model.spec.task import RestartPolicy
+
+ONE_SHOT_LABEL = "io.shoal.one-shot"
+"""Marks such a job, so that later deploys of the same project keep it a job."""
+
+
+def job_mode(mode: ServiceMode) -> ServiceMode:
+    """Return the job mode that corresponds to a replicated or global one."""
+    if mode.global_ is not None:
+        return ServiceMode(global_job=GlobalJob())
+    count = replicas_of(ServiceSpec(mode=mode))
+    return ServiceMode(
+        replicated_job=ReplicatedJob(max_concurrent=count, total_completions=count)
+    )
+
+
+def may_run_once(spec: ServiceSpec) -> bool:
+    """Whether the spec leaves open if the service should keep running."""
+    return spec.task_template.restart_policy is None and not is_job(spec)
+
+
+def is_one_shot(spec: ServiceSpec) -> bool:
+    return is_job(spec) and ONE_SHOT_LABEL in spec.labels
+
+
+def as_one_shot(spec: ServiceSpec) -> ServiceSpec:
+    """Return the job for a service that `may_run_once`. As under Compose, it gets one try."""
+    template = replace(spec.task_template, restart_policy=RestartPolicy(condition="none"))
+    return replace(
+        spec,
+        labels={**spec.labels, ONE_SHOT_LABEL: "true"},
+        mode=job_mode(spec.mode),
+        task_template=template,
+        update_config=None,
+        rollback_config=None,
+    )
+
+
+def keeping_one_shot(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """Return a project's spec as a job if the service became one, and still has no policy."""
+    return as_one_shot(spec) if is_one_shot(present) and may_run_once(spec) else spec
