@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from datetime import timedelta
 from enum import Enum, auto
 
+from msgspec.structs import replace
+
 from manager.apps.address_budget import AddressBudget
 from manager.apps.app_writer import AppWriter
 from manager.apps.planner import Action, ServiceStep
@@ -26,6 +28,7 @@ from shoal.model.apps import short_name
 from shoal.model.defaults import is_job, job_schedule, longest_stop_time, update_rule
 from shoal.model.errors import ClusterError, Conflict, Unavailable
 from shoal.model.objects import Service
+from shoal.model.one_shot import as_one_shot, is_one_shot, may_run_once
 from shoal.model.states import FailureAction, TaskState, UpdateOrder, UpdateState
 from shoal.model.validate.spec_errors import plain_sentence
 
@@ -56,6 +59,7 @@ class ServiceRollout:
 
     Attributes:
         refusal: why its write was refused; it is tried again while other services go on.
+        notices: those that the client has not got yet.
         failure: None also if it has failed only because a dependency has.
     """
 
@@ -74,6 +78,7 @@ class ServiceRollout:
         self.is_removal = step.action is Action.REMOVE
         self.phase = Phase.WAITING
         self.refusal = ""
+        self.notices: list[str] = []
         self.failure: ServiceFailure | None = None
         self.progress = Progress(kind="service", name=self.name, state="Waiting")
 
@@ -90,6 +95,7 @@ class ServiceRollout:
         self, others: Mapping[str, "ServiceRollout"], budget: AddressBudget
     ) -> None:
         """Do what can be done now. After `Unavailable` it may be called again."""
+        self._follow_conversion()
         try:
             if self.phase is Phase.WAITING and self._may_begin(others):
                 if budget.allows(self.step):
@@ -109,6 +115,20 @@ class ServiceRollout:
                 self._show("Waiting", self.refusal)
             else:
                 self.fail(Trouble(plain_sentence(error)))
+
+    def _follow_conversion(self) -> None:
+        """Go on with the job that the orchestrator has made of a service that exited with 0."""
+        spec = self.step.spec
+        service = self._view.service_named(spec.name)
+        if service is None or not (is_one_shot(service.spec) and may_run_once(spec)):
+            return
+        if self.phase in (Phase.WATCHING, Phase.SUCCEEDED) and service.spec == as_one_shot(spec):
+            self.step, self.phase = replace(self.step, spec=service.spec), Phase.WATCHING
+            self.notices.append(
+                f"service {self.name} exited with status 0 and has no restart policy, so it is"
+                " now a job: it runs again only when it changes. If it should keep running,"
+                " add restart: unless-stopped"
+            )
 
     def _may_begin(self, others: Mapping[str, "ServiceRollout"]) -> bool:
         """An unchanged service waits, too, and thereby those that depend on it."""
@@ -152,12 +172,18 @@ class ServiceRollout:
         if (present := self._view.service_named(self.step.spec.name)) is not None:
             self._watch = self._new_watch(present)  # before a new task can have ended
         await self._writer.apply(self.step)
+        if is_one_shot(self.step.spec) and self.step.action is Action.UPDATE:
+            self.notices.append(
+                f"service {self.name} is a job since it exited with status 0, so the deploy"
+                " waits for its end. If it should keep running, add restart: unless-stopped"
+            )
         self.phase, self.refusal = Phase.WATCHING, ""
 
     def _new_watch(self, service: Service) -> ServiceWatch:
         return ServiceWatch(self._view, service, self._clock.now(), self._timeout)
 
     async def _look(self, budget: AddressBudget) -> None:
+        self._follow_conversion()
         service = self._view.service_named(self.step.spec.name)
         if service is None:
             self.fail(Trouble("somebody removed it during the deploy"))

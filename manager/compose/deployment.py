@@ -5,11 +5,11 @@ from collections.abc import Callable
 from manager.compose.element import Element
 from shoal.model.defaults import Mode
 from shoal.model.numbers import parse_integer
+from shoal.model.one_shot import job_mode
 from shoal.model.spec.service import (
     Global,
     GlobalJob,
     Replicated,
-    ReplicatedJob,
     ServiceMode,
     UpdateConfig,
 )
@@ -50,16 +50,6 @@ def service_mode(service: Element) -> ServiceMode:
     return job_mode(replicated) if mode == Mode.REPLICATED_JOB else replicated
 
 
-def job_mode(mode: ServiceMode) -> ServiceMode:
-    """Return the job mode that corresponds to a replicated or global one."""
-    if mode.replicated is None:
-        return ServiceMode(global_job=GlobalJob())
-    count = mode.replicated.replicas
-    return ServiceMode(
-        replicated_job=ReplicatedJob(max_concurrent=count, total_completions=count)
-    )
-
-
 def restart_policy(service: Element) -> RestartPolicy | None:
     """Return `deploy.restart_policy`, or else `restart`."""
     policy, restart = service["deploy"]["restart_policy"], service["restart"]
@@ -73,7 +63,7 @@ def restart_policy(service: Element) -> RestartPolicy | None:
     if not policy.is_given:
         return RestartPolicy(condition=condition, max_attempts=attempts) if condition else None
     found = RestartPolicy(
-        condition=policy["condition"].choice("none", "on-failure", "any"),
+        condition=_policy_condition(policy["condition"]),
         delay=policy["delay"].duration(),
         max_attempts=policy["max_attempts"].integer(),
         window=policy["window"].duration(),
@@ -81,6 +71,13 @@ def restart_policy(service: Element) -> RestartPolicy | None:
     if attempts or condition not in (None, found.condition or "any"):
         restart.notice("not applied: deploy.restart_policy takes precedence")
     return found
+
+
+def _policy_condition(given: Element) -> str:
+    """Compose accepts Swarm's words and those of `restart`."""
+    if (word := given.text().lower()) in _CONDITIONS:
+        return _CONDITIONS[word]
+    return given.choice("none", "on-failure", "any", "no", "always", "unless-stopped")
 
 
 def update_config(given: Element) -> UpdateConfig | None:
