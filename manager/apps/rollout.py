@@ -136,6 +136,8 @@ class Rollout:
             if one.phase is not Phase.WAITING or one.is_removal or not self._is_removing():
                 await one.advance(self._services, budget)
             await self._report(one.progress, send)
+            while one.notices:
+                await send(DeployEvent(notice=one.notices.pop(0)))
         phases = [one.phase for one in services]
         if Phase.WATCHING in phases or Phase.REMOVING in phases:
             return False

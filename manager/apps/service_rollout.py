@@ -122,7 +122,9 @@ class ServiceRollout:
         service = self._view.service_named(spec.name)
         if service is None or not (is_one_shot(service.spec) and may_run_once(spec)):
             return
-        if self.phase in (Phase.WATCHING, Phase.SUCCEEDED) and service.spec == as_one_shot(spec):
+        if self.phase in (Phase.WATCHING, Phase.SUCCEEDED) and service.spec == as_one_shot(
+            spec
+        ):
             self.step, self.phase = replace(self.step, spec=service.spec), Phase.WATCHING
             self.notices.append(
                 f"service {self.name} exited with status 0 and has no restart policy, so it is"

@@ -19,6 +19,7 @@ from manager.compose.security_options import security_options
 from shoal.model.app_names import KEY_LABEL, built_image_name, service_key, service_name
 from shoal.model.defaults import is_job
 from shoal.model.errors import InvalidArgument
+from shoal.model.one_shot import job_mode
 from shoal.model.reference import parse_reference
 from shoal.model.shoal_labels import ALIASES
 from shoal.model.spec.network import NetworkSpec
@@ -122,7 +123,7 @@ def as_job(service: Element, spec: ServiceSpec) -> ServiceSpec:
         )
     return replace(
         spec,
-        mode=deployment.job_mode(spec.mode),
+        mode=job_mode(spec.mode),
         update_config=None,
         task_template=replace(spec.task_template, restart_policy=policy),
     )

@@ -33,6 +33,7 @@ from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.local_volumes import volume_warnings
+from shoal.model.one_shot import keeping_one_shot
 from shoal.model.project_binds import bind_path
 from shoal.model.shoal_labels import HOST_FROM_FLAG, SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
@@ -109,6 +110,7 @@ def as_deployed(
 ) -> ServiceSpec:
     """Give `spec` the defaults of `shoal deploy`, if the service has them beside its file."""
     present = view.service_named(stored.name)
+    spec = keeping_one_shot(spec, stored)
     has_defaults = shown.update_config is None and (
         stored.update_config is not None
         and with_update_defaults(view, shown, present).update_config == stored.update_config

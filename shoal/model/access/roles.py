@@ -185,7 +185,7 @@ TABLE = (
     *_rows(ADMIN, "POST DELETE", _V1 + "/backup/schedule"),
     *_rows(ADMIN, "POST", _V1 + "/backup/schedule/run", _V1 + "/backup/verify"),
     *_rows(ADMIN, "POST", _V1 + "/restore"),
-    *_rows(ADMIN, "GET", _V1 + "/host/assignments", _V1 + "/volume/places|restore-target"),
+    *_rows(ADMIN, "GET", _V1 + "/host/assignments", _V1 + "/volume/places|restore-target|seed"),
     *_rows(ADMIN, "GET DELETE", _V1 + "/volume"),
     *_rows(ADMIN, "GET POST", _V1 + "/volume/archive"),
     *_rows(ADMIN, "POST", _V1 + "/volume/use"),

@@ -1,6 +1,7 @@
 """A manager with its control loop in virtual time, and agents that go by an image's name.
 
 `slow` takes 30 s to become healthy, `crash` fails after a second, `job` completes after ten,
+`once` after one,
 `stuck` is prepared for ever, and `hung` starts for ever. `modern` is rejected as by an agent of
 an earlier version. `lingering` takes 500 s to stop. Any other image runs.
 """
@@ -42,6 +43,7 @@ _LIVES = {
     "slow": ((0, TaskState.STARTING), (30, TaskState.RUNNING)),
     "crash": ((0, TaskState.RUNNING), (1, TaskState.FAILED)),
     "job": ((0, TaskState.RUNNING), (10, TaskState.COMPLETE)),
+    "once": ((0, TaskState.RUNNING), (1, TaskState.COMPLETE)),
     "hung": ((0, TaskState.STARTING),),
     "modern": ((0, TaskState.REJECTED),),
     "stuck": ((0, TaskState.PREPARING),),
