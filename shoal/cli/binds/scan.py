@@ -75,7 +75,7 @@ def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
     scan = Scan(root=root, source=source, kind=_kind(source), left_out=LeftOut())
     if scan.kind is not PathKind.MISSING:
         scan.git_files = tracked_files(project.resolve(), source.path)
-        _Walk(scan, stop).run()
+    _Walk(scan, stop).run()
     return scan
 
 
@@ -136,7 +136,10 @@ class _Walk:
         self._pending: list[Entry] = []  # tracked directories that `untracked` lacks so far
 
     def run(self) -> None:
-        self._visit("")
+        if self._scan.kind is not PathKind.MISSING:
+            self._visit("")
+        elif not self._scan.root.volume:  # a read-only bind shows an empty directory
+            self._descend(Entry(name="", mode=_PLACEHOLDER_DIRECTORY, is_placeholder=True))
         if self._scan.root.volume and self._scan.kind is PathKind.FILE:
             self._wrap_file()
 

@@ -1,8 +1,9 @@
 """The bind mounts of a project's folder, and where their sources are on this machine."""
 
 import os
+import posixpath
 from collections.abc import Iterator, Mapping
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Any, NamedTuple
 
 from shoal.model.compose.key_paths import KeyPath
@@ -50,6 +51,35 @@ def binds_folder_by_path(document: Mapping[str, Any], directory: Path) -> bool:
         for service in document["services"].values()
         for mount in service.get("volumes", ())
     )
+
+
+def hidden_paths(document: Mapping[str, Any], root: str) -> list[str]:
+    """Return the paths below a source, relative to it, that no container sees.
+
+    With `.:/app`, a volume at `/app/node_modules` hides the folder's `node_modules`.
+    """
+    covers = {bind: set(_covered(document, bind)) for bind in relative_binds(document)}
+    shown = [(PurePosixPath(bind.source), covered) for bind, covered in covers.items()]
+    shown += [(PurePosixPath(device), set()) for device in relative_devices(document)]
+    hidden = {
+        path
+        for path in set().union(*covers.values())
+        if PurePosixPath(root) in path.parents
+        and not any(
+            source.is_relative_to(path) or (source in path.parents and path not in covered)
+            for source, covered in shown
+        )
+    }
+    names = (str(path.relative_to(root)) for path in hidden)
+    return sorted(name for name in names if name.partition("/")[0] != "..")
+
+
+def _covered(document: Mapping[str, Any], bind: RelativeBind) -> Iterator[PurePosixPath]:
+    for mount in document["services"][bind.service]["volumes"]:
+        target = PurePosixPath(posixpath.normpath(mount.get("target", "")))
+        is_directory = mount["type"] != "bind" and not mount.get("volume", {}).get("subpath")
+        if is_directory and PurePosixPath(bind.target) in target.parents:
+            yield bind.source / target.relative_to(bind.target)
 
 
 def real_source(directory: Path, source: str) -> Path:

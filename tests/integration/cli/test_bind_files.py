@@ -26,6 +26,7 @@ from shoal.cli.binds.folder_users import folder_user, writing_process
 from shoal.cli.binds.git import has_uncommitted_changes
 from shoal.cli.binds.scan import Scan, check_unchanged, scan_root
 from shoal.cli.client.api import Client
+from shoal.cli.compose.relative_binds import hidden_paths
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.app_api import DeployRequest
@@ -114,7 +115,24 @@ def test_single_file_is_the_image_if_read_only_and_in_a_directory_if_writable(
     found = scan(tmp_path, "./acme.json")
     assert list(unpack(found, found.tracked)) == ["files", "files/acme.json"]
     assert found.untracked == []
-    assert scan(tmp_path, "./missing").kind is PathKind.MISSING
+
+
+def test_missing_path_is_an_empty_directory_only_if_read_only(tmp_path: Path) -> None:
+    assert (scan(tmp_path).kind, scan(tmp_path).tracked) == (PathKind.MISSING, [])
+    found = scan(tmp_path, volume="")
+    assert unpack(found, found.tracked, Ownership())["files"].isdir()
+
+
+def test_path_is_hidden_only_if_a_volume_covers_it_in_every_service(tmp_path: Path) -> None:
+    text = """
+        services:
+          web: {image: a, volumes: ['.:/app/', /app/node_modules, /app/dist, /app/cache/a]}
+          job: {image: a, volumes: ['.:/src', /src/node_modules/, /src/cache/a]}
+          proxy: {image: a, volumes: ['./cache/a/b:/b']}
+        """
+    document = project_of(tmp_path, {"compose.yaml": text}).document
+    assert hidden_paths(document, ".") == ["node_modules"]
+    assert hidden_paths(document, "./other") == []
 
 
 def test_git_decides_which_files_are_tracked(tmp_path: Path) -> None:
