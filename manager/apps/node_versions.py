@@ -11,6 +11,7 @@ from manager.apps.planner import DeployPlan
 from manager.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.apps import short_name
+from shoal.model.endpoint_options import has_endpoint_options
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.objects import Node
 from shoal.model.project_binds import has_project_files
@@ -38,6 +39,7 @@ class Feature(msgspec.Struct, frozen=True):
 
 FEATURES = (
     # One row for each feature.
+    Feature("a fixed address or an interface setting", has_endpoint_options),
     Feature("a bind mount of the project's folder", has_project_files, needs_answer=True),
     Feature("a mount of an image", mounts_named_image),
 )

@@ -50,6 +50,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         app: only the chosen services and what they use. Here all services go by their full
             names, such as `shop_web`.
+        unchosen: the project's other services, whose fixed addresses are reserved too.
         orphans: services of the app that the project lacks, and that keep running.
         forced: services whose tasks are replaced in any case.
         credentials: by service, the header `X-Registry-Auth` for its image.
@@ -63,6 +64,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     app: AppSpec
+    unchosen: tuple[ServiceSpec, ...] = ()
     removed: tuple[str, ...] = ()
     orphans: tuple[str, ...] = ()
     forced: tuple[str, ...] = ()
@@ -114,6 +116,7 @@ def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
     forced = (request.services or names) if request.force_recreate else ()
     return Target(
         app=replace(with_services(app, services), notices=notices),
+        unchosen=tuple(one.spec for key, one in app.services.items() if key not in chosen),
         removed=orphans if request.remove_orphans else (),
         orphans=() if request.remove_orphans else orphans,
         forced=tuple(names[key] for key in forced),

@@ -18,6 +18,7 @@ from manager.compose.run_labels import run_labels
 from manager.compose.security_options import security_options
 from shoal.model.app_names import KEY_LABEL, built_image_name, service_key, service_name
 from shoal.model.defaults import is_job
+from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
 from shoal.model.one_shot import job_mode
 from shoal.model.reference import parse_reference
@@ -39,7 +40,6 @@ _REFUSED = {
     "env_file": UNRESOLVED,
     "extends": UNRESOLVED,
     "label_file": UNRESOLVED,
-    "mac_address": "each task gets its own: remove this, or use network_mode: host",
     "models": NO_MODELS,
     "pre_start": "there are no init containers: make it a service, and depend on that with"
     " condition: service_completed_successfully",
@@ -105,6 +105,14 @@ def convert_service(
             mode=deploy["endpoint_mode"].choice("vip", "dnsrr"), ports=tuple(ports.public)
         ),
     )
+    if (
+        has_fixed_address(spec)
+        and spec.update_config
+        and spec.update_config.order == "start-first"
+    ):
+        deploy["update_config"]["order"].notice(
+            "not applied: the old task stops first, because only one can have the fixed address"
+        )
     for warning in task_warnings(spec.task_template):
         deploy["placement"].notice(warning.partition(": ")[2])
     return ConvertedService(spec, mounts.configs, isolated, len(ports), tuple(mounts.binds))

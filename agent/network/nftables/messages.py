@@ -221,6 +221,16 @@ def load_port(offset: int = 0) -> bytes:
     return _expression("payload", *fields)
 
 
+def load_value(data: bytes) -> bytes:
+    """Load a constant."""
+    return _expression("immediate", _number(1, _REGISTER), nested(2, attribute(1, data)))
+
+
+def find_socket() -> bytes:
+    """`socket wildcard`: continue only if a local socket would receive the packet."""
+    return _expression("socket", _number(1, 2), _number(2, _REGISTER))
+
+
 def load_ct_status() -> bytes:
     """`ct status`."""
     return _expression("ct", _number(1, _REGISTER), _number(2, 2))

@@ -41,7 +41,7 @@ TABLE = "shoal"
 _OUT, _GUARD, _REFUSE = "out", "guard", "refuse"
 _HOOK_OUTPUT = 3
 _NAT_PRIORITY = -100
-_TRANSLATED = 0x20
+TRANSLATED = 0x20
 _TYPE_BITS = 6
 HELD = 0xFFFF
 
@@ -238,7 +238,7 @@ def _pick_rules(pick: PickChain) -> list[list[bytes]]:
     return [
         [nft.random_number(count, half * MAX_BACKENDS), nft.set_ct_mark()],
         [
-            *_destination(kind),
+            *destination(kind),
             nft.load_ct_mark(offset=kind.length),
             nft.look_up(kind.backends),
             nft.dnat(kind.protocol),
@@ -250,19 +250,20 @@ def _fixed_rules() -> Iterator[tuple[str, list[bytes]]]:
     tcp = nft.equals(bytes([socket.IPPROTO_TCP]))
     yield _REFUSE, [nft.load_protocol(), tcp, nft.reset_tcp()]
     yield _REFUSE, [nft.reject()]
-    status = [nft.load_ct_status(), nft.mask(_TRANSLATED), nft.differs(bytes(4))]
+    status = [nft.load_ct_status(), nft.mask(TRANSLATED), nft.differs(bytes(4))]
     yield _GUARD, [*status, nft.verdict(nft.ACCEPT)]
     for each in FAMILIES.values():
-        virtual = [*_destination(each), nft.is_in_set(each.virtual)]
+        virtual = [*destination(each), nft.is_in_set(each.virtual)]
         yield _OUT, [*virtual, nft.goto_chain(each.choose)]
         yield _GUARD, [*virtual, nft.goto_chain(_REFUSE)]
         non_tcp = [nft.load_protocol(), nft.differs(bytes([socket.IPPROTO_TCP]))]
-        yield each.choose, [*non_tcp, *_destination(each), nft.add_to_set(each.non_tcp)]
-        yield each.choose, [*_destination(each), nft.look_up(each.sizes), nft.set_ct_mark()]
+        yield each.choose, [*non_tcp, *destination(each), nft.add_to_set(each.non_tcp)]
+        yield each.choose, [*destination(each), nft.look_up(each.sizes), nft.set_ct_mark()]
         yield each.choose, [nft.load_ct_mark(), nft.look_up_verdict(each.picks)]
 
 
-def _destination(kind: Family) -> list[bytes]:
+def destination(kind: Family) -> list[bytes]:
+    """Load the destination address of a packet of this family."""
     return [
         nft.load_family(),
         nft.equals(bytes([kind.protocol])),

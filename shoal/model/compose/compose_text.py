@@ -11,6 +11,7 @@ from typing import Any
 import yaml
 from typing_extensions import override
 
+from shoal.model import endpoint_options
 from shoal.model.apps import app_of, short_name
 from shoal.model.compose.compose_settings import container_settings, deploy_settings, own_labels
 from shoal.model.compose.yaml_documents import is_plain_text
@@ -152,7 +153,7 @@ class _Service:
         found = {}
         for one in attachments:
             aliases = [alias for alias in one.aliases if alias != own]
-            settings = given({"aliases": aliases, "driver_opts": one.driver_opts})
+            settings = given({"aliases": aliases, **_attachment_options(one.driver_opts)})
             if (
                 len(attachments) == 1
                 and not settings
@@ -205,6 +206,21 @@ class _Service:
             return f"{source}:{mount.target}{':ro' if mount.read_only else ''}"
         place = {"type": kind, "source": source, "target": mount.target}
         return given({**place, "read_only": mount.read_only, **options})
+
+
+def _attachment_options(options: Mapping[str, str]) -> dict[str, object]:
+    """Write the driver options that stand for keys of Compose as those keys."""
+    keys: dict[str, object] = {
+        name.removeprefix(endpoint_options.PREFIX): (
+            options[name].split() if name == endpoint_options.LINK_LOCAL_IPS else options[name]
+        )
+        for name in endpoint_options.OPTIONS
+        if name in options
+    }
+    rest = {
+        name: text for name, text in options.items() if name not in endpoint_options.OPTIONS
+    }
+    return {**keys, "driver_opts": rest}
 
 
 def _port(port: PortConfig) -> object:
