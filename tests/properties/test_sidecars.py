@@ -1,4 +1,4 @@
-"""Whatever happens to an owner and its sidecars, each ends up in a running task of its owner."""
+"""Whatever happens, each sidecar ends up in a running task of its owner."""
 
 from collections.abc import Sequence
 
