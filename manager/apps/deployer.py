@@ -17,6 +17,8 @@ from manager.apps.images import AskAgent, ImagePinner, with_credentials
 from manager.apps.ingress_ports import check_ingress_ports, with_present_domains
 from manager.apps.kept_files import KeptFiles
 from manager.apps.node_versions import check_node_versions
+from manager.apps.path_survey import survey_paths
+from manager.apps.placement.plan import has_placement, paths_to_survey, with_placement
 from manager.apps.planner import DeployPlan, ObjectStep, Planner
 from manager.apps.project_binds import ProjectBinds
 from manager.apps.risks import deploy_risks
@@ -39,6 +41,7 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.app_api import DeployRequest, Plan, RollbackRequest
+from shoal.model.app_placement import AppPlacement
 from shoal.model.app_records import AppOrigin, ProjectOrigin
 from shoal.model.apps import AppVersion, VersionState
 from shoal.model.changes import Group, Update
@@ -144,7 +147,7 @@ class Deployer:
         changes = await asyncio.to_thread(
             forecast, copy, plan, self._clock.now(), self._operations.ids
         )
-        notices = (*target.app.notices, *target.binds.details, *plan.notices)
+        notices = (*target.app.notices, *target.binds.details, *plan.notices, *plan.details)
         return Plan(changes=changes, notices=notices, risks=plan.risks)
 
     async def begin(self, target: Target, patience: int) -> Rollout:
@@ -209,7 +212,16 @@ class Deployer:
         copy, planned = await asyncio.to_thread(plan)
         await self._operations.writer.admit(planned.all_changes)
         await check_node_versions(self._memory, planned, self._ask_agent)
-        return copy, planned
+        return copy, await self._placed(copy, target, planned)
+
+    async def _placed(self, copy: Tables, target: Target, plan: DeployPlan) -> DeployPlan:
+        """A deployer changes no service with a host path, and learns nothing about one."""
+        if not has_placement(copy, target):
+            return plan
+        paths = () if caller_is_limited() else paths_to_survey(copy, target, plan)
+        survey = await survey_paths(copy, self._ask_agent, paths)
+        me, now = self._operations.me, self._clock.now()
+        return await asyncio.to_thread(with_placement, copy, target, plan, survey, me, now)
 
 
 def _state_of(view: View, target: Target) -> tuple[object, ...]:
@@ -222,7 +234,8 @@ def _state_of(view: View, target: Target) -> tuple[object, ...]:
         *view.configs(),
     ]
     named = [one for one in objects if one.name in names]
-    return current_specs(view, app.name), stored_versions(view, app.name), named
+    placement = view.keyed(AppPlacement, app.name)
+    return current_specs(view, app.name), stored_versions(view, app.name), named, placement
 
 
 def _first_batch(steps: list[ObjectStep]) -> tuple[list[ObjectStep], bool]:

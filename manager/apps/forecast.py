@@ -41,7 +41,8 @@ def forecast(
     objects = (
         PlannedChange(kind=one.kind, name=one.name, action=one.action) for one in plan.objects
     )
-    return (*objects, *service_forecast(today, plan.services, plan.all_changes, now, ids))
+    changes = (*plan.placement_changes, *plan.all_changes)
+    return (*objects, *service_forecast(today, plan.services, changes, now, ids))
 
 
 def service_forecast(

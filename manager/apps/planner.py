@@ -107,6 +107,8 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
         all_changes: those of networks, secrets, configs and services, as if made at once.
         extended_networks: those that get a further subnet.
         notices: those that only the plan shows, beside the notices of the target.
+        details: notices that only a dry run shows.
+        placement_changes: those of `version_changes` that the scheduler reads.
     """
 
     objects: tuple[ObjectStep, ...]
@@ -117,6 +119,8 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
     all_changes: tuple[Change, ...]
     extended_networks: tuple[str, ...] = ()
     notices: tuple[str, ...] = ()
+    details: tuple[str, ...] = ()
+    placement_changes: tuple[Change, ...] = ()
     risks: tuple[RiskyChange, ...] = ()
 
 

@@ -11,6 +11,7 @@ from manager.store.keys import TABLES
 from manager.store.tables import Tables
 from shoal.model.access.records import DeployerImages, EndedSession, User
 from shoal.model.alerts import AlertSilence
+from shoal.model.app_placement import AppPlacement
 from shoal.model.app_records import AppEdits, AppOrigin
 from shoal.model.apps import AppVersion, VersionState
 from shoal.model.backup import LastBackup
@@ -53,7 +54,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
     for change in group.changes:
         after = change.object
         match after:
-            case Task() | ServiceVersion() | DeployerImages():
+            case Task() | AppPlacement() | ServiceVersion() | DeployerImages():
                 continue
             case AppBinds() | AppEdits() | AppOrigin() | NetworkDemand():
                 continue

@@ -55,11 +55,13 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
         spec: as a client sends it, except that secrets and configs have no ids yet.
         pull_policy: `always` asks the registry what the tag means now, `missing` only if the
             cluster lacks the image, `never` not at all. Empty if the document does not say.
+        required_paths: the host paths that must not be created (`create_host_path: false`).
     """
 
     spec: ServiceSpec
     depends_on: tuple[Dependency, ...] = ()
     pull_policy: str = ""
+    required_paths: frozenset[str] = frozenset()
     binds: tuple[ProjectBind, ...] = ()
 
 

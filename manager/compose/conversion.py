@@ -12,6 +12,7 @@ from manager.compose.app_spec import AppService, AppSpec, Condition
 from manager.compose.dependencies import ordered_dependencies
 from manager.compose.document import Document, is_external
 from manager.compose.element import MAX_REFUSALS, Element, Findings, TooManyRefusals
+from manager.compose.host_binds import required_paths
 from manager.compose.mounts import volume_options
 from manager.compose.networks import DEFAULT, further_names, network_spec
 from manager.compose.project_binds import bound_device, writable_paths
@@ -110,7 +111,11 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         if (first := keys_by_name.setdefault(spec.name.lower(), key)) != key:
             service.refuse(f"{first} is named {spec.name} too: rename one of the two")
         services[key] = AppService(
-            spec=spec, depends_on=waits, pull_policy=pull_policy(service), binds=converted.binds
+            spec=spec,
+            depends_on=waits,
+            pull_policy=pull_policy(service),
+            required_paths=required_paths(service),
+            binds=converted.binds,
         )
         configs.update({one.name: one for one in converted.configs})
         if converted.network is not None:

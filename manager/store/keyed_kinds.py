@@ -9,6 +9,7 @@ from shoal.model.access.records import (
     User,
 )
 from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
+from shoal.model.app_placement import AppPlacement
 from shoal.model.app_records import AppEdits, AppOrigin
 from shoal.model.apps import AppVersion
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
@@ -46,6 +47,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     AppBinds,  # app-binds/<app>
     AppEdits,  # app-edits/<app>
     AppOrigin,  # app-origin/<app>
+    AppPlacement,  # app-placement/<app>
     AppVersion,  # app-version/<app>/<number>
     ComposeFiles,  # compose-files/app/<app>, compose-files/service/<id>
     AccessSettings,  # access/settings
