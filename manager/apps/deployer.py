@@ -40,6 +40,7 @@ from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.uninterrupted import uninterrupted
+from shoal.model.address_plan import AddressPlan
 from shoal.model.app_api import DeployRequest, Plan, RollbackRequest
 from shoal.model.app_placement import AppPlacement
 from shoal.model.app_records import AppOrigin, ProjectOrigin
@@ -235,7 +236,14 @@ def _state_of(view: View, target: Target) -> tuple[object, ...]:
     ]
     named = [one for one in objects if one.name in names]
     placement = view.keyed(AppPlacement, app.name)
-    return current_specs(view, app.name), stored_versions(view, app.name), named, placement
+    addresses = view.keyed(AddressPlan, app.name)
+    return (
+        current_specs(view, app.name),
+        stored_versions(view, app.name),
+        named,
+        addresses,
+        placement,
+    )
 
 
 def _first_batch(steps: list[ObjectStep]) -> tuple[list[ObjectStep], bool]:

@@ -12,6 +12,12 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps import versions
+from manager.apps.address_planning import (
+    PlannedAddresses,
+    check_addresses_free,
+    plan_addresses,
+    with_stop_first,
+)
 from manager.apps.bind_volumes import record_changes
 from manager.apps.name_clashes import name_clash_notices
 from manager.apps.network_sizes import growth_changes
@@ -37,6 +43,7 @@ from shoal.model.apps import SHOAL_DEPLOY, AppVersion, VersionState, app_of, sho
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.data_mounts import Storage, data_mounts
 from shoal.model.defaults import is_job, job_schedule, mode_of
+from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
 from shoal.model.objects import Service
@@ -163,10 +170,17 @@ class Planner:
         self._objects: list[ObjectStep] = []
         self._steps: dict[str, ServiceStep] = {}
         self._refusals: list[str] = []
+        self._addresses = PlannedAddresses()
 
     def plan(self) -> DeployPlan:
         """Return the plan. Raises `InvalidArgument` with a line for each refusal."""
-        for stage in (self._plan_objects, self._plan_services, self._check_orphans):
+        for stage in (
+            self._plan_objects,
+            self._plan_addresses,
+            self._plan_services,
+            self._check_addresses,
+            self._check_orphans,
+        ):
             stage()
             if self._refusals:
                 raise InvalidArgument.listing(self._refusals)
@@ -180,10 +194,10 @@ class Planner:
             services=tuple(self._steps.values()),
             version=last,
             is_last_version=last.services == versions.current_specs(self._draft, last.app),
-            version_changes=fold(self._changes),
+            version_changes=fold([*self._addresses.changes, *self._changes]),
             all_changes=all_changes,
             extended_networks=grown,
-            notices=tuple(name_clash_notices(self._draft, last.app)),
+            notices=(*self._addresses.notices, *name_clash_notices(self._draft, last.app)),
         )
 
     def _apply(self, *changes: Change) -> None:
@@ -220,6 +234,21 @@ class Planner:
         self._apply(*changes)
         self._objects.append(ObjectStep(kind, name, changes))
 
+    def _plan_addresses(self) -> None:
+        self._addresses = plan_addresses(self._draft, self._target, self._now)
+        self._apply(*self._addresses.changes)
+
+    def _check_addresses(self) -> None:
+        # A service that waits for others might wait for the one that needs its address.
+        releasing = [
+            name
+            for name, step in self._steps.items()
+            if step.replaces_tasks and has_fixed_address(step.spec) and not step.depends_on
+        ]
+        for step in self._steps.values():
+            with self._checking("service", short_name(step.spec)):
+                check_addresses_free(self._draft, step.spec, step.spec_change[0], releasing)
+
     def _plan_services(self) -> None:
         for name in self._target.removed:
             if (orphan := self._view.service_named(name)) is not None:
@@ -249,6 +278,8 @@ class Planner:
                 self._apply(Delete(before))
         if not (self._target.restores or self._target.is_edit):
             spec = with_update_defaults(self._view, with_shared_volumes(spec), before)
+            if service.spec.update_config is None:
+                spec = with_stop_first(spec, self._addresses.full_networks)
         after = service_change(self._draft, spec, self._now, self._ids)
         if after is not None:
             self._apply(Update(after) if action is Action.UPDATE else Create(after))

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from manager.store.keys import TABLES
 from manager.store.tables import Tables
 from shoal.model.access.records import DeployerImages, EndedSession, User
+from shoal.model.address_plan import AddressPlan
 from shoal.model.alerts import AlertSilence
 from shoal.model.app_placement import AppPlacement
 from shoal.model.app_records import AppEdits, AppOrigin
@@ -56,7 +57,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
         match after:
             case Task() | AppPlacement() | ServiceVersion() | DeployerImages():
                 continue
-            case AppBinds() | AppEdits() | AppOrigin() | NetworkDemand():
+            case AppBinds() | AddressPlan() | AppEdits() | AppOrigin() | NetworkDemand():
                 continue
             case LastBackup():
                 yield Description("backup", "create", "")

@@ -8,6 +8,7 @@ from shoal.model.access.records import (
     OidcProvider,
     User,
 )
+from shoal.model.address_plan import AddressPlan
 from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
 from shoal.model.app_placement import AppPlacement
 from shoal.model.app_records import AppEdits, AppOrigin
@@ -40,6 +41,7 @@ from shoal.model.volume_transfer import VolumeHold
 
 KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     ClusterFormat,  # cluster/format
+    AddressPlan,  # address-plan/<app>
     Alert,  # alert/<id>
     AlertChannel,  # alert-channel/<name>
     AlertSettings,  # alert-settings/settings

@@ -1,0 +1,214 @@
+"""Fixed IP and MAC addresses, and subnets with few addresses, against the real control loop."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from agent.engine.from_task import attachments_of
+from manager.compose.conversion import convert
+from manager.dispatcher.networks import NetworkAssignments, task_networks
+from shoal.model.address_plan import AddressPlan
+from shoal.model.addresses import without_prefix
+from shoal.model.assignment import AssignedTask
+from shoal.model.changes import Event
+from shoal.model.compose.compose_text import compose_document
+from shoal.model.errors import InvalidArgument
+from shoal.model.ids import NetworkID
+from shoal.model.objects import Task
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
+
+DNS, NEXT = "172.29.7.2", "172.29.7.3"
+MAC = "02:00:00:00:00:35"
+
+
+def on_lan(address: str = "", image: str = "web", **options: object) -> dict[str, Any]:
+    return {"image": image, "networks": {"lan": {"ipv4_address": address, **options}}}
+
+
+def app(prefix: int = 24, config: Any = None, **services: dict[str, Any]) -> dict[str, Any]:
+    subnet = {"subnet": f"172.29.7.0/{prefix}", **(config or {})}
+    return project(**services) | {"networks": {"lan": {"ipam": {"config": [subnet]}}}}
+
+
+def running_task(cluster: AppCluster, name: str) -> Task:
+    (identity,) = cluster.running(name)
+    task = cluster.memory.task(identity)
+    assert task is not None
+    return task
+
+
+def address_of(cluster: AppCluster, name: str) -> str:
+    return without_prefix(running_task(cluster, name).networks[0].addresses[0])
+
+
+async def refusal(cluster: AppCluster, document: dict[str, Any]) -> str:
+    with pytest.raises(InvalidArgument) as raised:
+        await cluster.plan(document)
+    return str(raised.value)
+
+
+@simulated
+async def test_address_is_reserved_before_its_service_exists(cluster: AppCluster) -> None:
+    document = app(a=on_lan(), b=on_lan(), dns=on_lan(DNS))
+    assert (await cluster.deploy(document, services=("a", "b"))).succeeded
+    assert (await cluster.deploy(document)).succeeded
+    assert address_of(cluster, "dns") == DNS
+    assert not cluster.service("dns").endpoint.virtual_ips
+    assert {change.action for change in (await cluster.plan(document)).values()} == {"keep"}
+
+
+@simulated
+async def test_nodes_get_one_endpoint_for_the_address_during_updates(
+    cluster: AppCluster,
+) -> None:
+    await cluster.deploy(app(dns=on_lan(DNS, mac_address=MAC)))
+    network = NetworkID(cluster.service("dns").spec.task_template.networks[0].target)
+    assignments, holders, shared = NetworkAssignments(), [], []
+
+    def observe(events: Sequence[Event]) -> None:
+        for event in events:
+            assignments.note(event, cluster.memory)
+        assigned = assignments.of(cluster.memory, network)
+        assert assigned is not None
+        holders.append([(e.task_id, e.addresses, e.mac) for e in assigned.endpoints.values()])
+        shared.append(len(cluster.memory.tasks_on_network(network)))
+
+    old, stop = running_task(cluster, "dns"), cluster.memory.listen(observe)
+    update = {"deploy": {"update_config": {"order": "start-first"}}}
+    assert (
+        await cluster.deploy(app(dns=on_lan(DNS, "v2", mac_address=MAC) | update))
+    ).succeeded
+    stop()
+    assert "the old task stops first" in cluster.notices
+    assert max(shared) == 2  # the new task pulls its image while the old one stops
+    assert max(map(len, holders)) == 1
+    assert holders[0] == [(old.id, (DNS,), MAC)]
+    assert holders[-1] == [(running_task(cluster, "dns").id, (DNS,), MAC)]
+    assert not assignments.failures
+
+
+@simulated
+async def test_address_survives_a_failed_update_and_a_rollback(cluster: AppCluster) -> None:
+    await cluster.deploy(app(dns=on_lan(DNS)))
+    assert not (await cluster.deploy(app(dns=on_lan(DNS, "crash")))).succeeded
+    assert address_of(cluster, "dns") == DNS
+    assert (await cluster.deploy(app(dns=on_lan(NEXT)))).succeeded
+    assert (await cluster.rollback(1)).succeeded
+    assert address_of(cluster, "dns") == DNS
+
+
+@simulated
+async def test_services_swap_their_addresses(cluster: AppCluster) -> None:
+    await cluster.deploy(app(a=on_lan(DNS), b=on_lan(NEXT)))
+    assert (await cluster.deploy(app(a=on_lan(NEXT), b=on_lan(DNS)))).succeeded
+    assert (address_of(cluster, "a"), address_of(cluster, "b")) == (NEXT, DNS)
+
+
+@simulated
+async def test_address_in_use_is_refused_unless_it_is_the_own(cluster: AppCluster) -> None:
+    await cluster.deploy(app(web=on_lan()))
+    task, virtual_ip = address_of(cluster, "web"), DNS
+    message = await refusal(cluster, app(web=on_lan(), dns=on_lan(task)))
+    assert "is in use by task shop_web.1." in message
+    message = await refusal(cluster, app(web=on_lan(), dns=on_lan(virtual_ip)))
+    assert "is the virtual IP of service shop_web" in message
+    assert (await cluster.deploy(app(web=on_lan(virtual_ip)))).succeeded
+    assert address_of(cluster, "web") == virtual_ip
+
+
+@simulated
+async def test_dry_run_refuses_impossible_addresses(cluster: AppCluster) -> None:
+    aux = {"aux_addresses": {"router": DNS}}
+    for expected, document in {
+        "is outside network shop_lan": app(dns=on_lan("172.29.8.2")),
+        "is the gateway": app(dns=on_lan("172.29.7.1")),
+        "is the broadcast address": app(dns=on_lan("172.29.7.255")),
+        "is the auxiliary address router": app(config=aux, dns=on_lan(DNS)),
+        "belongs to service shop_b": app(a=on_lan(DNS), b=on_lan(DNS)),
+        "deploy.replicas: a fixed IP": app(dns=on_lan(DNS) | {"scale": 2}),
+        "belongs to one task": app(dns=on_lan(DNS) | {"deploy": {"mode": "global"}}),
+        "ipv4_address: give an IPv4 address": app(dns=on_lan(f"{DNS}/24")),
+        "give a unicast MAC address": app(dns=on_lan(mac_address="01:00:00:00:00:01")),
+        f"MAC address {MAC}": app(a=on_lan(mac_address=MAC), b=on_lan() | {"mac_address": MAC}),
+        "a subnet under ipam.config": project(dns=on_lan(DNS)) | {"networks": {"lan": {}}},
+    }.items():
+        assert expected in await refusal(cluster, document)
+    cluster.agent_version = "0.2.0"
+    assert "needs Shoal 0.3 on all nodes" in await refusal(cluster, app(dns=on_lan(DNS)))
+
+
+@simulated
+async def test_other_apps_get_neither_subnet_nor_address(cluster: AppCluster) -> None:
+    await cluster.deploy(app(web=on_lan(), dns=on_lan(DNS)), "blog", services=("web",))
+    assert "overlaps with 172.29.7.0/24" in await refusal(cluster, app(dns=on_lan(NEXT)))
+    external = {"networks": {"lan": {"external": True, "name": "blog_lan"}}}
+    assert "reserved by app blog" in await refusal(cluster, project(dns=on_lan(DNS)) | external)
+    assert (await cluster.deploy(project(dns=on_lan("172.29.7.53")) | external)).succeeded
+    await cluster.deploy(project(web=on_lan()) | external, remove_orphans=True)
+    assert cluster.memory.keyed(AddressPlan, APP) is None
+
+
+@simulated
+async def test_small_subnet_holds_as_many_tasks_as_under_compose(cluster: AppCluster) -> None:
+    def document(image: str) -> dict[str, Any]:
+        return app(29, dns=on_lan(DNS, image), **dict.fromkeys("abcd", on_lan(image=image)))
+
+    for image in ("one", "two"):
+        assert not any(
+            change.unplaced for change in (await cluster.plan(document(image))).values()
+        )
+        assert (await cluster.deploy(document(image))).succeeded
+    assert len({address_of(cluster, name) for name in ("dns", *"abcd")}) == 5
+    plan = await cluster.plan(app(29, dns=on_lan(DNS), **dict.fromkeys("abcde", on_lan())))
+    assert "no free address" in "".join(change.reason for change in plan.values())
+
+
+@simulated
+async def test_growing_app_gives_up_its_virtual_ips(cluster: AppCluster) -> None:
+    await cluster.deploy(app(29, a=on_lan(), b=on_lan()))
+    before = cluster.running("a")
+    assert cluster.service("a").endpoint.virtual_ips
+    assert (await cluster.deploy(app(29, a=on_lan(), b=on_lan(), c=on_lan()))).succeeded
+    assert "too few addresses for virtual IPs" in cluster.notices
+    assert not cluster.service("a").endpoint.virtual_ips
+    assert cluster.running("a") == before
+
+
+@simulated
+async def test_macvlan_with_a_range_of_one_address(cluster: AppCluster) -> None:
+    for image in ("one", "two"):
+        services = {"web": on_lan(image=image), "dns": on_lan(DNS, image)}
+        document = app(config={"ip_range": "172.29.7.200/32"}, **services)
+        document["networks"]["lan"] |= {"driver": "macvlan", "driver_opts": {"parent": "eth0"}}
+        assert (await cluster.deploy(document)).succeeded
+        assert (address_of(cluster, "web"), address_of(cluster, "dns")) == ("172.29.7.200", DNS)
+
+
+@simulated
+async def test_interface_settings_reach_the_container(cluster: AppCluster) -> None:
+    lan = on_lan(ipv6_address="FD00:7::0053", priority=5, link_local_ips=["169.254.1.1"])
+    lan["networks"]["default"] = {"interface_name": "eth0", "gw_priority": 1}
+    document = app(dns=lan | {"mac_address": MAC.replace(":", "-")})
+    document["networks"]["lan"]["enable_ipv6"] = True
+    document["networks"]["lan"]["ipam"]["config"].append({"subnet": "fd00:7::/64"})
+    assert (await cluster.deploy(document)).succeeded
+    assert "gw_priority: has no effect" in cluster.notices
+    task = running_task(cluster, "dns")
+    assigned = AssignedTask(
+        id=task.id,
+        service_id=task.service_id,
+        service_name="",
+        name="",
+        networks=task_networks(task),
+    )
+    first, second, _ = attachments_of(assigned)
+    assert (first.addresses[1], first.mac) == ("fd00:7::53/64", MAC)
+    assert (first.interface, first.link_local) == ("eth1", ("169.254.1.1/16",))
+    assert second.interface == "eth0"
+
+
+def test_written_compose_file_has_the_keys_of_compose() -> None:
+    settings = {"ipv4_address": DNS, "mac_address": MAC, "link_local_ips": ["169.254.1.1"]}
+    spec = convert(APP, app(dns=on_lan(**settings)), {}, {}).services["dns"].spec
+    assert compose_document([spec])["services"]["dns"]["networks"] == {"lan": settings}
