@@ -126,6 +126,7 @@ class Engine:
         self.runtime = runtime
         self.volumes, self.seeder = volumes, Seeder(volumes)
         state, run = settings.directory.parent, settings.bundles.parent
+        self.run_directory = run
         self.plugins = HostPlugins(state, locations_of(run), volumes, files, clock)
         self.sizes = TreeSizes()
         self.events = EventBus(clock)
