@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from agent.delays import report_delay
-from agent.engine import connection_draining, lifecycle_hooks, task_volumes
+from agent.engine import connection_draining, lifecycle_hooks, sidecars, task_volumes
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.from_task import attachments_of, container_of
@@ -18,10 +18,10 @@ from agent.engine.records import MountPoint
 from agent.engine.slow_starts import SlowStarts
 from agent.engine.task_images import ImagePuller, TaskImages
 from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
-from agent.runtime.task_controller import ContainerState, RuntimeFailure
+from agent.runtime.task_controller import ContainerState, OwnerEnded, RuntimeFailure
 from agent.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAndConfigs
 from shoal.model.assignment import AssignedTask, Assignments, RoutedPorts
-from shoal.model.errors import InvalidArgument, NotFound, Unavailable
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.ids import TaskID
 from shoal.model.registry_auth import RegistryAuth, decode_auth
 from shoal.model.run_options import PUBLISH
@@ -105,6 +105,7 @@ class EngineController:
         self._task_images = TaskImages(images, lambda: credentials.of(task.id))
         self._secrets_and_configs = secrets_and_configs
         self._task = task
+        self._owners = sidecars.Owners(engine)
         self._is_counted = False
 
     async def prepare(self) -> None:
@@ -118,7 +119,7 @@ class EngineController:
     async def create(self, files: Iterable[ProvidedFile] = ()) -> None:
         """Create the container from an image that this host has."""
         await self._engine.create(
-            container_of(self._task),
+            await self._owners.resolve(self._latest_task(), container_of(self._task)),
             self._task.name,
             owner=self._task.id,
             attachments=attachments_of(self._task),
@@ -145,17 +146,11 @@ class EngineController:
         await task_volumes.wait_for_adopted(self._engine, container)
         # Again, because a reboot removes them.
         await self._secrets_and_configs.provide(self._task)
-        try:
-            await self._engine.lifecycle.start(container)
-        except RuntimeFailure:
-            raise
-        except Unavailable as error:
-            raise RuntimeFailure(
-                f"starting container failed: {error}", retryable=True
-            ) from error
+        await self._start_container(container)
         await self._post_start(container)
         ports = PortWait(self._routed_ports)
         while _is_running(container):
+            await self._check_owners(container)
             health = container.health
             if container.state.running and (health is None or health.status == "healthy"):
                 if await ports.is_over(container, self.state().addresses):
@@ -166,11 +161,39 @@ class EngineController:
                 continue
             _report_delays(container)
             await self._check_first_health(container)
-            await container.next_change()
+            await self._owners.next_change(container)
         self._check_exit(container)
 
+    async def _start_container(self, container: Container) -> None:
+        if not _is_running(container):
+            await self._owners.wait_until_joinable(self._task, container)
+        try:
+            await self._engine.lifecycle.start(container)
+        except ClusterError as error:
+            await self._check_owners(container)
+            if isinstance(error, Unavailable):
+                message = f"starting container failed: {error}"
+                raise RuntimeFailure(message, retryable=True) from error
+            raise
+
+    def _latest_task(self) -> AssignedTask:
+        return self._assignments().tasks.get(self._task.id, self._task)
+
     def _routed_ports(self) -> RoutedPorts | None:
-        return self._assignments().tasks.get(self._task.id, self._task).routed_ports
+        return self._latest_task().routed_ports
+
+    async def _check_owners(self, container: Container) -> None:
+        """Stop a sidecar whose namespaces have lost their owner."""
+        if reason := self._owners.why_gone(container):
+            container.task_over = True
+            await self._before_stop(container)
+            await self._engine.lifecycle.stop(container)
+            await self._secrets_and_configs.remove(self._task.id)
+            raise OwnerEnded(reason)
+
+    async def _before_stop(self, container: Container) -> None:
+        await sidecars.stop_sidecars(self._engine.registry, container)
+        await lifecycle_hooks.pre_stop(self._engine.execs, self._task, container)
 
     async def wait(self) -> bool:
         container = self._existing_container()
@@ -180,8 +203,9 @@ class EngineController:
             if container.state.running and container.state.started_at != started_at:
                 return False
             _report_delays(container)
+            await self._check_owners(container)
             await self._check_health(container)
-            await container.next_change()
+            await self._owners.next_change(container)
         container.task_over = True
         await self._secrets_and_configs.remove(self._task.id)
         self._check_exit(container)
@@ -214,6 +238,8 @@ class EngineController:
             if container.restarting_by_user or container.state.started_at != started_at:
                 return  # the restart has killed the hook; `wait` runs it again
             await self._stop_failed(container)
+            if reason := self._owners.why_gone(container):
+                raise OwnerEnded(reason) from failure
             # A container that crashes kills its hook, so its exit code may be the real cause.
             code = container.state.exit_code
             raise RuntimeFailure(f"{failure}; the container ended with {code}") from failure
@@ -221,7 +247,7 @@ class EngineController:
     async def _stop_failed(self, container: Container) -> None:
         self._count_end(failed=True)
         container.task_over = True
-        await lifecycle_hooks.pre_stop(self._engine.execs, self._task, container)
+        await self._before_stop(container)
         await self._engine.lifecycle.stop(container)
         await self._secrets_and_configs.remove(self._task.id)
 
@@ -229,11 +255,11 @@ class EngineController:
         container = self.find_container()
         if container is not None:
             container.task_over = True
-            hooks = partial(lifecycle_hooks.pre_stop, self._engine.execs, self._task, container)
+            await self._owners.wait_for_requests(container, self._assignments)
             await connection_draining.stop(
                 self._engine.lifecycle,
                 container,
-                hooks,
+                partial(self._before_stop, container),
                 lambda: connection_draining.has_serving_replica(
                     self._assignments(), self._task
                 ),
@@ -268,7 +294,8 @@ class EngineController:
         if PUBLISH in self._task.run_options:
             # A status has no addresses: clients would show these ports as open to everybody.
             ports = tuple(port for port in ports if port.host_ip == ANY_ADDRESS)
-        gateway = endpoint.on(GWBRIDGE) if endpoint is not None else None
+        network = sidecars.network_holder(self._engine.registry, container).record.endpoint
+        gateway = network.on(GWBRIDGE) if network is not None else None
         return ContainerState(
             container_id=container.id,
             pid=state.pid,
@@ -297,6 +324,9 @@ class EngineController:
 
     def _check_exit(self, container: Container) -> None:
         state = container.state
+        was_interrupted = state.exit_code or container.record.stopped_by_hand
+        if was_interrupted and (reason := self._owners.why_gone(container)):
+            raise OwnerEnded(reason)
         self._count_end(failed=bool(state.exit_code) or state.error == ENDED_BY_SHUTDOWN)
         if state.error == ENDED_BY_SHUTDOWN:  # a failure also with exit code 0: it was stopped
             raise RuntimeFailure(f"task: {state.error}", exit_code=state.exit_code)

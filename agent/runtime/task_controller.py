@@ -36,6 +36,10 @@ class FilesMissing(RuntimeFailure):
     """No node that can be reached has an uploaded image."""
 
 
+class OwnerEnded(ClusterError):
+    """A sidecar was stopped because the namespaces that it shared are gone; not its failure."""
+
+
 class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     """What a task's status reports about its container."""
 
@@ -51,7 +55,8 @@ class Controller(Protocol):
     """One task's container. Each call does one step and may be cancelled and repeated.
 
     Every call is idempotent, because the task manager repeats the last step after an agent
-    restart. Failures are `RuntimeFailure`.
+    restart. Failures are `RuntimeFailure`; a sidecar's `start` and `wait` may raise
+    `OwnerEnded`.
     """
 
     async def prepare(self) -> None:

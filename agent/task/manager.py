@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 import structlog
 
 from agent.delays import reporting_delays
-from agent.runtime.task_controller import Controller, RuntimeFailure
+from agent.runtime.task_controller import Controller, OwnerEnded, RuntimeFailure
 from agent.task import machine
 from agent.task.machine import Outcome, Step
 from shoal.common.backoff import Backoff
@@ -160,6 +160,8 @@ class TaskManager:
         try:
             with reporting_delays(self._report_delay):
                 restarted = await self._call_controller(step)
+        except OwnerEnded as reason:
+            return Outcome(stopped=str(reason), container=self._controller.state())
         except RuntimeFailure as failure:
             error, retryable = str(failure), failure.retryable
         except ClusterError as failure:

@@ -48,6 +48,7 @@ from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
 from shoal.model.objects import Service
 from shoal.model.risks import RiskyChange
+from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec_differences import differing_services
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES, check_spec
@@ -330,7 +331,12 @@ class Planner:
         count = before.spec.task_template.force_update
         if not compare_specs(before.spec, with_force_update(spec, count))[0]:
             return count
-        followed = (self._steps.get(one.service) for one in service.depends_on if one.restart)
+        owners = () if is_job(spec) else owner_names(spec)  # sidecars follow them anyway
+        followed = (
+            self._steps.get(dependency.service)
+            for dependency in service.depends_on
+            if dependency.restart and dependency.service not in owners
+        )
         if (
             spec.name in self._target.forced
             or any(step is not None and step.replaces_tasks for step in followed)

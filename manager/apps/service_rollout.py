@@ -29,6 +29,7 @@ from shoal.model.defaults import is_job, job_schedule, longest_stop_time, update
 from shoal.model.errors import ClusterError, Conflict, Unavailable
 from shoal.model.objects import Service
 from shoal.model.one_shot import as_one_shot, is_one_shot, may_run_once
+from shoal.model.sidecars import owner_names
 from shoal.model.states import FailureAction, TaskState, UpdateOrder, UpdateState
 from shoal.model.validate.spec_errors import plain_sentence
 
@@ -106,6 +107,7 @@ class ServiceRollout:
             if self.phase is Phase.REMOVING and self._old_tasks_ended():
                 await self._apply()
             if self.phase is Phase.WATCHING:
+                self._pause_for_owners(others)
                 await self._look(budget)
         except (Unavailable, Conflict):
             raise
@@ -138,7 +140,7 @@ class ServiceRollout:
         for dependency in self.step.depends_on:
             other = others[dependency.service]
             if other.phase is not Phase.FAILED:
-                if not other.meets(dependency.condition):
+                if not (other.meets(dependency.condition) or self._changes_with(other)):
                     awaited.append(f"{other.name} to {_AWAITED[dependency.condition]}")
             elif dependency.required and self.step.action is not Action.KEEP:
                 self.phase = Phase.FAILED
@@ -147,6 +149,25 @@ class ServiceRollout:
         if awaited:
             self._show("Waiting", f"for {', '.join(awaited)}")
         return not awaited
+
+    def _changes_with(self, other: "ServiceRollout") -> bool:
+        """Whether the other is its owner, and has just been written with new tasks too.
+
+        Written any later, a sidecar would restart twice. Its agent keeps the order of starts.
+        """
+        is_written = other.phase is Phase.WATCHING and other._rolls_back_for is None
+        is_owner = other.step.spec.name in owner_names(self.step.spec)
+        return is_owner and is_written and self.step.replaces_tasks and other._gets_new_tasks()
+
+    def _gets_new_tasks(self) -> bool:
+        return self.step.replaces_tasks or self.step.action is Action.RECREATE
+
+    def _pause_for_owners(self, others: Mapping[str, "ServiceRollout"]) -> None:
+        """Do not count the time until an owner is ready: its own watch limits that."""
+        for owner in filter(None, map(others.get, owner_names(self.step.spec))):
+            is_coming = owner.phase is Phase.WATCHING and not owner.meets(Condition.HEALTHY)
+            if is_coming and self._watch is not None:
+                self._watch.restart_clock(self._clock.now())
 
     async def _begin(self) -> None:
         step = self.step

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from manager.store.keys import TABLES
 from manager.store.tables import Tables
-from shoal.model.access.records import DeployerImages, EndedSession, User
+from shoal.model.access.records import DeployerImages, DeployerSidecar, EndedSession, User
 from shoal.model.address_plan import AddressPlan
 from shoal.model.alerts import AlertSilence
 from shoal.model.app_placement import AppPlacement
@@ -55,7 +55,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
     for change in group.changes:
         after = change.object
         match after:
-            case Task() | AppPlacement() | ServiceVersion() | DeployerImages():
+            case Task() | AppPlacement() | ServiceVersion() | DeployerImages() | DeployerSidecar():
                 continue
             case AppBinds() | AddressPlan() | AppEdits() | AppOrigin() | NetworkDemand():
                 continue

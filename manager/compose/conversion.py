@@ -18,6 +18,7 @@ from manager.compose.networks import DEFAULT, further_names, network_spec
 from manager.compose.project_binds import bound_device, writable_paths
 from manager.compose.secrets_and_configs import payload_specs
 from manager.compose.service import NO_MODELS, UNRESOLVED, as_job, convert_service, pull_policy
+from manager.compose.sidecars import check_owners
 from manager.compose.spec_checks import check_converted_service
 from shoal.model.errors import InvalidArgument
 from shoal.model.spec.network import NetworkSpec
@@ -120,6 +121,7 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         configs.update({one.name: one for one in converted.configs})
         if converted.network is not None:
             networks[converted.network.name] = converted.network
+    check_owners(document, services)
     used = {
         one.target for each in services.values() for one in each.spec.task_template.networks
     }

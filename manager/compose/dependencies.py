@@ -6,6 +6,7 @@ from graphlib import CycleError, TopologicalSorter
 from manager.compose.app_spec import Condition, Dependency
 from manager.compose.document import Document
 from manager.compose.element import Element
+from manager.compose.sidecars import owner_keys
 
 
 def ordered_dependencies(document: Document) -> dict[str, tuple[Dependency, ...]]:
@@ -26,7 +27,10 @@ def ordered_dependencies(document: Document) -> dict[str, tuple[Dependency, ...]
 def _dependencies(
     document: Document, services: Mapping[str, Element], key: str
 ) -> Iterator[Dependency]:
-    for other, given in sorted(services[key]["depends_on"].entries().items()):
+    listed = services[key]["depends_on"].entries()
+    for owner in sorted(set(owner_keys(document, key).values()) - listed.keys()):
+        yield Dependency(service=owner, restart=True)
+    for other, given in sorted(listed.items()):
         dependency = Dependency(
             service=other,
             condition=Condition(given["condition"].choice(*Condition) or Condition.STARTED),

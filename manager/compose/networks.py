@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from manager.compose.document import Document, is_external, note_settings_of_external
 from manager.compose.element import Element
 from manager.compose.endpoint_options import attachment_options
+from manager.compose.sidecars import names_other_service
 from manager.compose.spec_checks import check_converted_network
 from shoal.model.spec.network import (
     BRIDGE,
@@ -105,6 +106,8 @@ def attachments_of(
     if mode.text():
         networks.refuse_if_set("network_mode is given too: remove one of the two")
         service["mac_address"].refuse_if_set("this needs networks in the place of network_mode")
+        if names_other_service(mode):
+            return ()
         return (
             NetworkAttachmentConfig(target=isolated.name if isolated else _predefined(mode)),
         )
@@ -150,13 +153,10 @@ def _is_resolvable(name: str, element: Element) -> bool:
 
 
 def _predefined(mode: Element) -> str:
-    if mode.text().startswith(("service:", "container:")):
+    if mode.text() not in (HOST, BRIDGE, DEFAULT):
         mode.refuse(
-            "tasks cannot share a network namespace: put both on one network and use the"
-            " service's name instead of localhost, or run both programs in one container"
+            f"give host, bridge, none or service:NAME, or list {mode.text()!r} under networks"
         )
-    elif mode.text() not in (HOST, BRIDGE, DEFAULT):
-        mode.refuse(f"give host, bridge or none, or list {mode.text()!r} under networks")
     return HOST if mode.text() == HOST else BRIDGE
 
 

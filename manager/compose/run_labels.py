@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from manager.compose.element import Element
+from manager.compose.sidecars import names_other_service
 from shoal.model.lifecycle_hooks import POST_START, PRE_STOP, Hook
 from shoal.model.run_options import DOMAINNAME, PREFIX, PUBLISH, AddressPort, join_values
 from shoal.model.shoal_labels import OF_SERVICES, label_correction
@@ -81,12 +82,7 @@ def _microseconds(given: Element) -> str:
 
 def _namespaces_and_runtime(service: Element) -> Iterator[_Option]:
     for key in ("pid", "ipc"):
-        if service[key].text().startswith(("service:", "container:")):
-            service[key].refuse(
-                f"tasks cannot share a namespace: give both {key}: host and one host in"
-                " deploy.placement, or run both programs in one container"
-            )
-        else:
+        if not names_other_service(service[key]):
             yield service[key], key, service[key].text()
     if service["uts"].text() and service["hostname"].text():
         service["uts"].refuse("the container has the host's name then: remove uts or hostname")

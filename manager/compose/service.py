@@ -16,6 +16,7 @@ from manager.compose.networks import attachments_of, binding_address, isolated_n
 from manager.compose.ports import ingress_labels, ports_of
 from manager.compose.run_labels import run_labels
 from manager.compose.security_options import security_options
+from manager.compose.sidecars import sidecar_labels
 from shoal.model.app_names import KEY_LABEL, built_image_name, service_key, service_name
 from shoal.model.defaults import is_job
 from shoal.model.endpoint_options import has_fixed_address
@@ -78,6 +79,7 @@ def convert_service(
     is_shortened = bool(document.app) and name != f"{document.app}_{service_key(key)}"
     derived = {
         **run_labels(service, ports.of_addresses, other_options),
+        **sidecar_labels(document, key),
         ALIASES: ",".join(aliases),
         KEY_LABEL: service_key(key) if is_shortened else "",
         **ingress_labels(service, ports),

@@ -53,9 +53,10 @@ NOT_KNOWN = (
 )
 
 
-async def _admit_admins(_: Sequence[Change]) -> None:
+async def _admit_admins(_: Sequence[Change]) -> Sequence[Change]:
     if caller_is_limited():  # the request has waited at the agent while this manager restarted
         raise Unavailable("the manager is starting; try again", retry_after=1.0)
+    return ()
 
 
 async def _privileges_in_spec(spec: ServiceSpec) -> list[str]:
@@ -74,8 +75,10 @@ class StoreWriter:
         audit: StoredLog | None = None,
     ) -> None:
         self._audit = audit
-        self.admit: Callable[[Sequence[Change]], Awaitable[None]] = _admit_admins
-        """Raises if the caller may not make the changes; set by whoever lets roles in."""
+        self.admit: Callable[[Sequence[Change]], Awaitable[Sequence[Change]]] = _admit_admins
+        """Raises if the caller may not make the changes; returns records to write with them.
+
+        Set by whoever lets roles in."""
         self.privileges: Callable[[ServiceSpec], Awaitable[list[str]]] = _privileges_in_spec
         """What `admit` counts as the privileges of a service; set with it."""
         self._memory = memory
@@ -100,7 +103,8 @@ class StoreWriter:
             )
             if not group.changes:
                 return answer
-            await self.admit(group.changes)
+            if records := await self.admit(group.changes):
+                group = replace(group, changes=(*group.changes, *records))
             async with self._quota.room_for(group):
                 try:
                     outcome = await self._commit_audited(group)

@@ -17,7 +17,7 @@ from manager.api.backend import Backend
 from shoal.common.config import HostConfig
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.late_imports import import_in_thread
-from shoal.model.access.records import AccessSettings, DeployerImages, User
+from shoal.model.access.records import AccessSettings, DeployerImages, DeployerSidecar, User
 from shoal.model.changes import Change
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Node
@@ -38,9 +38,13 @@ def limit_writes(backend: Backend, config: HostConfig) -> None:
     backend.operations.writer.privileges = partial(_privileges, backend, config)
 
 
-async def _admit(backend: Backend, config: HostConfig, changes: Sequence[Change]) -> None:
-    if caller_is_limited() or backend.operations.memory.all_keyed(DeployerImages):
-        await (await _limits(backend, config)).admit(changes)
+async def _admit(
+    backend: Backend, config: HostConfig, changes: Sequence[Change]
+) -> Sequence[Change]:
+    memory = backend.operations.memory
+    if caller_is_limited() or any(map(memory.all_keyed, (DeployerImages, DeployerSidecar))):
+        return await (await _limits(backend, config)).admit(changes)
+    return ()
 
 
 async def _privileges(backend: Backend, config: HostConfig, spec: ServiceSpec) -> list[str]:

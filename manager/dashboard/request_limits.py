@@ -28,6 +28,7 @@ from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.numbers import parse_integer
 from shoal.model.reference import parse_reference
 from shoal.model.spec.network import VXLAN_IDS, NetworkSpec
+from shoal.model.task_labels import SERVICE_NAME_LABEL
 
 _SHARED = "container:"
 _SHARED_MODES = ("network_mode", "pid_mode", "ipc_mode")
@@ -165,6 +166,8 @@ class RequestLimits:
         volumes = [one["Name"] for one in mounts if one["Type"] == "volume"]
         subject = f"container {shown['Name'].lstrip('/')} has"
         refuse(subject, found or await self._hosts.host_volumes(volumes))
+        if service := shown["Config"]["Labels"].get(SERVICE_NAME_LABEL):
+            refuse(subject, await self._store.shared_privileges(service))
         endpoints = shown["NetworkSettings"]["Networks"] or {}
         networks = [
             (endpoint.get("NetworkID") if name not in BUILT_IN_NETWORKS else "") or name

@@ -6,16 +6,20 @@ rollbacks, stacks, apps.
 
 from collections.abc import Iterator, Sequence
 
-from manager.access import deployer_images
+from manager.access import deployer_images, deployer_sidecars
 from manager.access.control import AccessControl
 from manager.control.credentials import keeps_login
 from manager.dashboard.host_resources import HostResources
 from manager.ingress.route_conflicts import route_conflicts
+from manager.sidecars import linked_services, linked_specs, shares_namespaces
+from manager.store.draft import Draft
+from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.pacing import paced
 from shoal.model.access import privileges
 from shoal.model.access.image_names import NameChanges, images_of
 from shoal.model.access.privileges import refuse
+from shoal.model.access.records import DeployerSidecar
 from shoal.model.apps import AppVersion
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.defaults import endpoint_of, host_ports, image_registry, secret_and_config_ids
@@ -23,6 +27,7 @@ from shoal.model.local_volumes import may_be_same, volume_mounts
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.project_binds import bind_path, seed_images
 from shoal.model.reference import parse_reference
+from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
 
@@ -37,12 +42,43 @@ class StoreLimits:
         self._clock = access.clock
         self._hosts = hosts
 
-    async def admit(self, changes: Sequence[Change]) -> None:
-        if not caller_is_limited():
-            for change in changes:
-                if isinstance(change.object, Service) and not isinstance(change, Delete):
-                    await self._check_images(change.object)
-            return
+    async def admit(self, changes: Sequence[Change]) -> Sequence[Change]:
+        """Raise if the caller may not make the changes; return the records to add to them."""
+        by_deployer = caller_is_limited()
+        await (self._admit_deployer if by_deployer else self._admit_admin)(changes)
+        now = self._clock.now()
+        return list(
+            deployer_sidecars.recording(self._view, changes, now, by_deployer=by_deployer)
+        )
+
+    async def shared_privileges(self, service_name: str) -> list[str]:
+        """Return the privileges that a service has through the namespaces that it shares."""
+        service = self._view.service_named(service_name)
+        spec = service.spec if service is not None else ServiceSpec(name=service_name)
+        return await self._shared_privileges(self._view, spec)
+
+    async def _admit_admin(self, changes: Sequence[Change]) -> None:
+        """Keep privileges from the images and sidecars that deployers have made."""
+        of_services = [change for change in changes if isinstance(change.object, Service)]
+        after = Draft(self._view)
+        after.apply(of_services)
+        exposed: dict[str, Service] = {}
+        for change in of_services:
+            if isinstance(service := change.object, Service) and not isinstance(change, Delete):
+                exposed[service.id] = service
+                if shares_namespaces(after, service.spec):
+                    exposed |= {
+                        other.id: other for other in linked_services(after, service.spec)
+                    }
+        for service in exposed.values():
+            await self._check_images(after, service)
+            if not is_sidecar(service.spec) or not after.keyed(DeployerSidecar, service.id):
+                continue
+            shared = await self._shared_privileges(after, service.spec)
+            if shared and not await self._own_privileges(service.spec):
+                raise deployer_sidecars.refusal(service.spec.name, shared[0])
+
+    async def _admit_deployer(self, changes: Sequence[Change]) -> None:
         async for change in paced(changes):
             match change.object:
                 case Service() as service:
@@ -68,7 +104,7 @@ class StoreLimits:
             await self._writer.write(decide)
             await self._check_names(changes)  # a service may have been created meanwhile
 
-    async def _check_images(self, service: Service) -> None:
+    async def _check_images(self, after: View, service: Service) -> None:
         spec, before = service.spec, self._view.service(service.id)
         for image in images_of(spec):
             if not deployer_images.is_from_deployer(self._view, image):
@@ -79,7 +115,7 @@ class StoreLimits:
                 and await self.privileges(before.spec)
             ):
                 continue  # admitted earlier, and out of deployers' reach since
-            if found := await self.privileges(spec):
+            if found := await self.privileges(spec, after):
                 raise deployer_images.refusal(image, f"service {spec.name} has {found[0]}")
 
     async def _check_names(self, changes: NameChanges) -> None:
@@ -143,8 +179,18 @@ class StoreLimits:
                 subject = f"config {config.name} is for service {spec.name}, which has"
                 refuse(subject, await self.privileges(spec))
 
-    async def privileges(self, spec: ServiceSpec) -> list[str]:
-        """Return what gives a service power over its host."""
+    async def privileges(self, spec: ServiceSpec, view: View | None = None) -> list[str]:
+        """Return what gives a service power over its host, now or in another `view`."""
+        own = await self._own_privileges(spec)
+        return own or await self._shared_privileges(view or self._view, spec)
+
+    async def _shared_privileges(self, view: View, spec: ServiceSpec) -> list[str]:
+        for other in linked_specs(view, spec):
+            if found := await self._own_privileges(other):
+                return [f"a namespace with service {other.name}, which has {found[0]}"]
+        return []
+
+    async def _own_privileges(self, spec: ServiceSpec) -> list[str]:
         container = spec.task_template.container_spec or ContainerSpec()
         ports = [one.published_port for one in (*endpoint_of(spec).ports, *host_ports(spec))]
         volumes = [one.source for one in container.mounts if one.type == "volume"]

@@ -90,8 +90,10 @@ class NetworkAssignments:
         if isinstance(obj, Service):
             is_late = event.before is None and bool(view.tasks_of_service(obj.id))
             affected.update(self._networks_listing(obj.id, is_late=is_late))
+        # Whether the task of an owner serves also depends on the task that it replaces.
+        is_local = isinstance(obj, Task) and not view.sidecars_of(obj.service_spec.name)
         for network in affected:
-            self._mark_stale(network, obj.id if isinstance(obj, Task) else None)
+            self._mark_stale(network, TaskID(obj.id) if is_local else None)
         if isinstance(obj, Network) and event.after is None:
             self._assignments.pop(obj.id, None)
             self._built.pop(obj.id, None)
@@ -346,7 +348,8 @@ def _build_endpoint(
     node = view.node(task.node_id) if task.node_id is not None else None
     if node is None or not has_addresses(task):
         return None
-    if known is not None and known.task is task and known.node is node:
+    is_same = known is not None and known.task is task and known.node is node
+    if is_same and (task.replaces is None or not view.sidecars_of(task.service_spec.name)):
         return known
     (attachment,) = [one for one in task.networks if one.network_id == network]
     made = _network_endpoint(view, task, node, attachment)

@@ -3,6 +3,7 @@
 from shoal.model.access.records import (
     AccessSettings,
     DeployerImages,
+    DeployerSidecar,
     EndedSession,
     OidcEmailTrust,
     OidcProvider,
@@ -58,6 +59,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     OidcEmailTrust,  # oidc-email-trust/settings
     EndedSession,  # ended-session/<id>
     DeployerImages,  # deployer-images/<repository, percent-encoded>
+    DeployerSidecar,  # deployer-sidecar/<service>
     BackupSchedule,  # backup-schedule/scheduled
     LastBackup,  # last-backup/<scheduled or manual>
     ConstraintWaivers,  # constraint-waivers/<node>

@@ -17,6 +17,8 @@ from shoal.model.compose.compose_settings import container_settings, deploy_sett
 from shoal.model.compose.yaml_documents import is_plain_text
 from shoal.model.container import BindOptions, DriverConfig, Mount, TmpfsOptions, VolumeOptions
 from shoal.model.defaults import endpoint_of, is_host_port, protocol_of
+from shoal.model.run_options import PREFIX, SERVICE_MODE
+from shoal.model.sidecars import COMPOSE_KEYS, joined_namespaces
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import PortConfig, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, ReferenceFile
@@ -69,9 +71,21 @@ def compose_document(specs: Iterable[ServiceSpec]) -> dict[str, dict[str, Any]]:
     sections: dict[str, dict[str, Any]] = {
         key: {} for key in ("services", "networks", "volumes", "secrets", "configs")
     }
-    for spec in sorted(specs, key=lambda spec: spec.name):
-        sections["services"][short_name(spec)] = given(_Service(spec, sections).elements())
+    ordered = sorted(specs, key=lambda spec: spec.name)
+    keys = {spec.name: short_name(spec) for spec in ordered}
+    for spec in ordered:
+        elements = _Service(spec, sections).elements()
+        _name_owners(spec, elements, keys)
+        sections["services"][short_name(spec)] = given(elements)
     return sections
+
+
+def _name_owners(spec: ServiceSpec, elements: dict[str, Any], keys: Mapping[str, str]) -> None:
+    """Write a sidecar's labels in Compose's words, if the owner is in the same file."""
+    for namespace, owner in joined_namespaces(spec).items():
+        if owner in keys:
+            elements[COMPOSE_KEYS[namespace]] = SERVICE_MODE + keys[owner]
+            del elements["deploy"]["labels"][PREFIX + namespace]
 
 
 def document_text(sections: Mapping[str, object]) -> str:

@@ -129,7 +129,7 @@ def test_a_successor_waits_for_the_hooks_too() -> None:
         ({"logging": {"driver": "awslogs"}}, ".logging: "),
         ({"memswap_limit": "1g"}, ".memswap_limit: this is memory and swap together"),
         ({"networks": {"back": None}}, ".networks.back: 'back' is not among the top-level"),
-        ({"pid": "service:db"}, ".pid: tasks cannot share a namespace"),
+        ({"pid": "container:db"}, ".pid: no service of the project has the container_name"),
         ({"ports": [{"target": 1, "host_ip": "localhost"}]}, ".ports[0].host_ip: give an IP"),
         ({"ports": [{"target": 1, "hostip": "::1"}]}, ".ports[0].hostip: there is no such key"),
         ({"ports": [{"target": 1, "published": "1-2001"}]}, ".ports: at most 2000"),

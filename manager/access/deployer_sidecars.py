@@ -1,0 +1,36 @@
+"""Remembers the sidecars that deployers wrote, so that none gets privileges unnoticed. Pure.
+
+A record lasts as long as its service: a rollback can bring the deployer's spec back.
+"""
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+
+from manager.view import View
+from shoal.model.access.records import DeployerSidecar
+from shoal.model.changes import Change, Create, Delete
+from shoal.model.errors import PermissionDenied
+from shoal.model.objects import Service
+from shoal.model.sidecars import is_sidecar
+
+
+def recording(
+    view: View, changes: Iterable[Change], now: datetime, *, by_deployer: bool
+) -> Iterator[Change]:
+    """Yield the changes of the records that go with these changes of services."""
+    for change in changes:
+        if not isinstance(service := change.object, Service):
+            continue
+        record = view.keyed(DeployerSidecar, service.id)
+        if isinstance(change, Delete):
+            yield from [Delete(record)] if record is not None else ()
+        elif by_deployer and record is None and is_sidecar(service.spec):
+            yield Create(DeployerSidecar(id=DeployerSidecar.id_for(service.id), created_at=now))
+
+
+def refusal(sidecar: str, privilege: str) -> PermissionDenied:
+    """Return the error for an admin's change that would give such a sidecar a privilege."""
+    return PermissionDenied(
+        f"a deployer has written service {sidecar}, and it would share {privilege}: remove it"
+        f" with `docker service rm {sidecar}` (its named volumes stay), and deploy it yourself"
+    )
