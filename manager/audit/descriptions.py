@@ -55,9 +55,16 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
     for change in group.changes:
         after = change.object
         match after:
-            case Task() | AppPlacement() | ServiceVersion() | DeployerImages() | DeployerSidecar():
+            case Task() | AppPlacement() | ServiceVersion() | DeployerImages():
                 continue
-            case AppBinds() | AddressPlan() | AppEdits() | AppOrigin() | NetworkDemand():
+            case (
+                AppBinds()
+                | AddressPlan()
+                | AppEdits()
+                | AppOrigin()
+                | NetworkDemand()
+                | DeployerSidecar()
+            ):
                 continue
             case LastBackup():
                 yield Description("backup", "create", "")
