@@ -23,6 +23,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.relative_binds import (
     binds_folder_by_path,
+    hidden_paths,
     relative_binds,
     relative_devices,
 )
@@ -79,8 +80,12 @@ class BindFiles:
 
     async def read(self, request: DeployRequest) -> dict[str, LocalBind]:
         """Return what the folder has at the paths that the manager asks for, with digests."""
+        document, directory = self._project.document, self._project.directory
+        all_are_relative = not binds_folder_by_path(document, directory)
         for root in await self._roots(request):
-            self._scans.append(await _stoppable(scan_root, self._project.directory, root))
+            hidden = hidden_paths(document, root.path) if all_are_relative else []
+            wanted = replace(root, excluded=(*root.excluded, *hidden))
+            self._scans.append(await _stoppable(scan_root, directory, wanted))
         for scan in self._scans:
             for notice in scan_notices(scan):
                 self._display.note(notice)
