@@ -17,6 +17,7 @@ from agent.engine.port_wait import PortWait
 from agent.engine.records import MountPoint
 from agent.engine.slow_starts import SlowStarts
 from agent.engine.task_images import ImagePuller, TaskImages
+from agent.engine.task_seeds import TaskSeeds
 from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
 from agent.runtime.task_controller import ContainerState, OwnerEnded, RuntimeFailure
 from agent.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAndConfigs
@@ -103,6 +104,7 @@ class EngineController:
         self._slow_starts = slow_starts or SlowStarts()
         self._engine = engine
         self._task_images = TaskImages(images, lambda: credentials.of(task.id))
+        self._seeds = TaskSeeds(engine, self._task_images, task)
         self._secrets_and_configs = secrets_and_configs
         self._task = task
         self._owners = sidecars.Owners(engine)
@@ -114,7 +116,10 @@ class EngineController:
         task_volumes.check_not_outdated(self._engine, self._task)
         files = await self._secrets_and_configs.provide(self._task)
         await self._task_images.fetch(container_of(self._task))
+        await self._seeds.fetch()
         await self.create(files)
+        if (container := self.find_container()) is not None:
+            await self._seeds.prepare(container)
 
     async def create(self, files: Iterable[ProvidedFile] = ()) -> None:
         """Create the container from an image that this host has."""
@@ -167,6 +172,7 @@ class EngineController:
     async def _start_container(self, container: Container) -> None:
         if not _is_running(container):
             await self._owners.wait_until_joinable(self._task, container)
+        await self._seeds.apply(container)
         try:
             await self._engine.lifecycle.start(container)
         except ClusterError as error:
@@ -283,7 +289,10 @@ class EngineController:
             return
 
     def progress(self) -> str:
-        return str(self._task_images.progress)
+        container = self.find_container()
+        if container is None:
+            return str(self._task_images.progress)
+        return "" if container.state.running else self._seeds.progress()
 
     def state(self) -> ContainerState:
         container = self.find_container()

@@ -53,10 +53,10 @@ class TaskSeeds:
         return "; ".join(filter(None, map(self._engine.seeder.progress, self._seedings)))
 
     def _of_local_volumes(self, container: Container) -> Iterator[VolumeSeeding]:
-        volumes, mounts = self._engine.volumes, container.record.mounts
+        mounts = container.record.mounts
         for name, seeding in self._seedings.items():
             is_local = any(mount.name == name and not mount.is_of_plugin for mount in mounts)
-            if is_local and not volumes.get(name).options:
+            if is_local and not self._engine.volumes.get(name).options:
                 points = frozenset(_mount_points(container, name))
                 subpaths = {_path(mount) for mount in _mounts_of(container, name)}
                 seeding.set_mount_points(points | subpaths)
