@@ -47,6 +47,7 @@ from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
 from shoal.model.objects import Service
+from shoal.model.one_shot import keeping_one_shot
 from shoal.model.risks import RiskyChange
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
@@ -273,6 +274,8 @@ class Planner:
         action = Action.CREATE
         if before is not None:
             _check_owner(before, spec)
+            if not (self._target.restores or self._target.is_edit):
+                spec = keeping_one_shot(spec, before.spec)
             spec = with_force_update(spec, self._force_update(service, spec, before))
             action = Action.UPDATE if mode_of(spec) is mode_of(before.spec) else Action.RECREATE
             if action is Action.RECREATE:

@@ -9,7 +9,7 @@ returns.
 from collections.abc import Sequence
 from datetime import datetime
 
-from manager.orchestrator import waivers
+from manager.orchestrator import one_shots, waivers
 from manager.orchestrator.new_tasks import TaskMaker
 from manager.orchestrator.restart import heal
 from manager.orchestrator.slots import OutdatedTasks, SlotKey, by_slot, is_finished
@@ -29,6 +29,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     service = view.service(ServiceID(key))
     if service is None or mode_of(service.spec) is not Mode.GLOBAL:
         return NOTHING
+    if (converted := one_shots.conversion(view, service, now)) is not None:
+        return converted
     make = TaskMaker(view, service, now, ids)
     tasks_by_slot = by_slot(view.tasks_of_service(service.id))
     constraints = constraints_of(service.spec)

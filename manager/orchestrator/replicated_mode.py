@@ -8,6 +8,7 @@ the most tasks of this service.
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
+from manager.orchestrator import one_shots
 from manager.orchestrator.lost_tasks import next_report_deadline
 from manager.orchestrator.new_tasks import TaskMaker
 from manager.orchestrator.restart import heal
@@ -29,6 +30,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     service = view.service(ServiceID(key))
     if service is None or mode_of(service.spec) is not Mode.REPLICATED:
         return NOTHING
+    if (converted := one_shots.conversion(view, service, now)) is not None:
+        return converted
     make = TaskMaker(view, service, now, ids)
     tasks_by_slot = by_slot(view.tasks_of_service(service.id))
     occupied = {

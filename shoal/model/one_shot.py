@@ -31,7 +31,8 @@ def is_one_shot(spec: ServiceSpec) -> bool:
 
 def as_one_shot(spec: ServiceSpec) -> ServiceSpec:
     """Return the job for a service that `may_run_once`. As under Compose, it gets one try."""
-    template = replace(spec.task_template, restart_policy=RestartPolicy(condition="none"))
+    policy = RestartPolicy(condition="none", max_attempts=0)  # as managers store it
+    template = replace(spec.task_template, restart_policy=policy)
     return replace(
         spec,
         labels={**spec.labels, ONE_SHOT_LABEL: "true"},

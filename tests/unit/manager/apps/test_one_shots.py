@@ -1,0 +1,113 @@
+"""Services without `restart` that exit with 0 during the deploy that creates them."""
+
+import asyncio
+
+from manager.apps.status import app_status
+from shoal.model.defaults import Mode, is_job, mode_of
+from shoal.model.ids import NodeID
+from shoal.model.states import TaskState
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
+
+# `job` exits after 10 s, while the deploy still waits for `slow`.
+SHOP = project(web="slow", seed="job")
+
+
+def task_states(cluster: AppCluster, name: str) -> list[TaskState]:
+    tasks = cluster.memory.tasks_of_service(cluster.service(name).id)
+    return [task.status.state for task in tasks]
+
+
+def states(cluster: AppCluster) -> dict[str, str]:
+    status = app_status(cluster.memory, APP, NodeID(""))
+    return {service.name: service.state for service in status.services}
+
+
+@simulated
+async def test_service_that_exits_with_0_becomes_a_job_and_runs_once(
+    cluster: AppCluster,
+) -> None:
+    verdict = await cluster.deploy(SHOP)
+    assert verdict.succeeded
+    assert "service seed exited with status 0" in cluster.notices
+    assert mode_of(cluster.service("seed").spec) is Mode.REPLICATED_JOB
+
+    await asyncio.sleep(60)
+    assert (await cluster.deploy(SHOP)).summary == "nothing changed: shop runs as version 1"
+    assert not cluster.notices
+    assert task_states(cluster, "seed") == [TaskState.COMPLETE]
+    assert states(cluster) == {"seed": "completed", "web": "running"}
+    assert cluster.versions() == {1: "deployed"}
+
+
+@simulated
+async def test_dependent_services_go_on(cluster: AppCluster) -> None:
+    document = project(
+        seed="once", web=after("web", "seed", "started"), api=after("api", "seed")
+    )
+    assert (await cluster.deploy(document)).succeeded
+    assert states(cluster) == {"api": "running", "seed": "completed", "web": "running"}
+
+
+@simulated
+async def test_replicas_and_global_services_run_once_each(cluster: AppCluster) -> None:
+    document = project(
+        three={"image": "once", "deploy": {"replicas": 3}},
+        everywhere={"image": "once", "deploy": {"mode": "global"}},
+    )
+    assert (await cluster.deploy(document)).succeeded
+    await asyncio.sleep(60)
+    assert not (await cluster.deploy(document)).changed
+    assert task_states(cluster, "three") == [TaskState.COMPLETE] * 3
+    nodes = len(list(cluster.memory.nodes()))
+    assert task_states(cluster, "everywhere") == [TaskState.COMPLETE] * nodes
+
+
+@simulated
+async def test_job_runs_once_although_the_client_has_left(cluster: AppCluster) -> None:
+    async with asyncio.TaskGroup() as group:
+        deploy = group.create_task(cluster.deploy(SHOP))
+        await asyncio.sleep(3)
+        deploy.cancel()
+    await asyncio.sleep(60)
+    assert (await cluster.deploy(SHOP)).succeeded
+    assert task_states(cluster, "seed") == [TaskState.COMPLETE]
+    assert cluster.versions() == {1: "deployed"}
+
+
+@simulated
+async def test_changed_job_runs_again_and_restart_makes_it_a_service(
+    cluster: AppCluster,
+) -> None:
+    await cluster.deploy(project(seed="once"))
+    assert (await cluster.deploy(project(seed="job"))).succeeded
+    assert "add restart: unless-stopped" in cluster.notices
+    assert task_states(cluster, "seed") == [TaskState.COMPLETE] * 2
+
+    server = {"image": "web", "restart": "unless-stopped"}
+    assert (await cluster.deploy(project(seed=server))).succeeded
+    assert states(cluster) == {"seed": "running"}
+
+    assert (await cluster.rollback(1)).succeeded
+    assert states(cluster) == {"seed": "completed"}
+    assert not (await cluster.deploy(project(seed="once"))).changed
+
+
+@simulated
+async def test_other_services_restart(cluster: AppCluster) -> None:
+    await cluster.deploy(project(late="job", changed="web"))  # it ends before `late` exits
+    always = {"image": "once", "restart": "always"}
+    verdict = await cluster.deploy(project(late="job", changed="once", always=always))
+    assert {"always", "changed"} <= {failure.service for failure in verdict.failures}
+    assert not any(is_job(service.spec) for service in cluster.memory.services())
+    assert len(task_states(cluster, "late")) > 1
+
+
+@simulated
+async def test_on_failure_service_that_exits_with_0_is_completed(cluster: AppCluster) -> None:
+    document = project(
+        db="slow", setup={**after("once", "db", "started"), "restart": "on-failure"}
+    )
+    assert (await cluster.deploy(document)).succeeded
+    assert not (await cluster.deploy(document)).changed
+    assert states(cluster) == {"db": "running", "setup": "completed"}
+    assert task_states(cluster, "setup") == [TaskState.COMPLETE]
