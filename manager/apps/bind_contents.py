@@ -17,6 +17,7 @@ from shoal.model.project_binds import (
     image_name,
     is_uploaded,
 )
+from shoal.model.spec.service import ServiceSpec
 
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 
@@ -25,6 +26,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
     """A path whose files services see: what the cluster has for it, and what the client has.
 
     Attributes:
+        service: one of the chosen services that see it.
         volume: None for a read-only path.
         is_known: an earlier deploy has given the path this volume.
         current: the images that services have for it; None if none mounts it.
@@ -33,6 +35,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     path: str
+    service: ServiceSpec
     volume: BindVolume | None = None
     state: VolumeState = msgspec.field(default_factory=VolumeState)
     is_known: bool = False

@@ -35,6 +35,7 @@ class ReusableImages:
         for version in stored_versions(view, app)[-1:]:  # it may have been rolled back
             self._specs += version.services.values()
         self._found: dict[str, bool] = {}
+        self._silent: set[NodeID] = set()
         self._connections = asyncio.Semaphore(_AT_ONCE)
 
     async def for_path(
@@ -81,7 +82,10 @@ class ReusableImages:
             self._found[image] = False
             for nodes in (me, managers - me, ready - managers - me):
                 async with asyncio.TaskGroup() as group:
-                    asked = [group.create_task(self._has(node, image)) for node in nodes]
+                    asked = [
+                        group.create_task(self._has(node, image))
+                        for node in nodes - self._silent
+                    ]
                 if any(task.result() for task in asked):
                     self._found[image] = True
                     break
@@ -93,5 +97,6 @@ class ReusableImages:
             async with self._connections, asyncio.timeout(_SECONDS):
                 status, _ = await self._ask(node, path, {})
         except (ClusterError, TimeoutError):
+            self._silent.add(node)
             return False
         return status == _OK

@@ -9,29 +9,32 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from hashlib import sha256
 
-import msgspec
-
 from manager.compose.app_spec import AppSpec, ProjectBind
 from manager.compose.project_binds import path_below
 from shoal.model.bind_records import BindVolume
 from shoal.model.errors import InvalidArgument
 
+MAX_PATHS = 500
 _MAX_READABLE = 80
 
 
-class Layout(msgspec.Struct, frozen=True):
+class Layout:
     """The volumes of a project by path. Binds outside of them are read-only, and images."""
 
-    volumes: Mapping[str, BindVolume]
+    def __init__(self, volumes: Mapping[str, BindVolume]) -> None:
+        self.volumes = volumes
+        self._below: dict[str, dict[str, str]] = {}
+        for root in sorted(volumes):
+            for parent in _parents(root):
+                self._below.setdefault(parent, {})[root.removeprefix(f"{parent}/")] = root
 
     def root_of(self, path: str) -> str:
         """Return the path of the innermost volume that contains a path; else the path."""
-        around = (root for root in self.volumes if path_below(path, root) is not None)
-        return max(around, key=len, default=path)
+        return next((root for root in (path, *_parents(path)) if root in self.volumes), path)
 
-    def volumes_below(self, path: str) -> dict[str, str]:
+    def volumes_below(self, path: str) -> Mapping[str, str]:
         """Return the paths of the volumes strictly below a path, by their relative paths."""
-        return {rest: root for root in sorted(self.volumes) if (rest := path_below(root, path))}
+        return self._below.get(path, {})
 
     def roots(self, binds: Iterable[ProjectBind]) -> list[str]:
         """Return the paths whose files these binds show."""
@@ -57,7 +60,13 @@ def layout_of(
         taken: the names of volumes that stand for something else.
     """
     binds = [bind for service in app.services.values() for bind in service.binds]
-    binds = [bind for bind in binds if not bind.config]
+    paths = {bind.path for bind in binds if not bind.config}
+    writable = {bind.path for bind in binds if not bind.read_only}
+    if len(paths) > MAX_PATHS:
+        raise InvalidArgument(
+            f"an app binds at most {MAX_PATHS} paths of its folder, not {len(paths)}: bind"
+            " their parent directories instead"
+        )
     # The project has replaced the path with a declared volume of the same name.
     handed_over = {
         name for name in app.volume_keys.keys() - app.external_volumes if name in taken
@@ -66,15 +75,12 @@ def layout_of(
         path: volume
         for path, volume in known.items()
         if volume.name not in handed_over
-        if any(
-            (path in written or not bind.read_only) and _overlap(bind.path, path)
-            for bind in binds
-        )
+        if any(_overlap(other, path) for other in (paths if path in written else writable))
     }
     if refusals := list(_declared_twice(app, volumes)):
         raise InvalidArgument.listing(refusals)
     new: list[str] = []
-    for path in sorted({bind.path for bind in binds if not bind.read_only}, key=len):
+    for path in sorted(writable, key=len):
         if all(path_below(path, root) is None for root in (*volumes, *new)):
             new.append(path)
     used = {*taken, *app.volume_keys, *(volume.name for volume in known.values())}
@@ -86,6 +92,13 @@ def layout_of(
             name = _unique(name, f"{app.name}/{path}", used)
         volumes[path] = BindVolume(name=name)
     return Layout(volumes)
+
+
+def _parents(path: str) -> Iterator[str]:
+    """Yield the paths that contain a path, the innermost first."""
+    while "/" in path and not path.endswith("/.."):
+        path = path.rpartition("/")[0]
+        yield path
 
 
 def _overlap(first: str, second: str) -> bool:

@@ -58,9 +58,12 @@ class BindMounts(msgspec.Struct, frozen=True):
             return
         yield self._mount(bind.path, bind.target, read_only=bind.read_only)
         top = posixpath.normpath(bind.target)
-        others = [item.target for item in (*mounts_in(service.spec), *service.binds)]
+        if not (below := self.layout.volumes_below(bind.path)):
+            return
+        others = [mount.target for mount in mounts_in(service.spec)]
+        others += [other.target for other in service.binds]
         covers = [path for path in map(posixpath.normpath, others) if path_below(path, top)]
-        for rest, path in self.layout.volumes_below(bind.path).items():
+        for rest, path in below.items():
             target = posixpath.join(top, rest)
             if all(path_below(target, cover) is None for cover in covers):
                 yield self._mount(path, target, read_only=bind.read_only)

@@ -8,8 +8,10 @@ from manager.apps.seed_states import VolumeState
 from manager.compose.app_spec import AppService, AppSpec, ProjectBind
 from manager.view import View
 from shoal.model.apps import short_name
+from shoal.model.defaults import Mode, mode_of
 from shoal.model.project_binds import Content, PathKind, content_digest
 from shoal.model.risks import RiskKind, RiskyChange, service_risk
+from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.units import format_size
 
@@ -29,7 +31,7 @@ def bind_lines(
                 _has_config(view, app, before, bind),
             )
         else:
-            text = _outcome(bind, roots[mounts.layout.root_of(bind.path)])
+            text = _outcome(service.spec, bind, roots[mounts.layout.root_of(bind.path)])
             is_same = all(mount in mounts_in(before) for mount in mounts.of(service, bind))
         yield f"service {short_name(service.spec)}: {bind.path} {text}", not is_same
 
@@ -45,7 +47,7 @@ def _has_config(view: View, app: AppSpec, spec: ServiceSpec, bind: ProjectBind) 
     return any(config.id in ids and config.data in data for config in view.configs())
 
 
-def _outcome(bind: ProjectBind, root: Root) -> str:
+def _outcome(spec: ServiceSpec, bind: ProjectBind, root: Root) -> str:
     if (volume := root.wanted_volume) is None:
         if root.is_missing:
             return "does not exist, and becomes an empty read-only directory"
@@ -57,7 +59,10 @@ def _outcome(bind: ProjectBind, root: Root) -> str:
             f"stays volume {volume.name}, because that has data that the app wrote; the service"
             " stays on its node"
         )
-    text = f"becomes volume {volume.name}, pinned to a node; {_filling(root)}"
+    is_global = mode_of(spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB)
+    is_pinned = not is_global and is_on(spec.labels, PIN_VOLUMES, default=True)
+    where = "pinned to a node" if is_pinned else "with a separate copy on each node"
+    text = f"becomes volume {volume.name}, {where}; {_filling(root)}"
     if volume.is_file and not bind.read_only and not root.keeps_data:
         text += ". If the service only reads the file, :ro lets it move freely"
     return text
@@ -116,8 +121,8 @@ def _some(names: Sequence[str], count: int) -> str:
     return ", ".join(shown) + (f" and {count - len(shown)} more" if count > len(shown) else "")
 
 
-def root_risks(root: Root, user: ServiceSpec) -> Iterator[RiskyChange]:
-    """Yield the risks of a volume that `user` mounts."""
+def root_risks(root: Root) -> Iterator[RiskyChange]:
+    """Yield the risks of a path's volume."""
     if root.volume is None:
         return
     name, untracked = root.volume.name, root.untracked
@@ -128,7 +133,7 @@ def root_risks(root: Root, user: ServiceSpec) -> Iterator[RiskyChange]:
             " data, and none of the folder's files that Git does not track. To start from the"
             " folder, rename it and its bind"
         )
-        yield service_risk(RiskKind.VOLUME_SHARED, user, text)
+        yield service_risk(RiskKind.VOLUME_SHARED, root.service, text)
     if untracked is None or not untracked.files:
         return
     is_named = content_digest((root.current or Images()).untracked) == untracked.digest
@@ -139,7 +144,7 @@ def root_risks(root: Root, user: ServiceSpec) -> Iterator[RiskyChange]:
             f" are copied to volume {name}. That brings along the data of Docker Compose, but"
             " also a development database: to start without them, move them out of the folder"
         )
-        yield service_risk(RiskKind.UNTRACKED_FILES, user, text)
+        yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text)
 
 
 def takeover_risks(

@@ -4,7 +4,8 @@ See `shoal.model.project_binds`, and "Binds of the project's folder" in docs/des
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -24,14 +25,18 @@ from manager.apps.images import AskAgent
 from manager.apps.seed_states import VolumeState, volume_states
 from manager.apps.target import BindOutcome, chosen_services
 from manager.apps.versions import current_specs
-from manager.compose.app_spec import AppService, AppSpec
+from manager.compose.app_spec import AppService, AppSpec, ProjectBind
 from manager.compose.conversion import convert
 from manager.control.operations import Operations
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.pacing import paced
 from shoal.model.app_api import DeployRequest
 from shoal.model.errors import InvalidArgument
 from shoal.model.project_binds import BindRoot
 from shoal.model.risks import RiskyChange
+from shoal.model.spec.service import ServiceSpec
+
+_Use = tuple[ServiceSpec, ProjectBind]
 
 
 class ProjectBinds:
@@ -95,7 +100,7 @@ class ProjectBinds:
                 if path not in layout.volumes and not self._states[volume.name].may_be_written
             ),
             details=tuple(details),
-            risks=tuple(self._risks(app, layout, roots)),
+            risks=tuple(self._risks(app, roots)),
         )
         services = {**app.services, **{key: mounts.added_to(s) for key, s in chosen.items()}}
         return replace(app, services=services, notices=(*app.notices, *notices)), outcome
@@ -132,68 +137,67 @@ class ProjectBinds:
         app = await asyncio.to_thread(
             convert, self._app, document, request.files, request.images, written
         )
-        binds = [bind for service in self._chosen(app).values() for bind in service.binds]
         has_binds = any(service.binds for service in app.services.values())
         taken = taken_names(view, self._app) if has_binds else ()
         layout = layout_of(app, self._known, written, taken)
         new = {volume.name for volume in layout.volumes.values()} - self._states.keys()
         self._states |= await volume_states(view, new, self._ask)
-        roots = {path: await self._root(app, layout, path) for path in layout.roots(binds)}
+        users: dict[str, list[_Use]] = defaultdict(list)
+        chosen = self._chosen(app)
+        for key in sorted(app.services, key=lambda key: key not in chosen):
+            for bind in app.services[key].binds:
+                for path in layout.roots([bind]):
+                    users[path].append((app.services[key].spec, bind))
+        paths = layout.roots(bind for service in chosen.values() for bind in service.binds)
+        roots = {
+            path: await self._root(layout, path, users[path]) async for path in paced(paths)
+        }
         return app, layout, roots
 
-    async def _root(self, app: AppSpec, layout: Layout, path: str) -> Root:
+    async def _root(self, layout: Layout, path: str, uses: Sequence[_Use]) -> Root:
+        """`uses` are the binds that show the path, first those of the chosen services."""
         volume = layout.volumes.get(path)
         name = volume.name if volume is not None else ""
         state = self._states.get(name, VolumeState())
-        users = [s for s in app.services.values() if path in layout.roots(s.binds)]
-        binds = [bind for service in users for bind in service.binds]
-        specs = [service.spec for service in users]
-        specs += [s for s in self._current.values() if name in bind_volumes([s]).values()]
-        current = self._current_images(app, path, name)
+        sharing = [s for s in self._current.values() if name in bind_volumes([s]).values()]
+        current = self._current_images(uses, name, sharing)
         preferred = (current.tracked, current.untracked) if current is not None else ()
+        specs = [*(spec for spec, _ in uses), *sharing]
         return Root(
             path=path,
+            service=uses[0][0],
             volume=volume,
             state=state,
             is_known=volume is not None and volume == self._known.get(path),
-            is_writable=any(not b.read_only and path in layout.roots([b]) for b in binds),
-            must_exist=any(bind.must_exist and bind.path == path for bind in binds),
+            is_writable=any(not bind.read_only for _, bind in uses),
+            must_exist=any(bind.must_exist and bind.path == path for _, bind in uses),
             current=current,
             reusable=await self._reusable.for_path(preferred, name, state, specs),
             local=self._request.binds.get(path),
         )
 
-    def _current_images(self, app: AppSpec, path: str, volume: str) -> Images | None:
-        """Return the images that services have for a path, first those of chosen services."""
-        running = [
-            (service, self._current[service.spec.name])
-            for service in self._chosen(app).values()
-            if service.spec.name in self._current
-        ]
+    def _current_images(
+        self, uses: Sequence[_Use], volume: str, sharing: Sequence[ServiceSpec]
+    ) -> Images | None:
+        """Return the images that services have for a path; None if none mounts it."""
+        running = [(self._current[s.name], bind) for s, bind in uses if s.name in self._current]
         if volume:
-            return seeds_of([*(spec for _, spec in running), *self._current.values()]).get(
-                volume
-            )
-        for service, spec in running:
-            targets = {bind.target for bind in service.binds if bind.path == path}
+            return seeds_of([*(spec for spec, _ in running), *sharing]).get(volume)
+        for spec, bind in running:
             for mount in mounts_in(spec):
-                if mount.type == "image" and mount.target in targets:
+                if mount.type == "image" and mount.target == bind.target:
                     return Images.of(mount)
         return None
 
-    def _risks(
-        self, app: AppSpec, layout: Layout, roots: Mapping[str, Root]
-    ) -> Iterator[RiskyChange]:
-        services = self._chosen(app).values()
-        for path, root in roots.items():
-            user = next(service for service in services if path in layout.roots(service.binds))
-            yield from bind_notices.root_risks(root, user.spec)
+    def _risks(self, app: AppSpec, roots: Mapping[str, Root]) -> Iterator[RiskyChange]:
+        for root in roots.values():
+            yield from bind_notices.root_risks(root)
         former = {
             volume.name: path
             for path, volume in self._known.items()
             if self._states[volume.name].may_be_written
         }
-        for service in services:
+        for service in self._chosen(app).values() if former else ():
             yield from bind_notices.takeover_risks(self._view, service, app, former)
 
 

@@ -5,6 +5,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from manager.apps.bind_volumes import known_volumes
 from manager.apps.external_volumes import named_volumes
 from manager.apps.versions import kept_versions, stored_versions
 from manager.control.lookup import visible_networks, visible_payloads
@@ -19,6 +20,7 @@ from shoal.model.address_plan import AddressPlan
 from shoal.model.app_api import AppRemoval
 from shoal.model.app_records import AppEdits, AppOrigin
 from shoal.model.apps import app_of, short_name
+from shoal.model.bind_records import AppBinds
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.compose_files import ComposeFiles, app_owner
 from shoal.model.defaults import secret_and_config_ids
@@ -101,6 +103,7 @@ class AppRemover:
             view.keyed(ComposeFiles, app_owner(app)),
             view.keyed(AppOrigin, app),
             view.keyed(AppEdits, app),
+            None if known_volumes(view, app) else view.keyed(AppBinds, app),
             view.keyed(AddressPlan, app),
         )
         return Group(

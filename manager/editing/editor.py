@@ -148,9 +148,9 @@ class Editor:
 
     def _read(self, project: WrittenProject) -> _Reading:
         reader = KeptReader(project)
-        document, directory = reader.document(), project.directory
-        sources = deployed_sources(document, directory, self._stored)
-        document = with_relative_sources(document, directory, sources)
+        written, directory = reader.document(), project.directory
+        sources = deployed_sources(written, directory, self._stored)
+        document = with_relative_sources(written, directory, sources)
         files = converted(document, project.stand_ins, self._stored)
         # Without their lines, which an edit moves.
         warnings = (one.partition(": ")[2] for one in reader.warnings)

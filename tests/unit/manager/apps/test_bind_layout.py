@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from manager.apps.bind_layout import Layout, layout_of
 from manager.compose.conversion import convert
 from manager.compose.project_binds import path_below, project_path
+from shoal.model.errors import InvalidArgument
 from tests.unit.manager.apps.bind_project import binding
 
 
@@ -53,6 +54,11 @@ def test_paths_outside_the_project_are_not_below_it() -> None:
         "..",
         "../../y",
     }
+
+
+def test_too_many_paths_are_refused() -> None:
+    with pytest.raises(InvalidArgument, match="at most 500 paths"):
+        layout(*(f"./{number}" for number in range(501)))
 
 
 _PARTS = st.sampled_from(

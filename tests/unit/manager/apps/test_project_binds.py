@@ -8,12 +8,15 @@ from msgspec.structs import replace
 from manager.apps.bind_mounts import Images
 from shoal.model.app_api import DeployRequest, Plan
 from shoal.model.app_records import ProjectOrigin
+from shoal.model.bind_records import AppBinds
 from shoal.model.errors import InvalidArgument
 from shoal.model.project_binds import (
     MAX_KEPT_UNTRACKED_BYTES,
     PathKind,
     SeedState,
 )
+from shoal.model.volume_locations import NodeVolumes, VolumeReport
+from tests.unit.manager.api.manager_api import WORKER
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.bind_project import BindProject, Local, binding
 
@@ -182,7 +185,7 @@ async def test_path_keeps_its_volume_after_removal_of_the_app(shop: AppCluster) 
 
 @simulated
 async def test_declared_volume_cannot_take_a_paths_volume_silently(shop: AppCluster) -> None:
-    app, volumes = BindProject(shop), {"volumes": {"data": {}}}
+    app, volumes = BindProject(shop), {"volumes": {"data": {"driver": "local"}}}
     await app.deploy(DATA)
     app.write_to("shop_data")
     with pytest.raises(InvalidArgument, match=r"volumes.data: .* holds the data of \./data"):
@@ -190,6 +193,32 @@ async def test_declared_volume_cannot_take_a_paths_volume_silently(shop: AppClus
     assert not (await app.plan(project(db=binding("data:/data")) | volumes)).risks
     (risk,) = (await app.plan(project(cache=binding("data:/c:ro")) | volumes)).risks
     assert "holds the data that the app wrote to ./data" in risk.message
+
+
+@simulated
+async def test_volume_from_a_backup_is_used_after_a_warning(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    report = VolumeReport(local=("shop_data",))
+    await shop.manager.create(
+        NodeVolumes(
+            id=NodeVolumes.id_for(WORKER), created_at=shop.manager.clock.now(), report=report
+        )
+    )
+    app.write_to("shop_data")
+    app.folder = {"./data": Local(untracked="laptop")}
+    (risk,) = (await app.plan(DATA)).risks
+    assert "volume shop_data, which exists on w1 with other data" in risk.message
+    await app.deploy(DATA)
+    assert not Images.of(app.mounts("db")["/data"]).untracked
+    assert not (await app.plan(DATA)).risks
+
+
+@simulated
+async def test_removed_app_without_volumes_leaves_no_record(shop: AppCluster) -> None:
+    await BindProject(shop).deploy(project(web=binding("./site:/site:ro")))
+    assert shop.memory.all_keyed(AppBinds)
+    await shop.remover.remove()
+    assert not shop.memory.all_keyed(AppBinds)
 
 
 @simulated

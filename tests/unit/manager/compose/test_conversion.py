@@ -49,6 +49,13 @@ def test_braces_in_a_variable_reach_the_program(value: str) -> None:
     assert expand_container(container, Context()).env == (f"A={value}",)
 
 
+def test_only_a_small_file_that_nobody_writes_becomes_a_config() -> None:
+    volumes = [bind(path, f"/{at}") for at, path in enumerate(FILES)]
+    app = app_of({"volumes": volumes}, {"volumes": [bind("./b") | {"read_only": False}]})
+    assert [one.path for one in app.services["web"].binds if one.config] == ["./a/x.conf"]
+    assert len(app.services["web"].binds) == len(FILES)
+
+
 def test_new_contents_change_only_the_data() -> None:
     old, new = (
         app_of({"secrets": [{"source": "s"}]}, secrets={"s": {"content": one}}) for one in "ab"
@@ -136,8 +143,7 @@ def test_a_successor_waits_for_the_hooks_too() -> None:
         ({"post_start": [{"user": "a"}]}, ".post_start[0].command: is missing"),
         ({"runtime": "nvidia"}, ".runtime: GPUs need no runtime of their own here: use gpus"),
         ({"security_opt": ["label=type:x"]}, ".security_opt[0]: containers get no SELinux"),
-        ({"volumes": [bind("./empty")]}, ".volumes[0]: configs cannot be empty"),
-        ({"volumes": [bind("./big")]}, ".volumes[0]: it has 1024000 bytes"),
+        ({"volumes": [bind("./{{a}}")]}, ".volumes[0]: a path in the project has at most"),
         ({"volumes_from": ["db"]}, ".volumes_from[0]: only named volumes and binds"),
     ],
 )
