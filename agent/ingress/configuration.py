@@ -2,11 +2,11 @@
 
 import hashlib
 import re
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from agent.ingress.holding import HOLD_PORT, hold_addresses
 from shoal.model.ingress.certificates import CHALLENGE_PATH, KeyPair
 from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT, LOCAL_PORT, Routing
 from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE, OWN_TLS
@@ -14,6 +14,7 @@ from shoal.model.ingress.traefik_options import Options
 
 DIRECTORY = "/run/ingress"
 CHALLENGE_PORT = 8083
+HOLD_PORT = 18084
 VERSION_PATH = "/api/version"
 _DIAL, _IDLE = "2s", "1s"
 FLAGS = (
@@ -127,6 +128,21 @@ def _own_tls_transports(services: Options) -> Options:
         }
         for name in filter(None, names)
     }
+
+
+def hold_addresses(backends: Iterable[str]) -> dict[str, str]:
+    """Return the backends' loopback addresses, which stay the same after an agent's restart.
+
+    Backends whose addresses collide get none: a request must never reach another backend.
+    """
+    found = {name: _hold_address(name) for name in backends}
+    uses = Counter(found.values())
+    return {name: address for name, address in found.items() if uses[address] == 1}
+
+
+def _hold_address(backend: str) -> str:
+    first, second, third = hashlib.sha256(backend.encode()).digest()[:3]
+    return f"127.{1 + first % 254}.{second}.{third}"
 
 
 def _held_backends(routing: Routing) -> Options:

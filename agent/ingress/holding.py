@@ -7,24 +7,22 @@ bytes. So Traefik handles each request once, as it would without holding, whatev
 
 import asyncio
 import contextlib
-import hashlib
 import random
 import select
 import socket
-from collections import Counter
-from collections.abc import Callable, Iterable
-from ipaddress import IPv4Address, ip_address
+from collections.abc import Callable
+from ipaddress import ip_address
 
 import structlog
 from yarl import URL
 
+from agent.ingress.configuration import HOLD_PORT, hold_addresses
 from agent.network.published_ports.userland_proxy import relay
 from shoal.model.defaults import HOLD_SECONDS
 from shoal.model.ingress.delivery import Routing
 
 _log = structlog.get_logger(__name__)
 
-HOLD_PORT = 18084
 MAX_HELD = 1000
 _CHECK_SECONDS, _CONNECT_SECONDS, _RETRY_SECONDS, _REFUSE_SECONDS = 1.0, 2.0, 0.1, 5.0
 _RELEASE_SECONDS = 0.003
@@ -37,21 +35,6 @@ _TLS_OR_HTTP_2 = (b"\x16", b"PRI * ")
 
 NewSocket = Callable[[socket.AddressFamily], socket.socket]
 """Opens a TCP socket in Traefik's network namespace."""
-
-
-def hold_addresses(backends: Iterable[str]) -> dict[str, str]:
-    """Return the backends' loopback addresses, which stay the same after an agent's restart.
-
-    Backends whose addresses collide get none: a request must never reach another backend.
-    """
-    found = {name: _address(name) for name in backends}
-    uses = Counter(found.values())
-    return {name: address for name, address in found.items() if uses[address] == 1}
-
-
-def _address(backend: str) -> str:
-    first, second, third = hashlib.sha256(backend.encode()).digest()[:3]
-    return str(IPv4Address(bytes((127, 1 + first % 254, second, third))))
 
 
 class HeldConnections:

@@ -17,8 +17,8 @@ from http import HTTPStatus
 import aiohttp
 from aiohttp import web
 
-from agent.ingress.configuration import CHALLENGE_PORT, VERSION_PATH
-from agent.ingress.holding import HOLD_PORT, HeldConnections
+from agent.ingress.configuration import CHALLENGE_PORT, HOLD_PORT, VERSION_PATH
+from agent.ingress.holding import HeldConnections
 from agent.network.netns import in_namespace
 from shoal.model.ingress.certificates import CHALLENGE_PATH
 from shoal.model.ingress.delivery import LOCAL_PORT

@@ -15,6 +15,7 @@ from shoal.model.endpoint_options import has_endpoint_options
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.objects import Node
 from shoal.model.project_binds import has_project_files
+from shoal.model.shoal_labels import OVERLAP, is_on
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
@@ -40,6 +41,7 @@ class Feature(msgspec.Struct, frozen=True):
 
 FEATURES = (
     # One row for each feature.
+    Feature("x-shoal-overlap", lambda spec: is_on(spec.labels, OVERLAP)),
     Feature("a namespace of another service", is_sidecar),
     Feature("a fixed address or an interface setting", has_endpoint_options),
     Feature("a bind mount of the project's folder", has_project_files, needs_answer=True),

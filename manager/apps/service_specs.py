@@ -22,7 +22,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.local_volumes import local_volumes
 from shoal.model.objects import Service
 from shoal.model.run_options import run_options
-from shoal.model.shoal_labels import SHARE_VOLUMES
+from shoal.model.shoal_labels import OVERLAP, SHARE_VOLUMES, is_on
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec, UpdateConfig
 from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
@@ -138,8 +138,9 @@ def _can_overlap(spec: ServiceSpec) -> bool:
     template = spec.task_template
     mounts = template.container_spec.mounts if template.container_spec is not None else ()
     reserved = template.resources.reservations if template.resources is not None else None
+    writes = any(mount.source and not mount.read_only for mount in mounts)
     return not (
-        any(mount.source and not mount.read_only for mount in mounts)
+        (writes and not is_on(spec.labels, OVERLAP))
         or any(port.published_port for port in host_ports(spec))
         or "device" in run_options(spec.labels)
         or is_on_host_network(template)

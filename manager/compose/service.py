@@ -23,7 +23,7 @@ from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
 from shoal.model.one_shot import job_mode
 from shoal.model.reference import parse_reference
-from shoal.model.shoal_labels import ALIASES
+from shoal.model.shoal_labels import ALIASES, OVERLAP
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import EndpointSpec, ServiceSpec
@@ -81,6 +81,7 @@ def convert_service(
         **run_labels(service, ports.of_addresses, other_options),
         **sidecar_labels(document, key),
         ALIASES: ",".join(aliases),
+        OVERLAP: "true" if service["x-shoal-overlap"].flag() else "",
         KEY_LABEL: service_key(key) if is_shortened else "",
         **ingress_labels(service, ports),
     }

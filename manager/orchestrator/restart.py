@@ -35,10 +35,10 @@ from manager.orchestrator.update_rules import starts_first
 from manager.sidecars import why_owner_is_gone
 from manager.view import View
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
-from shoal.model.defaults import longest_stop_time, restart_rule, update_rule
+from shoal.model.defaults import longest_stop_time, moves_start_first, restart_rule
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Task
-from shoal.model.states import Availability, TaskState, UpdateOrder, ended_with_host
+from shoal.model.states import Availability, TaskState, ended_with_host
 
 STOP_MARGIN = timedelta(seconds=45)
 """How long after its stop grace period a task may take to end: until no host sends it requests,
@@ -183,7 +183,7 @@ def _replace_start_first(
 
 def _task_to_keep_meanwhile(make: TaskMaker, leaving: Sequence[Task]) -> Task | None:
     """Return the task that runs until its replacement does, if the order is start-first."""
-    if update_rule(make.service.spec).order is not UpdateOrder.START_FIRST:
+    if not moves_start_first(make.service.spec):
         return None
     running = [
         task

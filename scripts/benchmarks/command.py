@@ -20,6 +20,7 @@ from scripts.benchmarks import (
     memory,
     names,
     network,
+    redeploys,
     run,
     schedule,
     services,
@@ -44,7 +45,7 @@ def main() -> int:
     network_parser.add_argument("--rounds", type=int, default=5)
     network_parser.add_argument("--seconds", type=float, default=2.0)
     _add_failover_benchmarks(benchmarks.add_parser("failover"), benchmarks.add_parser("loss"))
-    benchmarks.add_parser("run").add_argument("--rounds", type=int, default=30)
+    _add_rounds(benchmarks.add_parser, run=30, redeploys=3)
     endpoints_parser = benchmarks.add_parser("endpoints")
     for flag, default in (("few", 10), ("many", 200), ("rounds", 10)):
         endpoints_parser.add_argument(f"--{flag}", type=int, default=default)
@@ -104,6 +105,11 @@ def _add_dashboard_flags(parser: argparse.ArgumentParser) -> None:
         parser.add_argument(f"--{flag}", type=number, default=default)
 
 
+def _add_rounds(add_parser: Callable[[str], argparse.ArgumentParser], **rounds: int) -> None:
+    for name, default in rounds.items():
+        add_parser(name).add_argument("--rounds", type=int, default=default)
+
+
 def _add_ingress_flags(parser: argparse.ArgumentParser) -> None:
     for flag, (default, allowed) in ingress.COUNTS.items():
         parser.add_argument(f"--{flag}", type=partial(_number_in, allowed), default=default)
@@ -138,6 +144,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "ingress": lambda arguments: ingress.ingress(
         arguments.deploys, arguments.routes, arguments.websockets, arguments.rate
     ),
+    "redeploys": lambda arguments: redeploys.redeploys(arguments.rounds),
     "dashboard": lambda arguments: dashboard.dashboard(
         arguments.replicas, arguments.tasks, arguments.pages, arguments.seconds
     ),

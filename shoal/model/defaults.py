@@ -165,14 +165,17 @@ def update_rule(spec: ServiceSpec, *, rollback: bool = False) -> UpdateRule:
     """Return the effective settings of an update or rollback.
 
     The deadline is the label `shoal.update.deadline`, by default five minutes and the monitor
-    period. A service with local volumes or a fixed address always stops first.
+    period. A service with a fixed address always stops first, and so does one with local
+    volumes unless it has the label `shoal.update.overlap`.
     """
     config = spec.rollback_config if rollback else spec.update_config
     given = config if config is not None else UpdateConfig(parallelism=1)
     monitor = from_nanoseconds(given.monitor) if given.monitor else DEFAULT_MONITOR
     deadline = shoal_labels.update_deadline(spec.labels)
-    order = UpdateOrder(given.order or UpdateOrder.STOP_FIRST)
-    if has_fixed_address(spec):
+    overlaps = shoal_labels.is_on(spec.labels, shoal_labels.OVERLAP)
+    default = UpdateOrder.START_FIRST if overlaps else UpdateOrder.STOP_FIRST
+    order = UpdateOrder(given.order or default)
+    if has_fixed_address(spec) or (local_volumes(spec) and not overlaps):
         order = UpdateOrder.STOP_FIRST
     return UpdateRule(
         parallelism=given.parallelism,
@@ -180,10 +183,15 @@ def update_rule(spec: ServiceSpec, *, rollback: bool = False) -> UpdateRule:
         failure_action=FailureAction(given.failure_action or FailureAction.PAUSE),
         monitor=monitor,
         max_failure_ratio=given.max_failure_ratio,
-        order=UpdateOrder.STOP_FIRST if local_volumes(spec) else order,
+        order=order,
         deadline=deadline if deadline is not None else DEFAULT_UPDATE_DEADLINE + monitor,
         strict=deadline is not None,
     )
+
+
+def moves_start_first(spec: ServiceSpec) -> bool:
+    """Whether a task that leaves its node runs until its successor does; a volume cannot."""
+    return update_rule(spec).order is UpdateOrder.START_FIRST and not local_volumes(spec)
 
 
 def has_one_pinned_replica(spec: ServiceSpec) -> bool:

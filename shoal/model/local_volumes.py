@@ -1,7 +1,7 @@
 """The volumes of a service whose data is on one host's disk. Pure.
 
 Tasks with such a volume stay on the host that has it (`manager.scheduler.volume_hosts`), and
-update stop-first, so that two versions never use the same files at once.
+update stop-first, so that two versions use the same files at once only if the user allows it.
 """
 
 import re
@@ -115,17 +115,18 @@ def volume_warnings(spec: ServiceSpec) -> list[str]:
     if not (volumes := local_volumes(spec)):
         return []
     orders = [each.order for each in (spec.update_config, spec.rollback_config) if each]
-    settings = {
-        "the order start-first": UpdateOrder.START_FIRST in orders,
-        shoal_labels.REBALANCE: shoal_labels.is_on(spec.labels, shoal_labels.REBALANCE),
-    }
-    return [
-        f"{setting} has no effect: tasks with the local volume {volumes[0]} stay on their host"
-        " and stop first; if its data may be lost, set the label"
-        f" {shoal_labels.PIN_VOLUMES}=false"
-        for setting, is_set in settings.items()
-        if is_set
-    ]
+    overlaps = shoal_labels.is_on(spec.labels, shoal_labels.OVERLAP)
+    cause = f"has no effect: tasks with the local volume {volumes[0]} stay on their host"
+    unpin = f"if its data may be lost, set the label {shoal_labels.PIN_VOLUMES}=false"
+    warnings = []
+    if UpdateOrder.START_FIRST in orders and not overlaps:
+        warnings.append(
+            f"the order start-first {cause} and stop first; if two tasks may use the volume at"
+            f" once, set `x-shoal-overlap: true` or the label {shoal_labels.OVERLAP}=true"
+        )
+    if shoal_labels.is_on(spec.labels, shoal_labels.REBALANCE):
+        warnings.append(f"{shoal_labels.REBALANCE} {cause}; {unpin}")
+    return warnings
 
 
 def _names(

@@ -17,6 +17,8 @@ from shoal.model.units import parse_duration
 
 PREFIX = "shoal."
 UPDATE_DEADLINE = "shoal.update.deadline"
+OVERLAP = "shoal.update.overlap"
+"""An old and a new task may use the service's volumes at the same time."""
 LOCAL_ONLY = "shoal.ingress.local-only"
 HOST_FROM_FLAG = "shoal.deploy.keep-host"
 JOB_SCHEDULE = "shoal.job.schedule"
@@ -121,6 +123,7 @@ OF_SERVICES: Mapping[str, Check] = {
     REBALANCE: _bool_correction,
     run_options.PREFIX: _run_option_correction,
     UPDATE_DEADLINE: _deadline_correction,
+    OVERLAP: _bool_correction,
     ABANDON_VOLUMES: _hosts_correction,
     PIN_VOLUMES: _bool_correction,
     SHARE_VOLUMES: _bool_correction,

@@ -14,11 +14,11 @@ from manager.serving import gets_requests
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.changes import Update
-from shoal.model.defaults import ingress_ports, is_job, update_rule
+from shoal.model.defaults import ingress_ports, is_job, moves_start_first
 from shoal.model.host_api import HostForecast, ServiceForecast
 from shoal.model.ids import IdSource
 from shoal.model.objects import Node, Service, Task
-from shoal.model.states import Availability, NodeState, TaskState, UpdateOrder
+from shoal.model.states import Availability, NodeState, TaskState
 
 
 def drain_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> HostForecast:
@@ -87,7 +87,7 @@ def _service(
         if today.task(task.id) is not None and gets_requests(later, task)
     ]
     moves = Counter(name_of(host) for host in hosts if host)
-    starts_first = update_rule(service.spec).order is UpdateOrder.START_FIRST
+    starts_first = moves_start_first(service.spec)
     is_seamless = starts_first and bool(moves) and node.state is not NodeState.DOWN
     return ServiceForecast(
         name=service.spec.name,

@@ -15,9 +15,8 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from agent.ingress.configuration import configuration_of, flags_with
+from agent.ingress.configuration import HOLD_PORT, configuration_of, flags_with
 from agent.ingress.default_certificate import self_signed
-from agent.ingress.holding import HOLD_PORT
 from agent.ingress.loopback import TraefikClient
 from agent.ingress.proxy import MOUNTED, Proxy, Wanted
 from shoal.model.ingress.delivery import LOCAL_PORT

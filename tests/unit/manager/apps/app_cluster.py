@@ -3,7 +3,8 @@
 `slow` takes 30 s to become healthy, `crash` fails after a second, `job` completes after ten,
 `once` after one,
 `stuck` is prepared for ever, and `hung` starts for ever. `modern` is rejected as by an agent of
-an earlier version. `lingering` takes 500 s to stop. Any other image runs.
+an earlier version. `lingering` takes 500 s to stop. `other-port` and the other names of
+`ClosedPort` report that cause after 30 s. Any other image runs.
 """
 
 import asyncio
@@ -31,6 +32,7 @@ from shoal.model.app_api import (
 from shoal.model.changes import Event
 from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, TaskID
+from shoal.model.ingress.port_readiness import ClosedPort, closed_port_message
 from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.risks import RiskyChange
 from shoal.model.states import TaskState
@@ -48,6 +50,11 @@ _LIVES = {
     "modern": ((0, TaskState.REJECTED),),
     "stuck": ((0, TaskState.PREPARING),),
 }
+_CLOSED_PORTS = {
+    cause.name.lower().replace("_", "-"): closed_port_message(80, cause, ["127.0.0.1:8080"])
+    for cause in ClosedPort
+}
+_LIVES |= dict.fromkeys(_CLOSED_PORTS, ((0, TaskState.STARTING), (30, TaskState.STARTING)))
 _ERRORS = {
     TaskState.FAILED: "task: non-zero exit (1)",
     TaskState.REJECTED: "there is no shoal.run.publish: blkio-weight, cgroupns",
@@ -194,6 +201,8 @@ class AppCluster:
             if (present := self.memory.task(task.id)) is None or present.ended:
                 return
             error = _ERRORS.get(state, "")
+            if state is present.status.state is TaskState.STARTING:
+                error = _CLOSED_PORTS.get(image_of(task.service_spec).partition(":")[0], "")
             status = TaskStatus(state=state, timestamp=self.manager.clock.now(), err=error)
             await self.manager.etcd.client().txn(
                 (), (Put(keys.status_key(task.id).encode(), encode(status)),)

@@ -1,0 +1,104 @@
+"""Deploys of services with one replica fail no request through the ingress."""
+
+import json
+import ssl
+import time
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
+from http.client import HTTPSConnection
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.test_deploy import Folder
+from tests.tools import tool
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+
+EDGE, ROUTED = "w1", ("web", "slow", "proxy")
+
+
+def server(start: str = "true", listen: str = "80", **more: Any) -> dict[str, Any]:
+    script = f"{start}; echo $$VERSION >/tmp/index.html; exec httpd -f -p {listen} -h /tmp"
+    return {"image": "demo/web:1", "init": True, "command": ["sh", "-c", script], **more}
+
+
+def services(version: str) -> dict[str, Any]:
+    """`proxy` stays as it is, and forwards to the virtual IP of `web`."""
+    environment = {"VERSION": version}
+    return {
+        "web": server(
+            "sleep 1",
+            environment=environment,
+            volumes=["uploads:/uploads"],
+            healthcheck={"test": "wget -qO- http://127.0.0.1/", "interval": "1h"},
+            deploy={"update_config": {"order": "start-first", "failure_action": "rollback"}},
+        ),
+        "slow": server("sleep 3", environment=environment),
+        "proxy": server(command="busybox nc -ll -p 80 -e busybox nc web 80"),
+    }
+
+
+def deploy(folder: Folder, project: dict[str, Any], status: int = 0) -> str:
+    for name, service in project.items():
+        service["x-shoal-host"] = f"{name}.gap.test:80"
+    document = {"name": "gap", "services": project, "volumes": {"uploads": {}}}
+    (folder.path / "compose.yaml").write_text(json.dumps(document))
+    return folder.shoal("deploy", status=status)
+
+
+def ask(cluster: Cluster, name: str) -> str:
+    address, trust = cluster.hosts[EDGE]["address"], ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    trust.check_hostname, trust.verify_mode = False, ssl.CERT_NONE
+    with closing(HTTPSConnection(address, context=trust, timeout=60)) as connection:
+        connection.request("GET", "/", headers={"Host": f"{name}.gap.test"})
+        response = connection.getresponse()
+        return f"{name} {response.status} {response.read().decode().strip()}"
+
+
+def answers_during(
+    folder: Folder, project: dict[str, Any], names: tuple[str, ...], status: int = 0
+) -> tuple[Counter[str], str]:
+    """Deploy under load; return the answers and the command's output."""
+    with ThreadPoolExecutor(200) as pool:
+        deploying, requests = pool.submit(deploy, folder, project, status), []
+        while not deploying.done():
+            requests += [pool.submit(ask, folder.cluster, name) for name in names]
+            time.sleep(0.15)  # the rate of the load
+        return Counter(request.result() for request in requests), deploying.result()
+
+
+@pytest.fixture
+def folder(cluster: Cluster, tmp_path: Path) -> Iterator[Folder]:
+    found = Folder(cluster, tmp_path, "m1")
+    cluster.docker("m1", "node", "update", "--label-add", "edge=true", EDGE)
+    try:
+        found.shoal("ingress", "on", "--node-label=edge=true", f"--traefik={tool('traefik')}")
+        yield found
+    finally:
+        found.shoal("ingress", "off")
+        found.shoal("app", "rm", "--yes", "gap")
+        for host in cluster.hosts:
+            cluster.docker(host, "volume", "rm", "gap_uploads", check=False)
+        cluster.docker("m1", "node", "update", "--label-rm", "edge", EDGE)
+        eventually(partial(cluster.containers_of, "shoal-ingress"), lambda left: not left)
+        cluster.docker(EDGE, "rmi", "-f", "localhost/shoal-ingress:empty", check=False)
+
+
+def test_deploy_and_failed_deploy_lose_no_request(folder: Folder) -> None:
+    deploy(folder, services("1"))
+    answers, _ = answers_during(folder, services("2"), ROUTED)
+    assert set(answers) == {f"{name} 200 {version}" for name in ROUTED for version in "12"}
+
+    broken = services("2") | {"slow": server(listen="127.0.0.1:80")}
+    broken["web"]["command"] = "false"
+    answers, output = answers_during(folder, broken, ROUTED, status=1)
+    assert set(answers) == {f"{name} 200 2" for name in ROUTED}
+    assert "which listens on 127.0.0.1:80; make it listen on 0.0.0.0:80" in output
+    assert "slow was rolled back" in output
+    assert "web was rolled back" in output

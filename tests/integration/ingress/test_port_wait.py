@@ -1,0 +1,137 @@
+"""The wait for routed ports, with real sockets: 127.0.0.2 stands for the task's address."""
+
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from agent.engine.container import Container
+from agent.engine.port_wait import PortWait
+from agent.health.health_check import Health
+from agent.network.listeners import listens_only_locally
+from shoal.model.assignment import RoutedPorts
+from shoal.model.ingress.port_readiness import IMAGE_PORT, ClosedPort, closed_port_of
+
+ADDRESS = "127.0.0.2"
+
+
+class Start:
+    """A started container, and the seconds since then."""
+
+    def __init__(self, sockets: ExitStack) -> None:
+        self._sockets = sockets
+        self.age = 0.0
+        self.routed: RoutedPorts | None = None
+        self.health: Health | None = None
+        self.exposed: list[str] = []
+        self.wait = PortWait(lambda: self.routed, lambda: self.age)
+
+    def bind(self, address: str = ADDRESS) -> socket.socket:
+        bound = self._sockets.enter_context(socket.socket())
+        bound.bind((address, 0))
+        return bound
+
+    def route(self, *sockets: socket.socket, **more: Any) -> None:
+        self.routed = RoutedPorts(ports=tuple(s.getsockname()[1] for s in sockets), **more)
+
+    async def is_over(self, age: float) -> bool:
+        self.age = age
+        container = SimpleNamespace(
+            id="web",
+            health=self.health,
+            state=SimpleNamespace(pid=os.getpid()),
+            record=SimpleNamespace(config=SimpleNamespace(exposed_ports=self.exposed)),
+        )
+        return await self.wait.is_over(cast("Container", container), [ADDRESS])
+
+
+@pytest.fixture
+def start() -> Iterator[Start]:
+    with ExitStack() as sockets:
+        yield Start(sockets)
+
+
+async def test_slow_starter_is_ready_when_it_listens(start: Start) -> None:
+    start.route(server := start.bind(), in_update=True, host_address=ADDRESS)
+    assert (await start.is_over(0), start.wait.reason) == (False, "")
+    assert not await start.is_over(1000)
+    assert closed_port_of(start.wait.reason) is ClosedPort.NOT_LISTENING
+    server.listen()
+    assert await start.is_over(1001)
+
+
+@pytest.mark.parametrize("health", [None, Health(status="healthy")])
+async def test_update_to_a_loopback_listener_is_never_ready(
+    start: Start, health: Health | None
+) -> None:
+    start.route(server := start.bind("127.0.0.1"), in_update=True)
+    start.health = health
+    server.listen()
+    assert not await start.is_over(1000)
+    assert f"listens on 127.0.0.1:{server.getsockname()[1]};" in start.wait.reason
+
+
+async def test_corrected_route_ends_the_wait(start: Start) -> None:
+    server = start.bind()
+    server.listen()
+    start.route(start.bind(), in_update=True)
+    assert not await start.is_over(1000)
+    assert closed_port_of(start.wait.reason) is ClosedPort.OTHER_PORT
+    start.route(server, in_update=True)
+    assert await start.is_over(1001)
+
+
+async def test_restarted_task_with_a_dead_route_runs_in_the_end(start: Start) -> None:
+    start.route(start.bind())
+    assert not await start.is_over(120)
+    assert await start.is_over(360)
+
+
+async def test_further_ports_get_some_time(start: Start) -> None:
+    start.route(first := start.bind(), start.bind(), in_update=True)
+    first.listen()
+    assert [await start.is_over(age) for age in (50, 69, 70)] == [False, False, True]
+
+
+async def test_only_a_regular_probe_overrules_a_closed_port(start: Start) -> None:
+    start.route(start.bind(), in_update=True)
+    start.health = Health(status="healthy", is_early=True)
+    assert not await start.is_over(5)
+    start.health = Health(status="healthy")
+    assert await start.is_over(30)
+
+
+async def test_route_without_a_port_waits_for_the_exposed_one(start: Start) -> None:
+    start.routed, server = RoutedPorts(ports=(IMAGE_PORT,)), start.bind()
+    assert await start.is_over(0)
+    start.exposed = ["53/udp", f"{server.getsockname()[1]}/tcp"]
+    assert not await start.is_over(0)
+    server.listen()
+    assert await start.is_over(0)
+
+
+@pytest.mark.root
+@pytest.mark.parametrize(
+    ("listens", "is_local"),
+    [
+        ("None", False),
+        ("s = socket(AF_UNIX); s.bind(''); s.listen()", True),
+        ("s = create_server(('127.0.0.1', 80))", True),
+        ("s = create_server(('127.0.0.1', 80)), create_server(('', 81))", False),
+    ],
+)
+def test_setup_server_is_recognized(listens: str, is_local: bool) -> None:
+    program = f"from socket import *; {listens}; print(flush=True); input()"
+    script = 'ip link set lo up && exec "$0" -Sc "$1"'
+    command = ["unshare", "--net", "sh", "-c", script, sys.executable, program]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        assert process.stdout.readline()
+        assert listens_only_locally(process.pid) is is_local
+        process.kill()
