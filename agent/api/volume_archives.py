@@ -71,6 +71,8 @@ class VolumeArchiveHandlers:
             return call.json(SeedState())
         except FailedPrecondition:  # it is never seeded
             return call.json(SeedState(exists=True, is_written=True))
+        if call.flag("recorded"):
+            return call.json(await self._engine.seeder.recorded_state(volume))
         return call.json(await self._engine.seeder.state(volume))
 
     async def read(self, call: Call) -> web.StreamResponse:

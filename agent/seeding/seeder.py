@@ -84,8 +84,12 @@ class Seeder:
                 async with asyncio.timeout(_LOCK_SECONDS):
                     await stack.enter_async_context(self.lock(volume.name))
             except TimeoutError:
-                return await asyncio.to_thread(self._open(volume, Progress()).recorded_state)
+                return await self.recorded_state(volume)
             return await self.run_on(volume, SeededVolume.state)
+
+    async def recorded_state(self, volume: Volume) -> SeedState:
+        """Return the state as of the last check, without reading the volume's files."""
+        return await asyncio.to_thread(self._open(volume, Progress()).recorded_state)
 
     async def labels(self, volume: Volume) -> Mapping[str, str]:
         """Return a volume's labels with its last seed, which a move passes to `replacing`."""

@@ -37,6 +37,12 @@ _STATUS_LINE = re.compile(rb"HTTP/1\.\d ((\d{3})[ -~]{0,60})")
 _TRAEFIK_CERTIFICATE = b"TRAEFIK DEFAULT CERT"
 _TRAEFIK_NO_SERVER = b"no available server\n"
 _TRAEFIK_NO_ROUTE = b"404 page not found\n"  # every server in Go says the same
+_REDIRECTS = (301, 302, 307, 308)
+_LOCATION = re.compile(rb"\r\nlocation: *(\S+)", re.IGNORECASE)
+_REDIRECT_LOOP = (
+    "a redirect loop: the ingress sends plain HTTP to this port. Turn off the app's own"
+    " redirect to HTTPS, or name the port that it publishes as 443, as in DOMAIN:443"
+)
 
 
 class ProbeTarget(NamedTuple):
@@ -126,7 +132,7 @@ async def _ask(target: ProbeTarget) -> tuple[ProbeOutcome, str]:
             f"GET {url.raw_path} HTTP/1.1\r\nHost: {url.raw_authority}\r\n"
             "User-Agent: shoal-probe\r\nAccept: */*\r\nConnection: close\r\n\r\n".encode()
         )
-        outcome, detail = await _read_response(reader)
+        outcome, detail = await _read_response(reader, url)
         if outcome is ProbeOutcome.ANSWERED and _TRAEFIK_CERTIFICATE in certificate:
             return ProbeOutcome.DOUBTFUL, "no certificate for this name"
         return outcome, detail
@@ -134,8 +140,9 @@ async def _ask(target: ProbeTarget) -> tuple[ProbeOutcome, str]:
         writer.transport.abort()
 
 
-async def _read_response(reader: asyncio.StreamReader) -> tuple[ProbeOutcome, str]:
-    line = _STATUS_LINE.match(await reader.readuntil(b"\r\n\r\n"))
+async def _read_response(reader: asyncio.StreamReader, url: URL) -> tuple[ProbeOutcome, str]:
+    head = await reader.readuntil(b"\r\n\r\n")
+    line = _STATUS_LINE.match(head)
     if line is None:
         return ProbeOutcome.UNREACHABLE, "the answer is not HTTP"
     detail, status = line[1].decode(), int(line[2])
@@ -144,4 +151,14 @@ async def _read_response(reader: asyncio.StreamReader) -> tuple[ProbeOutcome, st
         return ProbeOutcome.BAD_GATEWAY, detail
     if status >= 500 or body == _TRAEFIK_NO_ROUTE:
         return ProbeOutcome.DOUBTFUL, detail
+    if status in _REDIRECTS and _redirects_to_itself(head, url):
+        return ProbeOutcome.DOUBTFUL, f"{detail}, {_REDIRECT_LOOP}"
     return ProbeOutcome.ANSWERED, detail
+
+
+def _redirects_to_itself(head: bytes, url: URL) -> bool:
+    """With a cookie, the next request may get another answer."""
+    location = _LOCATION.search(head)
+    if location is None or b"\r\nset-cookie:" in head.lower():
+        return False
+    return location[1].decode("latin-1").removesuffix("/") == str(url).removesuffix("/")

@@ -4,6 +4,7 @@ A service with a domain does not publish them (`manager.compose.ports`). These c
 before the plan, because the ingress is only switched on after the services were written.
 """
 
+import re
 from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
@@ -25,7 +26,7 @@ from shoal.model.defaults import endpoint_of, is_host_port
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.host_label import HOST_LABEL, TLS_PORT_LABEL
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
-from shoal.model.shoal_labels import HOST_FROM_FLAG
+from shoal.model.shoal_labels import HOST_FROM_FLAG, HOST_PORT_FROM_FILE
 from shoal.model.spec.service import PortConfig, ServiceSpec
 
 
@@ -74,10 +75,7 @@ def with_present_domains(view: View, target: Target) -> Target:
         taken = list(filter(is_web_port, endpoint.ports))
         if not taken or present is None or HOST_LABEL not in present.spec.labels:
             continue
-        labels = present.spec.labels
-        kept = {
-            k: labels[k] for k in (HOST_LABEL, TLS_PORT_LABEL, HOST_FROM_FLAG) if k in labels
-        }
+        kept = _domain_labels(present.spec.labels, taken)
         ports = tuple(port for port in endpoint.ports if port not in taken)
         spec = replace(
             service.spec,
@@ -86,10 +84,22 @@ def with_present_domains(view: View, target: Target) -> Target:
         )
         services[name] = replace(service, spec=spec)
         notices.append(
-            f"service {short_name(spec)} keeps its domain {labels[HOST_LABEL]} in place of"
+            f"service {short_name(spec)} keeps its domain {kept[HOST_LABEL]} in place of"
             f" {ports_text(taken)}, which the ingress uses now"
         )
     return replace(target, app=replace(target.app, services=services, notices=tuple(notices)))
+
+
+def _domain_labels(labels: Mapping[str, str], taken: list[PortConfig]) -> dict[str, str]:
+    """Return a service's labels for its domain, with the target that port 80 had earlier."""
+    names = (HOST_LABEL, TLS_PORT_LABEL, HOST_FROM_FLAG, HOST_PORT_FROM_FILE)
+    kept = {name: labels[name] for name in names if name in labels}
+    targets = [str(port.target_port) for port in taken if _number(port) == ("tcp", 80)]
+    if targets and HOST_PORT_FROM_FILE in kept:
+        present = re.escape(kept[HOST_PORT_FROM_FILE])
+        kept[HOST_LABEL] = re.sub(rf":{present}\b", f":{targets[0]}", kept[HOST_LABEL])
+        kept[HOST_PORT_FROM_FILE] = targets[0]
+    return kept
 
 
 def _refuse(refusals: list[str]) -> None:

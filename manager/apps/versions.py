@@ -18,9 +18,8 @@ from shoal.model.changes import Change, Create, Delete
 from shoal.model.defaults import image_of, job_schedule
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.ids import NetworkID
-from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.objects import Service
-from shoal.model.shoal_labels import HOST_FROM_FLAG, is_on
+from shoal.model.shoal_labels import hosts_of_flag
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec_differences import differing_fields, differing_services
 from shoal.model.states import UpdateState
@@ -166,9 +165,9 @@ def history(view: View, app: str) -> list[HistoryEntry]:
             changes=version.changes,
             images={short_name(spec): image_of(spec) for spec in version.services.values()},
             flag_hosts={
-                short_name(spec): spec.labels[HOST_LABEL]
+                short_name(spec): hosts
                 for spec in version.services.values()
-                if is_on(spec.labels, HOST_FROM_FLAG) and HOST_LABEL in spec.labels
+                if (hosts := hosts_of_flag(spec.labels))
             },
         )
         for version in versions

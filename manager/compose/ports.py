@@ -4,6 +4,7 @@ Invariant: a port with a host address never gets into the endpoint spec, whose p
 on all addresses.
 """
 
+from collections.abc import Sequence
 from ipaddress import ip_address
 
 import msgspec
@@ -19,6 +20,7 @@ from shoal.model.ingress.host_label import (
 )
 from shoal.model.numbers import parse_integer_in_range
 from shoal.model.run_options import AddressPort
+from shoal.model.shoal_labels import HOST_PORT_FROM_FILE
 from shoal.model.spec.service import PortConfig
 
 MAX_PORTS = 2000
@@ -110,15 +112,18 @@ def _port_range(element: Element, text: str) -> range:
 
 def ingress_labels(service: Element, ports: Ports) -> dict[str, str]:
     """Return the labels for `x-shoal-host`; those that are not needed are empty."""
-    routes = _routes(service, ports)
+    given = _given_routes(service)
+    routes = _with_ports(service, ports, given)
     plain, secure = (ports.of_ingress.get(("tcp", number)) for number in (_HTTP, _HTTPS))
     tls = secure if secure not in (plain, _HTTP) else None
+    taken = plain or secure
     uses_tls = any(route.port == tls for route in routes)
     if routes and ports.of_ingress:
         service["ports"].notice(_takeover_notice(ports, routes[0], tls))
     return {
         HOST_LABEL: ",".join(map(_route_text, routes)),
         TLS_PORT_LABEL: str(tls) if uses_tls else "",
+        HOST_PORT_FROM_FILE: str(taken) if taken and any(not r.port for r in given) else "",
     }
 
 
@@ -140,8 +145,18 @@ def _route_text(route: HostRoute) -> str:
     return f"{route.host}{route.path}" + (f":{route.port}" if route.port else "")
 
 
-def _routes(service: Element, ports: Ports) -> list[HostRoute]:
-    """Return the entries of `x-shoal-host`, each with the port that the file names."""
+def _given_routes(service: Element) -> Sequence[HostRoute]:
+    given = service["x-shoal-host"]
+    text = ",".join(given.texts())
+    try:
+        return parse_hosts(text) if text else ()
+    except ValueError as error:
+        given.refuse(str(error))
+        return ()
+
+
+def _with_ports(service: Element, ports: Ports, routes: Sequence[HostRoute]) -> list[HostRoute]:
+    """Return the routes, each with the port that the file names."""
     given = service["x-shoal-host"]
     candidates = _exposed(service)
     if candidates and _has_router_without_port(service):
@@ -153,13 +168,6 @@ def _routes(service: Element, ports: Ports) -> list[HostRoute]:
         candidates = {one.target for one in ports.of_addresses if one.protocol == "tcp"}
     if target := ports.of_ingress.get(("tcp", _HTTP)) or ports.of_ingress.get(("tcp", _HTTPS)):
         candidates = {target}
-    if not (text := ",".join(given.texts())):
-        return []
-    try:
-        routes = parse_hosts(text)
-    except ValueError as error:
-        given.refuse(str(error))
-        return []
     entries = []
     for route in routes:
         entries.append(replace(route, port=route.port or min(candidates, default=0)))

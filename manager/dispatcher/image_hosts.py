@@ -222,7 +222,8 @@ class ImageHosts:
         ]
 
     async def _seed_state(self, node: Node, volume: str) -> SeedState | None:
-        return await self._get(node, f"{SEED_PATH}?{urlencode({'name': volume})}", SeedState)
+        query = urlencode({"name": volume, "recorded": 1})  # a scan may take minutes
+        return await self._get(node, f"{SEED_PATH}?{query}", SeedState)
 
     async def _all_specs(self) -> list[ServiceSpec]:
         specs = self._specs_of_apps()

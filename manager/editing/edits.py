@@ -35,7 +35,7 @@ from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.local_volumes import volume_warnings
 from shoal.model.one_shot import keeping_one_shot
 from shoal.model.project_binds import bind_path
-from shoal.model.shoal_labels import HOST_FROM_FLAG, SHARE_VOLUMES, is_on
+from shoal.model.shoal_labels import SHARE_VOLUMES, hosts_of_flag
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import IMAGE_LABEL
 
@@ -78,13 +78,12 @@ def _with_flags(
     changed = dict(services)
     for key, service in services.items():
         spec = stored.get(str(key).replace(".", "-"))
-        labels = spec.labels if spec is not None and is_on(spec.labels, HOST_FROM_FLAG) else {}
-        if HOST_LABEL in labels and isinstance(service, Mapping) and service.get("ports"):
+        hosts = hosts_of_flag(spec.labels) if spec is not None else ""
+        if hosts and isinstance(service, Mapping) and service.get("ports"):
             deploy = service.get("deploy")
-            if not isinstance(deploy, Mapping) or HOST_LABEL not in (
-                deploy.get("labels") or ()
-            ):
-                changed[key] = {"x-shoal-host": labels[HOST_LABEL], **service}
+            labels = deploy.get("labels") if isinstance(deploy, Mapping) else None
+            if not isinstance(labels, Mapping) or HOST_LABEL not in labels:
+                changed[key] = {"x-shoal-host": hosts, **service}
     return {**document, "services": changed}
 
 

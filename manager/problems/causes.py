@@ -11,11 +11,13 @@ from msgspec import Struct
 from manager.apps.readiness import trouble_of
 from manager.problems.facts import TaskOutput
 from manager.problems.wording import capitalized, listed, sentences, size
-from shoal.model.defaults import image_of, image_registry
+from shoal.model.defaults import image_registry
 from shoal.model.ingress.port_readiness import ClosedPort, closed_port_of
 from shoal.model.objects import Task
 from shoal.model.problems import ProblemKind
+from shoal.model.reference import parse_reference
 from shoal.model.resources import reservations_of
+from shoal.model.service_images import image_names
 from shoal.model.states import TaskState
 
 _NO_SPACE = re.compile(r"no space left|disk quota exceeded|disk .{0,200}is full", re.IGNORECASE)
@@ -95,7 +97,13 @@ def _waiting(task: Task) -> Cause:
 
 
 def _image(task: Task) -> Cause:
-    image, registry = image_of(task.service_spec), image_registry(task.service_spec)
+    own, *mounted = image_names(task.service_spec)
+    image = next(
+        (m for m in mounted if task.status.err.startswith(f"No such image: {m}: ")), own
+    )
+    registry = (
+        image_registry(task.service_spec) if image == own else parse_reference(image).domain
+    )
     detail = task.status.err.removeprefix(f"No such image: {image}: ")
     name = image.partition("@")[0]
     if detail.startswith("unauthorized"):

@@ -21,6 +21,7 @@ OVERLAP = "shoal.update.overlap"
 """An old and a new task may use the service's volumes at the same time."""
 LOCAL_ONLY = "shoal.ingress.local-only"
 HOST_FROM_FLAG = "shoal.deploy.keep-host"
+HOST_PORT_FROM_FILE = "shoal.deploy.host-port"
 JOB_SCHEDULE = "shoal.job.schedule"
 AT_UPDATES = "@update"
 """The schedule of a job that runs at each update, but not when it is created."""
@@ -52,6 +53,17 @@ def aliases(labels: Mapping[str, str]) -> list[str]:
 def is_on(labels: Mapping[str, str], name: str, *, default: bool = False) -> bool:
     """Whether a boolean label is set to true."""
     return labels.get(name, str(default)).strip().lower() == "true"
+
+
+def hosts_of_flag(labels: Mapping[str, str]) -> str:
+    """Return the domains that `--host` gave a service; empty if it gave none.
+
+    They are without the port that the Compose file supplied, which the next deploy may change.
+    """
+    if not is_on(labels, HOST_FROM_FLAG):
+        return ""
+    suffix = f":{labels.get(HOST_PORT_FROM_FILE, '')}"
+    return ",".join(each.removesuffix(suffix) for each in labels.get(HOST_LABEL, "").split(","))
 
 
 def abandoned_hosts(labels: Mapping[str, str]) -> list[str]:
@@ -120,6 +132,7 @@ OF_SERVICES: Mapping[str, Check] = {
     LOCAL_ONLY: _bool_correction,
     ALIASES: _aliases_correction,
     HOST_FROM_FLAG: _bool_correction,
+    HOST_PORT_FROM_FILE: _port_correction,
     REBALANCE: _bool_correction,
     run_options.PREFIX: _run_option_correction,
     UPDATE_DEADLINE: _deadline_correction,

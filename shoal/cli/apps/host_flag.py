@@ -18,7 +18,7 @@ from shoal.model.app_names import service_key
 from shoal.model.apps import VersionState
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.ingress.host_label import HOST_LABEL, parse_hosts
-from shoal.model.shoal_labels import HOST_FROM_FLAG, is_on
+from shoal.model.shoal_labels import HOST_FROM_FLAG, hosts_of_flag
 
 HOST_KEY = "x-shoal-host"
 _NONE = "none"
@@ -99,8 +99,8 @@ async def remembered_hosts(client: Client, project: Project) -> dict[str, str]:
             hosts[name] = last.flag_hosts[key]
         if service := deployed.get(key):
             labels = (await service_spec(client, service)).labels
-            if is_on(labels, HOST_FROM_FLAG) and HOST_LABEL in labels:
-                hosts[name] = labels[HOST_LABEL]
+            if given := hosts_of_flag(labels):
+                hosts[name] = given
     return hosts
 
 

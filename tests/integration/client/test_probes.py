@@ -11,6 +11,8 @@ import pytest
 from manager.api.probes import ProbeTarget, probe
 from tests.tls_authority import TlsAuthority
 
+LOOP = b"HTTP/1.1 301 Moved Permanently\r\nLocation: http://shoal-probe.a.test/x%20y\r\n"
+
 
 async def outcome_of(response: bytes, tls: ssl.SSLContext | None = None) -> str:
     request: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
@@ -38,6 +40,9 @@ async def outcome_of(response: bytes, tls: ssl.SSLContext | None = None) -> str:
         (b"HTTP/1.1 503 Service Unavailable\r\n\r\nBack soon", "doubtful"),
         (b"HTTP/1.1 503 Service Unavailable\r\n\r\nno available server\n", "bad-gateway"),
         (b"HTTP/1.1 502 Bad Gateway\r\n\r\n", "bad-gateway"),
+        (LOOP + b"\r\n", "doubtful"),
+        (LOOP + b"Set-Cookie: seen=1\r\n\r\n", "answered"),
+        (b"HTTP/1.1 302 Found\r\nLocation: /login\r\n\r\n", "answered"),
         (b"hello\r\n\r\n", "unreachable"),
         (b"", "unreachable"),
     ],

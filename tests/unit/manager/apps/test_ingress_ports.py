@@ -16,7 +16,7 @@ from shoal.model.defaults import endpoint_of, host_ports
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.host_label import HOST_LABEL, TLS_PORT_LABEL
-from shoal.model.shoal_labels import HOST_FROM_FLAG
+from shoal.model.shoal_labels import HOST_FROM_FLAG, hosts_of_flag
 from shoal.model.spec.service import PortConfig
 from tests.builders import make_spec
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
@@ -62,6 +62,13 @@ def test_domain_replaces_the_published_port(
     [text] = app.notices
     assert text.startswith("services.web.ports: the ingress takes over")
     assert text.endswith(notice)
+
+
+@pytest.mark.parametrize("domain", ["a.test", "a.test/x,b.test:9000", "a.test:8000"])
+def test_flag_is_remembered_without_the_port_of_the_file(domain: str) -> None:
+    flag = {"deploy": {"labels": {HOST_FROM_FLAG: "true"}}}
+    app = convert("shop", project(web=web(*BOTH, domain=domain) | flag), {}, {})
+    assert hosts_of_flag(app.services["web"].spec.labels) == domain
 
 
 async def switch_on(shop: AppCluster) -> None:
@@ -116,7 +123,7 @@ async def test_second_app_on_port_80_is_told_to_use_domains(shop: AppCluster) ->
 @simulated
 async def test_running_app_gets_a_domain_and_keeps_it_in_a_rollback(shop: AppCluster) -> None:
     await shop.deploy(project(web=web(port(80, 80), image="old")))
-    with_domain = project(web=web(port(80, 80), domain="a.test", image="new"))
+    with_domain = project(web=web(port(80, 8000), domain="a.test", image="new"))
     deployer = Caller(kind=CallerKind.PERSON, name="ci", role="deployer")
     with acting_as(deployer), pytest.raises(InvalidArgument, match="Only an admin can switch"):
         await shop.plan(with_domain)
