@@ -31,6 +31,7 @@ from shoal.model.app_api import (
 )
 from shoal.model.changes import Event
 from shoal.model.defaults import image_of
+from shoal.model.host_path_api import HOST_PATHS_PATH
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.ingress.port_readiness import ClosedPort, closed_port_message
 from shoal.model.objects import Service, Task, TaskStatus
@@ -39,6 +40,7 @@ from shoal.model.states import TaskState
 from tests.simulation.virtual_time import VirtualClock, run_virtually
 from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.api.manager_api import Manager, running_manager
+from tests.unit.manager.apps.node_files import NodeFiles
 
 APP = "shop"
 _LIVES = {
@@ -89,6 +91,7 @@ class AppCluster:
         self.release: int | None = 1
         self.agent_version = __version__
         self.events: list[DeployEvent] = []
+        self.node_files = NodeFiles(manager.memory)
         self.registry_headers: list[str] = []
         self._deployer = Deployer(manager.operations, manager.clock, self.answer)
         self.remover = AppRemover(manager.operations, manager.clock, APP)
@@ -168,8 +171,10 @@ class AppCluster:
         return {entry.version: entry.state for entry in history(self.memory, APP)}
 
     async def answer(
-        self, _: NodeID, path: str, headers: Mapping[str, str]
+        self, node: NodeID, path: str, headers: Mapping[str, str]
     ) -> tuple[int, bytes]:
+        if path.startswith(HOST_PATHS_PATH):
+            return self.node_files.answer(node, path)
         if path == "/version":
             return 200, encode({"GitCommit": f"shoal-{self.agent_version}"})
         if self.release is None or not path.startswith("/distribution/"):
@@ -193,6 +198,8 @@ class AppCluster:
                 self._started.add(task.id)
                 name = image_of(task.service_spec).partition(":")[0]
                 life = _LIVES.get(name, ((1, TaskState.RUNNING),))
+                if not self.node_files.provide(task):
+                    life = ((0, TaskState.REJECTED),)
                 self._agents.create_task(self._live(task, life))
 
     async def _live(self, task: Task, life: Sequence[tuple[int, TaskState]]) -> None:

@@ -1,0 +1,69 @@
+"""The files of simulated nodes: agents report them, and create or lack the sources of binds."""
+
+from collections import defaultdict
+from urllib.parse import parse_qs, urlsplit
+
+from manager.dispatcher.host_binds import with_host_binds
+from manager.store.codec import encode
+from manager.view import View
+from shoal.model.assignment import AssignedTask
+from shoal.model.errors import Unavailable
+from shoal.model.host_path_api import PathKind, PathState
+from shoal.model.host_paths import API_SOCKETS, bind_source
+from shoal.model.ids import NodeID
+from shoal.model.objects import Task
+from shoal.model.spec.task import ContainerSpec
+
+_MISSING = PathState(kind=PathKind.MISSING)
+
+
+class NodeFiles:
+    """All by host name. `silent` nodes do not answer, `old` ones lack the route."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self.states = defaultdict[str, dict[str, PathState]](dict)
+        self.silent: set[str] = set()
+        self.old: set[str] = set()
+        self.requests = 0
+
+    def put(self, path: str, *hosts: str, kind: PathKind = PathKind.DIRECTORY) -> None:
+        for host in hosts:
+            self.states[host][path] = PathState(kind=kind)
+
+    def hosts_with(self, path: str) -> set[str]:
+        return {host for host, found in self.states.items() if found.get(path, _MISSING).exists}
+
+    def answer(self, node: NodeID, target: str) -> tuple[int, bytes]:
+        self.requests += 1
+        host = self._hostname(node)
+        if host in self.silent:
+            raise Unavailable(f"node {node} does not answer")
+        if host in self.old:
+            return 404, encode({"message": "page not found"})
+        paths = parse_qs(urlsplit(target).query)["path"]
+        return 200, encode({path: self.states[host].get(path, _MISSING) for path in paths})
+
+    def provide(self, task: Task) -> bool:
+        """Create the sources that the dispatcher allows; return whether all exist."""
+        assigned = AssignedTask(
+            id=task.id,
+            service_id=task.service_id,
+            service_name=task.service_spec.name,
+            name=task.name,
+            slot=task.slot,
+            desired_state=task.desired_state,
+            container=task.spec.container_spec or ContainerSpec(),
+        )
+        host = self._hostname(task.node_id)
+        for mount in with_host_binds(self._view, task, assigned).container.mounts:
+            path = bind_source(mount)
+            if path and path not in API_SOCKETS and host not in self.hosts_with(path):
+                if not (mount.bind_options and mount.bind_options.create_mountpoint):
+                    return False
+                self.put(path, host, kind=PathKind.EMPTY_DIRECTORY)
+        return True
+
+    def _hostname(self, identity: NodeID | None) -> str:
+        node = self._view.node(identity) if identity is not None else None
+        return node.hostname if node is not None else ""

@@ -1,0 +1,100 @@
+"""Projects and steps for tests of where an app's tasks run. Deploys are sent to m1."""
+
+import asyncio
+import shlex
+from typing import Any
+
+from msgspec.structs import replace
+
+from manager.control.services import ServiceUpdate
+from manager.scheduler.app_nodes import live_tasks
+from shoal.model.app_placement import AppPlacement
+from shoal.model.changes import Delete, Update
+from shoal.model.objects import Node
+from shoal.model.spec.task import Placement
+from shoal.model.states import TaskState
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, project
+
+ALL = ("m1", "m2", "w1")
+
+
+def bind(path: str, *, read_only: bool = False, **options: bool) -> dict[str, Any]:
+    return {
+        "type": "bind",
+        "source": path,
+        "target": path,
+        "read_only": read_only,
+        "bind": options,
+    }
+
+
+def volume(name: str) -> dict[str, Any]:
+    return {"type": "volume", "source": name, "target": f"/{name}"}
+
+
+def loopback(port: int) -> list[dict[str, Any]]:
+    return [{"host_ip": "127.0.0.1", "published": str(port), "target": 80}]
+
+
+def service(*mounts: Any, on: str = "", cpus: float = 0, **more: Any) -> dict[str, Any]:
+    """Each node has 2 CPUs."""
+    deploy = more.pop("deploy", {}) | {"resources": {"reservations": {"cpus": str(cpus)}}}
+    deploy |= {"placement": {"constraints": [f"node.hostname=={on}"]}} if on else {}
+    return {"image": "app", "volumes": list(mounts), "deploy": deploy, **more}
+
+
+def app(**services: dict[str, Any]) -> dict[str, Any]:
+    """Return a document that declares the volumes of its services."""
+    mounts = [mount for spec in services.values() for mount in spec["volumes"]]
+    names = [mount["source"] for mount in mounts if mount["type"] == "volume"]
+    return project(**services) | {"volumes": {name: {} for name in names}}
+
+
+def node_named(shop: AppCluster, hostname: str) -> Node:
+    return next(node for node in shop.memory.nodes() if node.hostname == hostname)
+
+
+def hosts(shop: AppCluster, *services: str, of: str = APP) -> set[str]:
+    names = {node.id: node.hostname for node in shop.memory.nodes()}
+    tasks = live_tasks(shop.memory, [f"{of}_{name}" for name in services])
+    return {names[task.node_id] for task in tasks if task.node_id}
+
+
+def waiting(shop: AppCluster, name: str) -> str:
+    tasks = shop.memory.tasks_of_service(shop.service(name).id)
+    pending = [task for task in tasks if task.wanted and task.status.state is TaskState.PENDING]
+    return "\n".join(task.status.err for task in pending)
+
+
+async def set_availability(shop: AppCluster, hostname: str, availability: str) -> None:
+    node = node_named(shop, hostname)
+    spec = replace(node.spec, availability=availability)
+    await shop.manager.write(Update(replace(node, spec=spec)))
+    await asyncio.sleep(30)
+
+
+async def forget_placement(shop: AppCluster) -> None:
+    """Leave the app as version 0.2 has deployed it."""
+    await shop.manager.write(*map(Delete, shop.memory.all_keyed(AppPlacement)))
+
+
+async def follow_advice(shop: AppCluster, name: str, node: str) -> None:
+    """Make the update that the waiting task's `docker service update` command describes."""
+    command = waiting(shop, name).partition("and run: ")[2].partition(";")[0]
+    words = shlex.split(command.replace("NODE", node))
+    assert (words[:3], words[-1]) == (["docker", "service", "update"], f"{APP}_{name}")
+    flags, stored = dict(zip(words[3:-1:2], words[4::2], strict=True)), shop.service(name)
+    constraints = (flags.pop("--constraint-add"),)
+    label, _, value = flags.pop("--label-add").partition("=")
+    assert not flags
+    spec = replace(
+        stored.spec,
+        labels={**stored.spec.labels, label: value},
+        task_template=replace(
+            stored.spec.task_template, placement=Placement(constraints=constraints)
+        ),
+    )
+    await shop.manager.operations.services.update(
+        stored.id, ServiceUpdate(spec=spec, version=stored.version)
+    )
+    await asyncio.sleep(30)
