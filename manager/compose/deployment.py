@@ -80,8 +80,8 @@ def _policy_condition(given: Element) -> str:
     return given.choice("none", "on-failure", "any", "no", "always", "unless-stopped")
 
 
-def update_config(given: Element) -> UpdateConfig | None:
-    """Return `update_config` or `rollback_config`."""
+def update_config(given: Element, *, overlaps: bool) -> UpdateConfig | None:
+    """Return `update_config` or `rollback_config`; `overlaps` makes start-first the default."""
     if not given.is_given:
         return None
     parallelism = given["parallelism"].integer()
@@ -91,7 +91,8 @@ def update_config(given: Element) -> UpdateConfig | None:
         failure_action=given["failure_action"].choice("pause", "continue", "rollback"),
         monitor=given["monitor"].duration() or 0,
         max_failure_ratio=(given["max_failure_ratio"].billionths() or 0) / 1e9,
-        order=given["order"].choice("stop-first", "start-first"),
+        order=given["order"].choice("stop-first", "start-first")
+        or ("start-first" if overlaps else ""),
     )
 
 

@@ -77,11 +77,12 @@ def convert_service(
     isolated = isolated_network(document, service, name)
     privileges, other_options = security_options(document, service["security_opt"])
     is_shortened = bool(document.app) and name != f"{document.app}_{service_key(key)}"
+    overlaps = service["x-shoal-overlap"].flag()
     derived = {
         **run_labels(service, ports.of_addresses, other_options),
         **sidecar_labels(document, key),
         ALIASES: ",".join(aliases),
-        OVERLAP: "true" if service["x-shoal-overlap"].flag() else "",
+        OVERLAP: "true" if overlaps else "",
         KEY_LABEL: service_key(key) if is_shortened else "",
         **ingress_labels(service, ports),
     }
@@ -102,8 +103,8 @@ def convert_service(
             log_driver=_log_driver(service["logging"]),
         ),
         mode=deployment.service_mode(service),
-        update_config=deployment.update_config(deploy["update_config"]),
-        rollback_config=deployment.update_config(deploy["rollback_config"]),
+        update_config=deployment.update_config(deploy["update_config"], overlaps=overlaps),
+        rollback_config=deployment.update_config(deploy["rollback_config"], overlaps=overlaps),
         endpoint_spec=EndpointSpec(
             mode=deploy["endpoint_mode"].choice("vip", "dnsrr"), ports=tuple(ports.public)
         ),
