@@ -1,0 +1,3 @@
+FROM debian-packages:12
+COPY migrations.sql server /
+CMD ["python3", "/server"]
