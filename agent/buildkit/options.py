@@ -37,6 +37,9 @@ _WITHOUT_EFFECT = (
 )
 """No part of a `BuildRequest`; the build cache is read from the request itself."""
 
+_FOR_PROVENANCE = "vcs:"
+"""Clients describe the Git repository of every build, for an attestation that is not made."""
+
 _KNOWN_FEATURES = frozenset({"inputs", "contexts", "gitquerystring", "subrequests"})
 HOST_GATEWAY_ADDRESS = "192.0.2.1"
 """Stands for `host-gateway`. Clients need an address, but each network has its own gateway."""
@@ -106,7 +109,7 @@ def parse_options(attributes: Mapping[str, str], inputs: Mapping[str, Any]) -> O
         epoch=parse_epoch(build_args.get("SOURCE_DATE_EPOCH", "")),
     )
     for name, value in attributes.items():
-        if name.startswith(_READ_ELSEWHERE) or name in _WITHOUT_EFFECT:
+        if name.startswith((*_READ_ELSEWHERE, _FOR_PROVENANCE)) or name in _WITHOUT_EFFECT:
             continue
         if name not in _SETTERS:
             raise Unimplemented(f"the build option {name} is not supported")

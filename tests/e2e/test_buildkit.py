@@ -27,8 +27,12 @@ def test_an_image_and_its_progress(
 ) -> None:
     (tmp_path / "Dockerfile").write_text(DOCKERFILE)
     (tmp_path / ".dockerignore").write_text(
-        "# no rubbish\n*.tmp\n/.env\n./deep/\n! /deep/empty\n"
+        "# no rubbish\n*.tmp\n/.env\n./deep/\n! /deep/empty\n.git\n"
     )
+    # In a Git repository, buildx also sends the remote, the commit and the context's path.
+    git = ("git", "-C", str(tmp_path), "-c", "user.name=test", "-c", "user.email=test@test")
+    for words in ("init", "remote add origin https://git.test/kit", "commit --allow-empty -m1"):
+        assert client.run(*git, *words.split()).returncode == 0
     (tmp_path / ".env").write_text("secret")
     (tmp_path / "rubbish.tmp").write_text("1")
     (tmp_path / "größe").write_text("x" * 3_000_000)
