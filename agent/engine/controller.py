@@ -12,7 +12,7 @@ from agent.delays import report_delay
 from agent.engine import connection_draining, lifecycle_hooks, sidecars, task_volumes
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.engine.from_task import attachments_of, container_of
+from agent.engine.from_task import attachments_of, container_of, with_own_sockets
 from agent.engine.port_wait import PortWait
 from agent.engine.records import MountPoint
 from agent.engine.slow_starts import SlowStarts
@@ -123,8 +123,9 @@ class EngineController:
 
     async def create(self, files: Iterable[ProvidedFile] = ()) -> None:
         """Create the container from an image that this host has."""
+        request = container_of(with_own_sockets(self._task, self._engine.run_directory))
         await self._engine.create(
-            await self._owners.resolve(self._latest_task(), container_of(self._task)),
+            await self._owners.resolve(self._latest_task(), request),
             self._task.name,
             owner=self._task.id,
             attachments=attachments_of(self._task),

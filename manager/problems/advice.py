@@ -128,7 +128,7 @@ def other_port(view: View, service: Service, taken: int) -> Action:
 def would_take(node: Node, service: Service, task: Task | None) -> bool:
     """Whether the node could run the waiting task if it were available and empty."""
     error = task.status.err if task is not None else ""
-    if error.startswith("waits for volume"):
+    if error.startswith(("waits for volume", "waits for host path", "waits for node")):
         return f" {name_of(node)} (" in error
     wanted = reservations_of(service.spec.task_template)
     return (

@@ -83,6 +83,8 @@ def _waiting(task: Task) -> Cause:
     said = f"The scheduler says: {error}"
     if error.startswith(("waits for volume", "no host has all its volumes")):
         return Cause(ProblemKind.NO_HOST, "it waits for the host of its volume", said)
+    if error.startswith("waits for host path"):
+        return Cause(ProblemKind.NO_HOST, "it waits for the node of its host path", said)
     if error.startswith("waits for a node: volume"):
         return Cause(ProblemKind.NO_HOST, "it would get an outdated copy of its volume", said)
     if "not enough" in error or "max replicas" in error:

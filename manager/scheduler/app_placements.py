@@ -98,5 +98,7 @@ def _followed_group(view: View, record: AppPlacement, group: NodeGroup) -> NodeG
     # An older task may be one that the deploy is about to replace.
     has_moved = bool(with_data) and any(task.created_at > record.planned_at for task in tasks)
     if nodes and (is_lost or has_moved or not group.is_settled):
-        return replace(group, node_id=min(nodes), is_settled=True)
+        left = group.left or (group.node_id if is_lost and group.is_settled else None)
+        moved = replace(group, node_id=min(nodes), is_settled=True)
+        return replace(moved, left=left if left != moved.node_id else None)
     return group

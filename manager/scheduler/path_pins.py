@@ -10,6 +10,7 @@ from shoal.model.app_placement import AppPlacement, PathRule, PathUse
 from shoal.model.apps import app_of
 from shoal.model.host_paths import host_paths, is_global
 from shoal.model.ids import NodeID
+from shoal.model.local_volumes import local_volumes
 from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES, abandoned_hosts, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
@@ -51,6 +52,12 @@ def pins_of(view: View, spec: ServiceSpec) -> list[PathRule]:
     return [rule for rule in path_rules(view, spec) if pinned_node(view, spec, rule)]
 
 
+def written_paths(view: View, spec: ServiceSpec) -> set[str]:
+    """Return the pinned paths to which tasks of this spec write, also on an abandoned node."""
+    pinned = [rule.path for rule in path_rules(view, spec) if rule.use is PathUse.PINNED]
+    return {path for path in pinned if host_paths(spec)[path].is_writable}
+
+
 def leave_command(spec: ServiceSpec, rule: PathRule) -> str:
     """Return the command that starts a service on `NODE`, with what that has at the path."""
     identity, hostname = next(iter(rule.nodes.items()))
@@ -77,6 +84,8 @@ def why_pinned(view: View, spec: ServiceSpec, pins: Sequence[PathRule], refusal:
     how = "to move the service, copy the data to the same path on another node (rsync -a)"
     if node is None or node.state is NodeState.DOWN:
         how = "bring the node back, or restore a backup to the same path on another node"
+    if local_volumes(spec):
+        how += ", bring its volumes there (`shoal volume move` or `restore`)"
     return (
         f"waits for host path {paths} on {hostname} ({refusal}); {how} and run:"
         f" {leave_command(spec, pins[0])}; without a copy, that command starts the service with"

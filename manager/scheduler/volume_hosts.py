@@ -15,6 +15,7 @@ from collections.abc import Iterable, Mapping, Sequence, Set
 from shlex import join
 
 from manager.scheduler.outdated_copies import outdated_copies
+from manager.scheduler.path_pins import written_paths
 from manager.scheduler.volume_advice import VolumeAdvice, volume_advice
 from manager.scheduler.volume_claims import (
     can_abandon,
@@ -25,6 +26,7 @@ from manager.scheduler.volume_claims import (
 )
 from manager.scheduler.volume_holds import anonymous_volumes, why_held
 from manager.view import View, adopted_volumes
+from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID
 from shoal.model.local_volumes import is_named_by_node, local_volumes, volumes_of_task
 from shoal.model.objects import Node, Task
@@ -211,7 +213,8 @@ def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
     if held := why_held(view, task, node):
         return held
     volumes, adopted = set(pinned_volumes(view, task)), anonymous_volumes(view, task, node)
-    for other in view.tasks_of_node(node) if volumes or adopted else ():
+    paths = written_paths(view, task.service_spec)
+    for other in view.tasks_of_node(node) if volumes or adopted or paths else ():
         if other.service_spec.name != task.service_spec.name:
             continue
         is_held_for = task.desired_state is TaskState.READY and task.replaces == other.id
@@ -227,6 +230,8 @@ def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
         )
         if shared := named or adopted:
             return f"waits for task {other.id} to stop using volume {min(shared)}"
+        if other.slot == task.slot and (both := paths & host_paths(other.service_spec).keys()):
+            return f"waits for task {other.id} to stop using host path {min(both)}"
     return None
 
 

@@ -51,7 +51,9 @@ class NodeGroup(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
     Attributes:
         linked: the members that share a volume or a pinned path with another one.
         is_settled: the node has a task or data of the group. Until then it is only preferred.
-        is_preference: the node is never more than preferred, for a single service's volumes.
+        is_preference: the node is never more than preferred.
+        left: the node from which the services moved while it was down or drained. A deploy
+            that replaces their tasks brings loopback ports back to it.
     """
 
     services: tuple[str, ...]
@@ -59,6 +61,7 @@ class NodeGroup(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
     linked: tuple[str, ...] = ()
     is_settled: bool = False
     is_preference: bool = False
+    left: NodeID | None = None
 
 
 class AppPlacement(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -17,7 +17,6 @@ from manager.apps.placement.room import Room, Usage
 from manager.scheduler.volume_claims import can_abandon, shared_plugins
 from manager.scheduler.volume_hosts import VolumeHosts
 from manager.view import View, adopted_volumes
-from shoal.model.app_placement import PathUse
 from shoal.model.data_mounts import is_data_path
 from shoal.model.host_paths import (
     api_sockets,
@@ -27,6 +26,7 @@ from shoal.model.host_paths import (
     is_spread,
     is_within,
 )
+from shoal.model.ids import NodeID
 from shoal.model.local_volumes import local_volumes, volumes_of_slot
 from shoal.model.sidecars import owner_names
 
@@ -59,8 +59,9 @@ class Candidate(msgspec.Struct, kw_only=True, eq=False):
         required: the nodes that constraints and data allow.
         possible: those of them that also need no running task to move.
         suitable: the nodes that could run a task of each member now.
-        has_data: a member has a local volume or a path for which the deploy chooses the node.
+        has_data: a member has a local volume or a pinned path.
         is_settled: a member has data or tasks already.
+        left: as in `NodeGroup`.
     """
 
     members: list[Member]
@@ -71,6 +72,7 @@ class Candidate(msgspec.Struct, kw_only=True, eq=False):
     usage: Usage
     has_data: bool
     is_settled: bool
+    left: NodeID | None = None
     reasons: set[Reason] = msgspec.field(default_factory=set)
     linked: set[str] = msgspec.field(default_factory=set)
 
@@ -92,7 +94,7 @@ class Grouping:
         for need in needs:
             own[need.member.name].append(need)
         for member in members:
-            must_gather = any(need.needs_one_node for need in own[member.name])
+            must_gather = any(need.is_pinned for need in own[member.name])
             if not is_spread(member.spec) and (len(member.running) <= 1 or must_gather):
                 self.by_service[member.name] = self._candidate(member, own[member.name])
         self.links = list(self._links())
@@ -124,9 +126,8 @@ class Grouping:
             suitable=self._room.suitable(member),
             usage=self._room.usage(member),
             has_data=bool(local_volumes(member.spec, self._is_shared))
-            or any(need.needs_one_node for need in needs),
-            is_settled=bool(volumes or member.running)
-            or any(need.needs_one_node for need in needs),
+            or any(need.is_pinned for need in needs),
+            is_settled=bool(volumes or member.running) or any(need.is_pinned for need in needs),
         )
 
     def _data_links(self) -> Iterator[Link]:
@@ -135,7 +136,7 @@ class Grouping:
             for volume in local_volumes(member.spec, self._is_shared):
                 shared[f"volume {volume}"] += [] if "{{" in volume else [member.name]
         for need in self._needs:
-            if need.use is PathUse.PINNED:
+            if need.is_pinned:
                 shared[f"host path {need.root}"].append(need.member.name)
         for subject, services in shared.items():
             if len(names := list(dict.fromkeys(services))) > 1:
@@ -158,7 +159,7 @@ class Grouping:
     def _directory_links(self) -> Iterator[Link]:
         """Link the readers of a pinned path's parent, and users of a new directory in /run."""
         for need in self._needs:
-            if need.use is PathUse.PINNED or is_global(need.member.spec) or need.on_network:
+            if need.is_pinned or is_global(need.member.spec) or need.on_network:
                 continue
             if is_data_path(need.path):
                 others = [o for o in self._needs if o.root and is_within(o.root, need.path)]

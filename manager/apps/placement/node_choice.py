@@ -53,10 +53,13 @@ class NodeChoice:
         return nodes
 
     def _best(self, group: Candidate, nodes: list[Node]) -> NodeID:
-        earlier = Counter(node for member in group.members for node in member.running)
-        for member in group.members if self._record is not None else ():
-            stored = self._record.group_of(member.name) if self._record else None
-            earlier.update([stored.node_id] if stored and stored.is_settled else [])
+        records = (self._record.group_of(m.name) for m in group.members if self._record)
+        stored = [record for record in records if record is not None and record.is_settled]
+        earlier = Counter(record.node_id for record in stored)
+        if group.reasons:
+            earlier.update(node for member in group.members for node in member.running)
+        if Reason.LOOPBACK in group.reasons:
+            group.left = next((r.left for r in stored if r.left in group.required), None)
         paths = [need for need in group.needs if need.use is not PathUse.PER_NODE]
         holders = Counter(node for need in paths for node in need.holders)
         present = Counter(node for need in paths for node in need.present)
@@ -68,6 +71,7 @@ class NodeChoice:
                 -holders[node.id],
                 -present[node.id],
                 not (node.id in group.suitable and self._room.fits(group.usage, node.id)),
+                node.id != group.left,
                 -earlier[node.id],
                 -sum((need.path, node.id) in self._other_pins for need in paths),
                 wants_me and node.id != self._me,

@@ -35,6 +35,10 @@ def group_notices(
         home = node_names(view, [nodes[main]]) if main is not None else ""
         names = _some([short_name(by_name[name].spec) for name in inside])
         if text := _notice(link, home, names, _some(apart), is_cluster=is_cluster):
+            left = main.left if main is not None and link.reason is Reason.LOOPBACK else None
+            if main is not None and left not in (None, nodes[main]):
+                earlier = node_names(view, filter(None, [left]))
+                text += f". To bring them back to {earlier}, deploy with --force-recreate"
             yield text
 
 

@@ -66,6 +66,8 @@ class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
             return self.on_network & (self.present | self.creatable)
         rule = self.member.rules.get(self.path)
         earlier = self.unknown & {*self.using, *(rule.nodes if rule is not None else ())}
+        if rule is not None and rule.use is PathUse.PER_NODE:
+            earlier = frozenset()
         return earlier | {node for node, state in self.states.items() if state.has_content}
 
     @property
@@ -96,12 +98,8 @@ class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
         return self.present | self.creatable | self.unknown
 
     @property
-    def needs_one_node(self) -> bool:
-        """Whether the deploy has to choose the node: for a pin, or to create the directory."""
-        is_there = (self.holders | self.present) & self.member.allowed
-        return self.use is PathUse.PINNED or (
-            self.use is PathUse.FOUND and self.may_create and not is_there
-        )
+    def is_pinned(self) -> bool:
+        return self.use is PathUse.PINNED
 
 
 def path_needs(view: View, members: Sequence[Member], survey: PathSurvey) -> list[PathNeed]:
@@ -138,10 +136,14 @@ def _with_use(view: View, need: PathNeed, written: set[str]) -> PathNeed:
         pin = next(_pins(view, need), None)
         return replace(need, use=PathUse.PINNED, root=min(roots, key=len), pin=pin)
     spec, is_writable = need.member.spec, need.host_path.is_writable
+    stored, allowed = need.member.rules.get(need.path), need.member.allowed
+    # An empty directory attracts tasks only if the user has made it.
+    was_created = stored is not None and stored.use is PathUse.PER_NODE
+    is_unused = was_created or is_spread(spec) or not is_data_path(need.path)
     is_anywhere = (
-        need.host_path.always_created
+        (need.host_path.always_created and (is_spread(spec) or len(need.using) > 1))
         or (is_writable and not is_on(spec.labels, PIN_VOLUMES, default=True))
-        or (not need.holders and (is_spread(spec) or not is_data_path(need.path)))
+        or (not need.holders & allowed and (is_unused or not need.present & allowed))
     )
     if is_global(spec) or (is_anywhere and need.may_create and not need.on_network):
         return replace(need, use=PathUse.PER_NODE)

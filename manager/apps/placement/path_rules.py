@@ -11,8 +11,9 @@ from manager.view import View
 from shoal.model.app_placement import PathRule, PathUse
 from shoal.model.data_mounts import is_data_path
 from shoal.model.host_path_api import OLD_VERSION
-from shoal.model.host_paths import is_global, is_spread
+from shoal.model.host_paths import concurrent_tasks, is_global, is_spread
 from shoal.model.ids import NodeID
+from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 
 _NAMED = 3
 
@@ -59,18 +60,17 @@ class PathOutcome:
         if need.pin is not None:
             return replace(rule, nodes=dict([need.pin]))
         if need.use is PathUse.PER_NODE:
-            preferred = () if is_spread(need.member.spec) else need.holders
-            is_everywhere = preferred == need.states.keys()
-            lacking = answered - need.present - need.creatable
-            return self._with_nodes(rule, () if is_everywhere else preferred, lacking)
-        if need.needs_one_node and self._chosen is not None:
-            others = () if need.use is PathUse.PINNED else answered - {self._chosen}
-            return self._with_nodes(rule, [self._chosen], others)
+            is_single = (
+                not is_spread(need.member.spec) and concurrent_tasks(need.member.spec) <= 1
+            )
+            preferred = need.holders if is_single and not need.holders >= answered else ()
+            return self._with_nodes(rule, preferred, answered - need.present - need.creatable)
+        if need.is_pinned and self._chosen is not None:
+            return self._with_nodes(rule, [self._chosen], ())
         nodes = need.required & (need.holders | need.present)
-        is_everywhere = nodes == need.states.keys() and (
-            len(nodes) > 1 or not is_data_path(need.path)
-        )
-        if is_everywhere and not need.on_network - need.present:
+        is_everywhere = nodes == need.states.keys() and len(nodes) > 1
+        is_standard = bool(nodes) and nodes >= answered and not is_data_path(need.path)
+        if (is_everywhere or is_standard) and not need.on_network - need.present:
             return rule
         return self._with_nodes(rule, nodes, answered - nodes)
 
@@ -97,7 +97,12 @@ class PathOutcome:
             return self._cannot_create(allowed)
         silent = need.unknown & self._possible
         is_old = all(need.states[node].error == OLD_VERSION for node in silent)
-        is_risk = need.use is not PathUse.PER_NODE and not (is_old and silent == self._possible)
+        is_disposable = not is_data_path(need.path) or not is_on(
+            need.member.spec.labels, PIN_VOLUMES, default=True
+        )
+        is_risk = not (need.may_create and is_disposable) and not (
+            is_old and silent == self._possible
+        )
         if silent and is_risk and (need.may_create or not is_old):
             return (
                 f"no node that answers has {self._subject}, and {self._silence(silent)}, so it"
@@ -138,12 +143,8 @@ class PathOutcome:
     def line(self) -> str:
         need, rule = self._need, self.rule
         if rule.use is PathUse.PER_NODE:
-            missing = need.creatable & need.member.allowed
-            created = (
-                f"; it is created on {node_names(self._view, missing)} if a task starts there"
-            )
-            return f"{self._subject} is each node's own{created if missing else ''}"
-        if need.needs_one_node and self._chosen is not None:
+            return f"{self._subject} {self._per_node()}"
+        if need.is_pinned and self._chosen is not None:
             return f"{self._subject} {self._on_one_node(self._chosen)}"
         if not self._known:
             silence = self._silence(need.unknown) if need.unknown else "no node has it"
@@ -158,6 +159,15 @@ class PathOutcome:
             text += "; the service runs on several nodes already, each with its own files"
         return f"{self._subject} {text}"
 
+    def _per_node(self) -> str:
+        need, text = self._need, "does not pin the service"
+        if missing := need.creatable & need.member.allowed:
+            where = node_names(self._view, missing)
+            text = f"is missing on {where}, and is created where a task starts; it {text}"
+        if need.host_path.is_writable and is_data_path(need.path):
+            text += ", so each node has its own files"
+        return text
+
     def _on_one_node(self, node: NodeID) -> str:
         need = self._need
         name = need.pin[1] if need.pin is not None else _name(self._view, node)
@@ -167,8 +177,9 @@ class PathOutcome:
         else:
             text = f"exists on {name}" if state.exists else f"is created on {name}"
         text += "; the service is pinned to that node"
-        if need.use is not PathUse.PINNED:
-            text = text.replace("is pinned to", "runs on")
+        stored = need.member.rules.get(need.path)
+        if stored is not None and stored.use is PathUse.PINNED and node not in stored.nodes:
+            text += "".join(f", no longer to {earlier}" for earlier in stored.nodes.values())
         if others := (need.holders or need.present) - {node}:
             text += f". It also exists on {node_names(self._view, others)}"
             text += "" if need.holders else ", empty"

@@ -6,7 +6,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.placement.groups import Candidate, Grouping
+from manager.apps.placement.groups import Candidate, Grouping, Reason
 from manager.apps.placement.members import Member, members_of
 from manager.apps.placement.node_choice import NodeChoice
 from manager.apps.placement.notices import group_notices
@@ -167,7 +167,8 @@ def _groups(nodes: Mapping[Candidate, NodeID]) -> tuple[NodeGroup, ...]:
             node_id=node,
             linked=tuple(sorted(group.linked)),
             is_settled=group.is_settled,
-            is_preference=not group.reasons,
+            is_preference=group.reasons <= {Reason.NAMESPACE},
+            left=group.left if group.left != node else None,
         )
         for group, node in nodes.items()
     )

@@ -94,6 +94,8 @@ async def test_services_without_data_leave_a_drained_node_together(shop: AppClus
     await set_availability(shop, "m1", "active")
     await shop.deploy(document, services=("s2",), force_recreate=True)
     assert hosts(shop, *document["services"]) == {new}
+    await shop.deploy(document, force_recreate=True)
+    assert hosts(shop, *document["services"]) == {"m1"}
 
 
 @simulated

@@ -175,6 +175,36 @@ async def test_path_and_volume_on_different_nodes_are_refused(shop: AppCluster) 
 
 
 @simulated
+async def test_recreated_service_waits_until_the_old_task_has_stopped(shop: AppCluster) -> None:
+    await shop.deploy(app(db=service(bind(DATA), image="lingering")))
+    await shop.manager.operations.services.remove(shop.service("db").id)
+    await shop.deploy(DATABASE, timeout=20)
+    assert f"to stop using host path {DATA}" in waiting(shop, "db")
+
+
+@simulated
+async def test_pin_follows_a_directory_that_the_user_has_moved(shop: AppCluster) -> None:
+    await shop.deploy(DATABASE)
+    await shop.deploy(app(db=service(bind(DATA), deploy={"replicas": 0})))
+    del shop.node_files.states["w1"][DATA]
+    shop.node_files.put(DATA, "m2")
+    await shop.deploy(app(db=service(bind(DATA), deploy={"replicas": 1})))
+    assert hosts(shop, "db") == {"m2"}
+    assert "exists on m2; the service is pinned to that node, no longer to w1" in shop.notices
+
+
+@simulated
+async def test_stack_of_docker_is_not_pinned_by_a_rollback(shop: AppCluster) -> None:
+    await shop.deploy(DATABASE)
+    await shop.deploy(app(db=service(bind(DATA), image="app:2")))
+    await forget_placement(shop)
+    shop.node_files.put(DATA, *ALL)
+    assert (await shop.rollback()).succeeded
+    await set_availability(shop, min(hosts(shop, "db")), "drain")
+    assert shop.running("db")
+
+
+@simulated
 async def test_binds_that_do_not_pin(shop: AppCluster) -> None:
     files = shop.node_files
     files.put("/srv/ro", *ALL)
@@ -186,6 +216,7 @@ async def test_binds_that_do_not_pin(shop: AppCluster) -> None:
     three = {"replicas": 3}
     document = app(
         ro=service(bind("/srv/ro", read_only=True), deploy=three),
+        empty=service(bind("/srv/missing", read_only=True), deploy=three),
         sock=service(bind("/srv/sock"), deploy=three),
         system=service(bind("/etc/localtime"), bind("/etc/timezone"), deploy=three),
         cache=service(
@@ -203,7 +234,7 @@ async def test_binds_that_do_not_pin(shop: AppCluster) -> None:
         assert found.pop("nfs") == {"m1", "w1"}
         assert all(len(nodes) > 1 for nodes in found.values()), found
     await set_availability(shop, "w1", "drain")
-    assert not any(waiting(shop, name) for name in ("ro", "sock", "system", "cache", "nfs"))
+    assert not any(waiting(shop, name) for name in document["services"].keys() - {"apart"})
 
 
 @simulated
