@@ -16,7 +16,6 @@ from shoal.model.project_binds import (
     TRACKED_LABEL,
     UNTRACKED_LABEL,
     bind_path,
-    is_uploaded,
 )
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
@@ -97,7 +96,7 @@ class BindMounts(msgspec.Struct, frozen=True):
 
 def with_seeds(spec: ServiceSpec, seeds: Mapping[str, Images]) -> ServiceSpec:
     """Return the spec with other images for those of its bind volumes that `seeds` names."""
-    if not any(bind_path(mount) for mount in mounts_in(spec)):
+    if not has_bind_volume(spec):
         return spec
     mounts = (
         _with_seed(mount, seeds[mount.source])
@@ -136,6 +135,9 @@ def with_mounts(spec: ServiceSpec, mounts: Iterable[Mount]) -> ServiceSpec:
     return replace(spec, task_template=replace(template, container_spec=container))
 
 
-def mounts_named_image(spec: ServiceSpec) -> bool:
-    """Whether a service mounts an image that is no upload of the project's files."""
-    return any(m.type == "image" and not is_uploaded(m.source) for m in mounts_in(spec))
+def has_bind_volume(spec: ServiceSpec) -> bool:
+    return any(bind_path(mount) for mount in mounts_in(spec))
+
+
+def mounts_image(spec: ServiceSpec) -> bool:
+    return any(mount.type == "image" for mount in mounts_in(spec))

@@ -55,10 +55,8 @@ def _outcome(spec: ServiceSpec, bind: ProjectBind, root: Root) -> str:
     if bind.path != root.path:
         return f"becomes part of volume {volume.name}, which stands for {root.path}"
     if not root.is_writable:
-        return (
-            f"stays volume {volume.name}, because that has data that the app wrote; the service"
-            " stays on its node"
-        )
+        why = "has data that the app wrote" if root.keeps_data else "another service uses"
+        return f"stays volume {volume.name}, which {why}; the service stays on its node"
     is_global = mode_of(spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB)
     is_pinned = not is_global and is_on(spec.labels, PIN_VOLUMES, default=True)
     where = "pinned to a node" if is_pinned else "with a separate copy on each node"

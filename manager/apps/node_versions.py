@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from manager.apps.bind_mounts import mounts_named_image
+from manager.apps.bind_mounts import has_bind_volume, mounts_image
 from manager.apps.images import AskAgent
 from manager.apps.planner import DeployPlan
 from manager.orchestrator.slots import name_of
@@ -14,7 +14,6 @@ from shoal.model.apps import short_name
 from shoal.model.endpoint_options import has_endpoint_options
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.objects import Node
-from shoal.model.project_binds import has_project_files
 from shoal.model.shoal_labels import OVERLAP, is_on
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
@@ -44,8 +43,8 @@ FEATURES = (
     Feature("x-shoal-overlap", lambda spec: is_on(spec.labels, OVERLAP)),
     Feature("a namespace of another service", is_sidecar),
     Feature("a fixed address or an interface setting", has_endpoint_options),
-    Feature("a bind mount of the project's folder", has_project_files, needs_answer=True),
-    Feature("a mount of an image", mounts_named_image),
+    Feature("a writable bind of the project's folder", has_bind_volume, needs_answer=True),
+    Feature("a read-only bind of the project's folder, or an image mount", mounts_image),
 )
 
 

@@ -31,6 +31,8 @@ from manager.control.operations import Operations
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.pacing import paced
 from shoal.model.app_api import DeployRequest
+from shoal.model.app_names import service_key
+from shoal.model.apps import short_name
 from shoal.model.errors import InvalidArgument
 from shoal.model.project_binds import BindRoot
 from shoal.model.risks import RiskyChange
@@ -128,7 +130,10 @@ class ProjectBinds:
             view, [volume.name for volume in self._known.values()], self._ask
         )
         mounted = bind_volumes(self._current.values())
-        written = frozenset(
+        # A service that a profile leaves out keeps running, and may write at any time.
+        inactive = set(map(service_key, request.inactive_services))
+        in_use = bind_volumes(s for s in self._current.values() if short_name(s) in inactive)
+        written = frozenset(in_use).union(
             path
             for path, volume in self._known.items()
             if (state := self._states[volume.name]).is_written

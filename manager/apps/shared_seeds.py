@@ -1,6 +1,7 @@
 """Keeps the seed of a bind's volume the same in all services that mount it. Pure.
 
-Each task seeds the volume before it starts, so one with an older seed would undo a deploy.
+Otherwise the files would depend on which service starts last, once the volume has moved or
+been created again.
 """
 
 from collections.abc import Iterator, Mapping

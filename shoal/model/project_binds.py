@@ -177,14 +177,6 @@ def file_images(spec: ServiceSpec) -> Iterator[str]:
         yield from seed_images(mount)
 
 
-def has_project_files(spec: ServiceSpec) -> bool:
-    """Whether a service has a mount that stands for a bind of the project's folder."""
-    container = spec.task_template.container_spec
-    return any(file_images(spec)) or any(
-        bind_path(mount) for mount in (container.mounts if container is not None else ())
-    )
-
-
 def bind_path(mount: Mount) -> str:
     """Return the path in the project that a volume stands for; empty for other mounts."""
     return mount.volume_options.labels.get(PATH_LABEL, "") if mount.volume_options else ""

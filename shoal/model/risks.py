@@ -13,6 +13,8 @@ from shoal.model.apps import short_name
 from shoal.model.data_mounts import data_mounts
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.json_names import FullJSON
+from shoal.model.local_volumes import volume_mounts
+from shoal.model.project_binds import bind_path
 from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 
@@ -119,6 +121,11 @@ def _mounts(before: ServiceSpec, after: ServiceSpec, adopted: Collection[str]) -
                 f"{old} moves from {path} to {moved[0]}. A program that looks in {path} starts"
                 " without its data"
             )
+        elif path in mounted and storage.type == "bind" and _is_seeded(after, path):
+            yield (
+                f"{path} changes from {old} to {mounted[path].description}. That gets its files"
+                " from the project's folder, so the service no longer sees those on the node"
+            )
         elif path in mounted:
             yield (
                 f"{path} changes from {old} to {mounted[path].description}. The data is not"
@@ -126,6 +133,13 @@ def _mounts(before: ServiceSpec, after: ServiceSpec, adopted: Collection[str]) -
             )
         else:
             yield f"{old} is no longer mounted at {path}, so the service runs without it"
+
+
+def _is_seeded(spec: ServiceSpec, path: str) -> bool:
+    return any(
+        bind_path(mount) and posixpath.normpath(mount.target) == path
+        for mount in volume_mounts(spec)
+    )
 
 
 def _paths(spec: ServiceSpec) -> set[str]:

@@ -268,6 +268,11 @@ def _notes(spec: ServiceSpec) -> Iterator[str]:
             )
         elif (mount.type or "bind") not in _MOUNT_TYPES:
             yield f"the {mount.type} mount at {mount.target} is left out"
+        elif bind_path(mount) and mount.volume_options and mount.volume_options.subpath:
+            yield (
+                f"{mount.target} must show only {mount.volume_options.subpath} of volume"
+                f" {mount.source}, but the file mounts all of it: change that before you deploy"
+            )
     for volume in local_volumes(spec):
         yield f"the files of volume {volume} are not in the export"
     if is_job(spec):

@@ -60,6 +60,7 @@ class BindProject:
         self.states: dict[str, SeedState | None] = {}
         self.images: set[str] = set()
         self.on_hosts: set[str] = set()
+        self.silent: set[NodeID] = set()
         self.uploads = 0
         manager = cluster.manager
         self.deployer = Deployer(manager.operations, manager.clock, self._answer)
@@ -131,6 +132,8 @@ class BindProject:
     async def _answer(
         self, node: NodeID, path: str, headers: Mapping[str, str]
     ) -> tuple[int, bytes]:
+        if node in self.silent:
+            raise Unavailable("no answer")
         url = urlsplit(path)
         if url.path == HOST_PATHS_PATH:
             kinds = {True: "directory", False: "missing"}

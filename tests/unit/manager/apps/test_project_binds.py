@@ -242,6 +242,23 @@ async def test_read_only_frees_a_file_unless_the_app_wrote_it(shop: AppCluster) 
 
 
 @simulated
+async def test_reader_keeps_the_volume_of_a_service_in_an_inactive_profile(
+    shop: AppCluster,
+) -> None:
+    app, web = BindProject(shop), binding("./certs:/certs:ro")
+    await app.deploy(project(web=web, certbot=binding("./certs:/certs")))
+    assert not (await app.deploy(project(web=web), inactive_services=("certbot",))).changed
+
+
+@simulated
+async def test_takeover_from_a_stack_says_where_the_files_come_from(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    await app.deploy(project(db=binding("/srv/shop/data:/data")))
+    (risk,) = (await app.plan(DATA)).risks
+    assert "to volume shop_data. That gets its files from the project's folder" in risk.message
+
+
+@simulated
 async def test_file_with_data_does_not_become_a_directory(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.folder = {"./data": FILE}
@@ -337,9 +354,20 @@ async def test_requests_that_cannot_be_deployed_are_refused(shop: AppCluster) ->
 async def test_nodes_before_0_3_block_only_a_new_use(shop: AppCluster) -> None:
     app = BindProject(shop)
     shop.agent_version = "0.2.0"
-    with pytest.raises(InvalidArgument, match=r"db uses a bind .* on all nodes: upgrade"):
+    with pytest.raises(
+        InvalidArgument, match=r"db uses a writable bind .* on all nodes: upgrade"
+    ):
         await app.plan(DATA)
     shop.agent_version = "0.3.0"
     await app.deploy(DATA)
     shop.agent_version = "0.2.0"
     assert (await app.deploy(DATA, force_recreate=True)).succeeded
+
+
+@simulated
+async def test_silent_node_blocks_only_a_new_volume(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    app.silent = {WORKER}
+    assert (await app.deploy(project(web=binding("./site:/site:ro")))).succeeded
+    with pytest.raises(InvalidArgument, match="w1 did not report a version"):
+        await app.plan(DATA)

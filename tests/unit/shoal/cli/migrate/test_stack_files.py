@@ -56,10 +56,18 @@ def test_only_the_first_stack_creates_a_shared_network() -> None:
 
 def test_project_files_get_a_note_and_volumes_lose_their_seed() -> None:
     image = f"shoal.invalid/files:{'a' * 64}@sha256:{'b' * 64}"
-    options = {"Labels": {"io.shoal.bind.path": "./data", "io.shoal.bind.tracked": image}}
+    options: dict[str, object] = {
+        "Labels": {"io.shoal.bind.path": "./data", "io.shoal.bind.tracked": image}
+    }
     mounts = [
         {"Type": "image", "Source": image, "Target": "/site"},
         {"Type": "volume", "Source": "a_data", "Target": "/data", "VolumeOptions": options},
+        {
+            "Type": "volume",
+            "Source": "a_data",
+            "Target": "/db",
+            "VolumeOptions": options | {"Subpath": "db"},
+        },
     ]
     spec = {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "a", "Mounts": mounts}}}
     service = msgspec.convert({"ID": "s", "Spec": spec}, Service)
@@ -68,6 +76,7 @@ def test_project_files_get_a_note_and_volumes_lose_their_seed() -> None:
     assert "a_data:/data" in text
     assert "shoal" not in text
     assert any("the project's files at /site are left out" in note for note in result.notes)
+    assert any("/db must show only db of volume a_data" in note for note in result.notes)
 
 
 def test_the_name_of_a_stack_does_not_lead_out_of_the_directory() -> None:
