@@ -24,6 +24,7 @@ from shoal.model.container import ContainerCreate, HostConfig
 from shoal.model.defaults import DRAIN_FRACTION
 from shoal.model.ids import TaskID
 from shoal.model.run_options import AFTER_HEALTHY, SERVICE_MODE
+from shoal.model.sidecars import WAITS_FOR_OWNER
 from shoal.model.states import TaskState
 
 _MODES = ("network_mode", "pid_mode", "ipc_mode")
@@ -51,7 +52,7 @@ class Owners:
                     " namespace it shares: upgrade the managers",
                     retryable=True,
                 )
-            with delayed_by(f"waits for the task of {name} to be prepared"):
+            with delayed_by(_waits(name, "it is being prepared")):
                 owner = await self._container_of(task.namespace_owners[name])
             # /dev/shm belongs to the container that has the namespace as its own.
             further = owner.record.host_config.ipc_mode if field == "ipc_mode" else ""
@@ -65,10 +66,10 @@ class Owners:
         for owner in self._of(container).values():
             if owner is None:
                 raise OwnerEnded(_reason(owner))
-            with delayed_by(f"waits for the task of {owner.service_name} to start"):
+            with delayed_by(_waits(owner.service_name, "it has not started yet")):
                 while not owner.state.running or owner.restarting_by_user:
                     await _next_change_of_living(owner)
-            with delayed_by(f"waits for the task of {owner.service_name} to be healthy"):
+            with delayed_by(_waits(owner.service_name, "it is not healthy yet")):
                 while owner.service_name in after_healthy and not _is_healthy(owner):
                     await _next_change_of_living(owner)
 
@@ -175,6 +176,10 @@ async def _any_change(containers: Iterable[Container]) -> None:
         await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
         for wait in waits:
             wait.cancel()
+
+
+def _waits(owner: str, why: str) -> str:
+    return f"{WAITS_FOR_OWNER}{owner}, whose namespace it shares: {why}"
 
 
 def _reason(owner: Container | None) -> str:

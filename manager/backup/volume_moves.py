@@ -13,6 +13,7 @@ from manager.scheduler.volume_advice import is_lost
 from manager.scheduler.volume_claims import meets_constraints, report_of
 from manager.scheduler.volume_holds import anonymous_volumes, mounted_volumes, users_of
 from manager.scheduler.volume_hosts import pinned_volumes
+from manager.sidecars import linked_services
 from manager.view import View, adopted_volumes
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.defaults import longest_stop_time
@@ -134,12 +135,24 @@ def _check_source(view: View, volumes: tuple[str, ...], source: Node, target: No
                 f"service {service} cannot follow: it is global, has shoal.volumes.pin=false,"
                 " or names the volume after its node. Stop it first"
             )
+        pinned |= _volumes_of_linked_tasks(view, task, source.id)
         left = [name for name in pinned if not _is_only_on(view, name, target.id, source.id)]
         if rest := set(left).difference(volumes):
             raise FailedPrecondition(
                 f"service {service} needs all its volumes on one host:"
                 f" also move {' '.join(sorted(rest))}"
             )
+
+
+def _volumes_of_linked_tasks(view: View, task: Task, node: NodeID) -> set[str]:
+    """Return the volumes of the task's sidecars and owners, which move with it."""
+    return {
+        volume
+        for service in linked_services(view, task.service_spec)
+        for other in view.tasks_of_service(service.id)
+        if other.wanted and other.node_id == node
+        for volume in pinned_volumes(view, other)
+    }
 
 
 def _is_only_on(view: View, volume: str, target: NodeID, source: NodeID) -> bool:
@@ -162,10 +175,11 @@ def _check_target(view: View, volumes: tuple[str, ...], source: Node, target: No
             raise FailedPrecondition(
                 f"{host} takes no tasks: it is set to {target.spec.availability}"
             )
-        if not meets_constraints(service.spec, target):
-            raise FailedPrecondition(
-                f"the constraints of service {claim.service} rule out {host}: change them first"
-            )
+        for spec in (other.spec for other in (service, *linked_services(view, service.spec))):
+            if not meets_constraints(spec, target):
+                raise FailedPrecondition(
+                    f"the constraints of service {spec.name} rule out {host}: change them first"
+                )
 
 
 def find_hold(view: View, name: str) -> VolumeHold:

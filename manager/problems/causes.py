@@ -18,6 +18,7 @@ from shoal.model.problems import ProblemKind
 from shoal.model.reference import parse_reference
 from shoal.model.resources import reservations_of
 from shoal.model.service_images import image_names
+from shoal.model.sidecars import WAITS_FOR_OWNER
 from shoal.model.states import TaskState
 
 _NO_SPACE = re.compile(r"no space left|disk quota exceeded|disk .{0,200}is full", re.IGNORECASE)
@@ -58,6 +59,7 @@ def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
         reason = sentences(f"The health check {output.health or 'has failed too often'}")
         return Cause(ProblemKind.UNHEALTHY, "its health check fails", reason)
     may_be_starting = closed_port_of(error) in (ClosedPort.NOT_LISTENING, ClosedPort.OTHER_PORT)
+    may_be_starting |= awaits_owner(task) and task.status.state > TaskState.PENDING
     if (not error or may_be_starting) and not task.ended:
         return None
     if any(map(_NO_SPACE.search, (error, *output.logs[-_LAST_WORDS:]))):
@@ -78,7 +80,20 @@ def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
     return _secret(task, output) or _exit(task, failures)
 
 
+def awaits_owner(task: Task) -> bool:
+    """Whether it is a sidecar's task that has nothing to join yet."""
+    return task.status.err.startswith(WAITS_FOR_OWNER)
+
+
+def owner_cause(task: Task, kind: ProblemKind) -> Cause:
+    """Return the cause for such a task."""
+    summary = f"it {task.status.err.partition(',')[0]}"
+    return Cause(kind, summary, sentences(f"A task {task.status.err}"))
+
+
 def _waiting(task: Task) -> Cause:
+    if awaits_owner(task):
+        return owner_cause(task, ProblemKind.CANNOT_START)
     error = task.status.err
     said = f"The scheduler says: {error}"
     if error.startswith(("waits for volume", "no host has all its volumes")):

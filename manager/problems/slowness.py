@@ -2,7 +2,7 @@
 
 from datetime import timedelta
 
-from manager.problems.causes import Cause
+from manager.problems.causes import Cause, awaits_owner, owner_cause
 from manager.problems.facts import Facts, TaskOutput
 from manager.problems.standing import Standing
 from manager.problems.wording import sentences
@@ -30,6 +30,8 @@ def slowness(standing: Standing, task: Task, facts: Facts) -> Cause | None:
     ):
         return None
     kind = ProblemKind.ROLLOUT_STUCK if standing.is_rolling_out else ProblemKind.BELOW_REPLICAS
+    if awaits_owner(task):
+        return owner_cause(task, kind)
     if output.health:
         reason = sentences(
             f"The health check {output.health}", "The program may still be starting"

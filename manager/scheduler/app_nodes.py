@@ -23,6 +23,8 @@ from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 
+FOR_SIDECARS = "with its sidecars, "
+"""Begins the reason for refusing a node to an owner whose sidecars could not follow it."""
 Refused = Callable[[NodeID], str]
 """Says why a node cannot run the task; "" if it can."""
 
@@ -122,7 +124,7 @@ class AppNodes:
             if is_abandoned(self._view, spec, home, hostname):
                 return ""
             reason = "where the services are with which it shares data"
-        elif can_abandon(spec, node):
+        elif can_abandon(spec, node) or why.startswith(FOR_SIDECARS):
             return ""
         else:
             reason = "on which the app keeps it"

@@ -13,6 +13,7 @@ from datetime import datetime, timedelta
 import msgspec
 from msgspec.structs import replace
 
+from manager.scheduler.app_nodes import AppNodes
 from manager.scheduler.filters import demand_of
 from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import refusal, relevant_filters
@@ -103,7 +104,7 @@ def _suitable_for_sidecars(
         return {}
     if not view.sidecars_of(tasks[0].service_spec.name):
         return candidates
-    placement = SidecarPlacement(view, Load(view), VolumeHosts(view))
+    placement = SidecarPlacement(view, Load(view), VolumeHosts(view), AppNodes(view))
     suitable = set(candidates).intersection(*map(placement.suitable_nodes, tasks))
     return {node: changed for node, changed in candidates.items() if node in suitable}
 

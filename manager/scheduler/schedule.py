@@ -79,7 +79,7 @@ class SchedulingPass:
 
     @cached_property
     def _sidecars(self) -> SidecarPlacement:
-        return SidecarPlacement(self._view, self._load, self._volumes)
+        return SidecarPlacement(self._view, self._load, self._volumes, self._apps)
 
     def schedule_or_report_failure(self, tasks: Sequence[Task]) -> Iterable[Group]:
         """Call `schedule`; if it fails, these tasks show the error and other services go on."""
@@ -335,7 +335,10 @@ class SchedulingPass:
     def _assign(
         self, task: Task, node: Node, demand: Demand, tasks_per_node: dict[NodeID, int]
     ) -> Iterable[Group]:
-        if (why := why_volume_is_busy(self._view, task, node.id)) is not None:
+        why = why_volume_is_busy(self._view, task, node.id)
+        if why is None and is_sidecar(task.service_spec):
+            why = self._sidecars.why_ports_are_busy(task, node)
+        if why is not None:
             yield from self._keep_pending(task, why)
             return
         wanted = demand.resources

@@ -10,11 +10,19 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
+from manager.scheduler.app_nodes import FOR_SIDECARS, AppNodes
 from manager.scheduler.filters import Demand, Filter, demand_of
 from manager.scheduler.nodeinfo import Load
 from manager.scheduler.pipeline import refusal, relevant_filters
 from manager.scheduler.volume_hosts import VolumeHosts, pinned_volumes
-from manager.sidecars import is_living, linked_specs, owner_slot, slots_of, tasks_to_join
+from manager.sidecars import (
+    is_living,
+    joined_tasks,
+    linked_specs,
+    owner_slot,
+    slots_of,
+    tasks_to_join,
+)
 from manager.view import View
 from shoal.model.access import privileges
 from shoal.model.access.records import DeployerSidecar
@@ -23,7 +31,13 @@ from shoal.model.defaults import Mode, is_job, job_size, mode_of, replicas_of
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.resources import missing_resource
-from shoal.model.sidecars import NamespaceOwners, is_sidecar, owner_names
+from shoal.model.sidecars import (
+    WAITS_FOR_OWNER,
+    NamespaceOwners,
+    is_sidecar,
+    network_owner,
+    owner_names,
+)
 from shoal.model.spec.task import Resources
 from shoal.model.states import NodeState, TaskState
 
@@ -47,7 +61,8 @@ class _Member(msgspec.Struct, frozen=True):
 class SidecarPlacement:
     """Answers for one scheduling pass; `add` counts the tasks that it has placed."""
 
-    def __init__(self, view: View, load: Load, volumes: VolumeHosts) -> None:
+    def __init__(self, view: View, load: Load, volumes: VolumeHosts, apps: AppNodes) -> None:
+        self._apps = apps
         self._view = view
         self._load = load
         self._volumes = volumes
@@ -65,7 +80,7 @@ class SidecarPlacement:
             owners, service = self._candidates(task, name), self._view.service_named(name)
             if any(owner.status.state >= TaskState.ASSIGNED for owner in owners):
                 continue
-            waits = f"waits for service {name}, whose namespace it shares"
+            waits = f"{WAITS_FOR_OWNER}{name}, whose namespace it shares"
             if service is None:
                 return f"{waits}: there is no such service"
             if is_job(service.spec):
@@ -85,6 +100,22 @@ class SidecarPlacement:
         """Return the nodes that can run the task and all that share namespaces with it."""
         refusals = self._refusals(self._members(task))
         return {node.id for node in self._view.nodes() if node.id not in refusals}
+
+    def why_ports_are_busy(self, task: Task, node: Node) -> str | None:
+        """Say which task of the slot is still in the network that this one would join.
+
+        A start-first task was meant for another task of the owner, which may have failed since.
+        """
+        if not (name := network_owner(task.service_spec)):
+            return None
+        owners = [owner for owner in self._candidates(task, name) if owner.node_id == node.id]
+        for other in self._view.tasks_of_service(task.service_id):
+            is_held_for = task.desired_state is TaskState.READY and task.replaces == other.id
+            if other.ended or other.slot != task.slot or (is_held_for and not other.wanted):
+                continue
+            if joined_tasks(self._view, other).get(name) in owners:
+                return f"waits for task {other.id} to stop using the network of {name}"
+        return None
 
     def pairing(self, task: Task, node: Node, now: datetime) -> list[Change]:
         """Return the record of the tasks that a sidecar joins on this node."""
@@ -169,7 +200,9 @@ class SidecarPlacement:
             required = self._volumes.required(member.task, spreads=False)
             for node in nodes:
                 if node.id not in found and (why := self._refusal(member, node, required)):
-                    found[node.id] = f"service {member.task.service_spec.name}: {why}"
+                    found[node.id] = (
+                        f"{FOR_SIDECARS}service {member.task.service_spec.name}: {why}"
+                    )
         for node in nodes:
             coming = [member.demand.resources for member in members if not member.is_on(node)]
             total = Resources(
@@ -177,7 +210,7 @@ class SidecarPlacement:
                 memory_bytes=sum(resources.memory_bytes for resources in coming),
             )
             if why := missing_resource(total, self._load.available(node, generic=False)):
-                found.setdefault(node.id, f"{why} together with its sidecars")
+                found.setdefault(node.id, FOR_SIDECARS + why)
         return found
 
     def _refusal(
@@ -191,7 +224,19 @@ class SidecarPlacement:
                 return f"volume {volume} is on another node"
         if self._volumes.why_outdated(member.task, node.id):
             return "the node has an outdated copy of its volume"
-        return refusal(demand, node, self._load, relevant_filters(demand))
+        why = refusal(demand, node, self._load, relevant_filters(demand))
+        if why or not self._apps.has_rules(member.task):
+            return why
+        choice = self._apps.choose(
+            member.task,
+            lambda other: "" if other == node.id else FOR_SIDECARS,
+            frozenset({node.id}) if required else None,
+        )
+        if choice.wait:
+            return (
+                "its host paths, or the services that share data with it, are on another node"
+            )
+        return choice.filter(demand, node, self._load)
 
     def _members(self, task: Task) -> list[_Member]:
         """Return the slots that share namespaces with the task's, by service name."""

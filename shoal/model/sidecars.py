@@ -13,6 +13,8 @@ from shoal.model.spec.service import ServiceSpec
 
 COMPOSE_KEYS = {NETWORK: "network_mode", "pid": "pid", "ipc": "ipc"}
 """The namespaces that a service can join, with their elements in a Compose file."""
+WAITS_FOR_OWNER = "waits for service "
+"""Begins the error of a sidecar's task that has no owner to join yet."""
 _LABELS = {namespace: PREFIX + namespace for namespace in COMPOSE_KEYS}
 
 

@@ -6,20 +6,31 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from manager.apps.service_specs import with_force_update
 from manager.sidecars import joined_tasks
 from shoal.model.spec.service import UpdateConfig
 from shoal.model.spec.task import Placement
 from tests.builders import make_service, make_spec
 from tests.properties.test_convergence import PROFILE, Story, actions, updates
+from tests.properties.world import World
 
+new_clients = st.tuples(st.sampled_from(["client", "both"]), st.integers(1, 3))
 placements = st.sampled_from([None, Placement(constraints=("node.labels.disk==ssd",))])
 
 
-@settings(PROFILE, max_examples=60)
+def force_update(world: World, name: str) -> None:
+    service = world.tables.service_named(name)
+    assert service is not None
+    spec = with_force_update(service.spec, service.spec_version)
+    version = service.spec_version + 1
+    world.put(replace(service, spec=spec, spec_version=version, update_status=None))
+
+
+@settings(PROFILE, max_examples=40)
 @given(
     configs=st.tuples(updates, updates, updates),
     placement=placements,
-    script=st.lists(st.tuples(actions, st.integers(0, 4)), max_size=12),
+    script=st.lists(st.tuples(actions | new_clients, st.integers(0, 4)), max_size=12),
 )
 def test_sidecars_come_to_rest_with_their_owners(
     configs: tuple[UpdateConfig, UpdateConfig, UpdateConfig],
@@ -36,7 +47,10 @@ def test_sidecars_come_to_rest_with_their_owners(
     story.go_on(8)
     for (what, how), rounds in script:
         world.wait(0.01)
-        story.happen(what, max(how, 1))
+        if what != "client":
+            story.happen("image" if what == "both" else what, max(how, 1))
+        if what in ("client", "both"):
+            force_update(world, "client")
         story.go_on(rounds)
     story.heal()
     world.settle()

@@ -21,6 +21,7 @@ from shoal.model.changes import Create, Delete, Event, Group
 from shoal.model.defaults import endpoint_of, is_host_port, protocol_of
 from shoal.model.objects import Service, ServiceVersion, StoredObject, Task, TaskStatus
 from shoal.model.resources import reservations_of
+from shoal.model.sidecars import network_owner
 from shoal.model.states import NodeState, TaskState, is_terminal
 from tests.builders import START, Ids
 
@@ -244,6 +245,7 @@ def check_place(tables: Tables, before: Task, after: Task) -> None:
 
 def never(tables: Tables) -> None:
     """What no state of the cluster may show, whatever happened before it."""
+    check_sidecars(tables)
     held: dict[tuple[str, str, int], Task] = {}
     totals: dict[str, NodeTotals] = {}
     for task in tables.tasks():
@@ -252,10 +254,6 @@ def never(tables: Tables) -> None:
         if task.ended or task.status.state < TaskState.ASSIGNED:
             continue
         recount(totals.setdefault(task.node_id, NodeTotals()), task)
-        for name, owner in joined_tasks(tables, task).items():
-            assert owner is None or owner.node_id == task.node_id, (
-                f"{task.id} is not with {name}"
-            )
         if tables.node(task.node_id) is None:
             continue
         for port in endpoint_of(task.service_spec).ports:
@@ -266,6 +264,21 @@ def never(tables: Tables) -> None:
     for node in tables.nodes():
         kept = tables.totals(node.id)
         assert kept == totals.get(node.id, NO_TOTALS), f"totals of {node.id}"
+
+
+def check_sidecars(tables: Tables) -> None:
+    """A sidecar is on its owner's node, and no slot has two tasks in one network namespace."""
+    listening: dict[tuple[str, int, str], Task] = {}
+    for task in tables.tasks():
+        for name, owner in joined_tasks(tables, task).items():
+            if owner is None or task.ended:
+                continue
+            assert owner.node_id == task.node_id, f"{task.id} is not with {name}"
+            if task.status.state >= TaskState.STARTING and name == network_owner(
+                task.service_spec
+            ):
+                other = listening.setdefault((task.service_id, task.slot, owner.id), task)
+                assert other is task, f"{other.id} and {task.id} both run in {owner.id}"
 
 
 def recount(totals: NodeTotals, task: Task) -> None:

@@ -32,6 +32,7 @@ from shoal.model.project_binds import (
     bind_path,
     is_uploaded,
 )
+from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.secrets_and_configs import templating_of
 from shoal.model.spec.service import ServiceSpec
 
@@ -85,6 +86,15 @@ class _Writer:
         self._uncreated = dict(cluster.networks)
 
     def add_stack(self, stack: str, specs: Sequence[ServiceSpec]) -> None:
+        # The Swarm would give a VPN's client a network of its own.
+        sidecars = [spec for spec in specs if is_sidecar(spec)]
+        self.result.notes.extend(
+            f"{spec.name} is left out: in a Swarm, it cannot share a namespace with"
+            f" {', '.join(owner_names(spec))}"
+            for spec in sidecars
+        )
+        if not (specs := [spec for spec in specs if not is_sidecar(spec)]):
+            return
         document = compose_document(map(self._portable, specs))
         prefix = f"{stack}_" if app_of(specs[0].labels) else ""
         notes = (

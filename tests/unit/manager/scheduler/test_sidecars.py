@@ -5,14 +5,20 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from manager.backup.volume_moves import new_hold
+from manager.problems.causes import cause_of
+from manager.problems.facts import TaskOutput
+from manager.scheduler import schedule
 from manager.serving import gets_requests
 from manager.sidecars import joined_tasks
+from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import Task
 from shoal.model.shoal_labels import REBALANCE
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode
 from shoal.model.spec.task import RestartPolicy
 from shoal.model.states import NodeState, TaskState
+from shoal.model.volume_transfer import HoldRequest
 from tests.builders import GIB, SECOND, make_resources
 from tests.unit.manager.scheduler.test_local_volumes import START_FIRST, Hosts, on
 
@@ -124,6 +130,24 @@ def test_start_first_owner_serves_until_the_new_sidecar_runs() -> None:
     assert gets_requests(pairs.tables, pairs.only("vpn"))
 
 
+def test_sidecar_never_runs_beside_its_predecessor_in_one_network() -> None:
+    """The owner's new task fails after the sidecar's update has begun start-first for it."""
+    pairs = Pairs()
+    pairs.owner(update=START_FIRST)
+    pairs.sidecar(update=START_FIRST)
+    (owner,), old = pairs.owners(), pairs.only("client")
+    pairs.owner(image="app:2", update=START_FIRST)
+    pairs.sidecar(image="app:2", update=START_FIRST)
+    pairs.decide()
+    (failed,) = (task for task in pairs.wanted("vpn") if task != owner)
+    pairs.report(failed, TaskState.REJECTED)
+    (group,) = schedule.decide(pairs.tables, "", pairs.now, pairs.ids).groups
+    assert group.reason == f"waits for task {old.id} to stop using the network of vpn"
+    pairs.owner(update=START_FIRST)
+    assert pairs.owners() == [owner]
+    assert pairs.only("client").spec_version == 2
+
+
 @pytest.mark.parametrize("need", ["constraint", "volume", "memory"])
 @pytest.mark.parametrize("owner_runs_first", [False, True])
 def test_sidecar_decides_the_node_of_its_owner(need: str, owner_runs_first: bool) -> None:
@@ -231,3 +255,21 @@ def test_owner_is_not_rebalanced_away_from_its_sidecars() -> None:
     pairs.owner(replicas=2, labels={REBALANCE: "true"})
     assert pairs.places("vpn") == pairs.places("client") == ["n1", "n1"]
     assert pairs.created("vpn") == 2
+
+
+def test_volumes_of_owner_and_sidecar_move_only_together() -> None:
+    pairs = Pairs()
+    pairs.owner(volumes="state")
+    pairs.sidecar(volumes="downloads")
+    assert pairs.places("client") == ["n1"]
+    move = HoldRequest(volumes=("downloads",), source="n1", target="n2")
+    with pytest.raises(FailedPrecondition, match="also move state"):
+        new_hold(pairs.tables, move, "hold", pairs.now)
+
+
+def test_problem_of_a_waiting_sidecar_names_its_owner(pairs: Pairs) -> None:
+    pairs.owner(replicas=0)
+    pairs.settle()
+    cause = cause_of(pairs.only("client"), TaskOutput(), 0)
+    assert cause is not None
+    assert cause.summary == "it waits for service vpn"

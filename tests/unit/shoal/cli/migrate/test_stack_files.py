@@ -81,3 +81,14 @@ def test_project_files_get_a_note_and_volumes_lose_their_seed() -> None:
 
 def test_the_name_of_a_stack_does_not_lead_out_of_the_directory() -> None:
     assert list(export(cluster_of("../x"), []).files) == ["..%2Fx.yaml"]
+
+
+def test_sidecar_is_left_out_instead_of_getting_its_own_network() -> None:
+    cluster = cluster_of("shop")
+    labels = {APP_LABEL: "shop", "shoal.run.network": "service:shop_web"}
+    spec = {"Name": "shop_client", "Labels": labels, "TaskTemplate": {"ContainerSpec": {}}}
+    sidecar = msgspec.convert({"ID": "client", "Spec": spec}, Service)
+    services = {**cluster.services, "client": sidecar}
+    written = export(msgspec.structs.replace(cluster, services=services), [])
+    assert list(yaml.safe_load(written.files["shop.yaml"])["services"]) == ["web"]
+    assert "shop_client is left out" in written.notes[0]
