@@ -147,8 +147,8 @@ class BindFiles:
             self._show_total(scan, "Unchanged" if is_known else "Read")
 
     def _parts_of(self, scan: Scan) -> Iterator[_Part]:
-        if scan.root.is_written and scan.git_files is None:
-            return  # an empty list of tracked files would delete those of the last deploy
+        if scan.is_data_only:
+            return
         folder = self._project.directory.stat()
         for is_untracked, entries in ((False, scan.tracked), (True, scan.untracked)):
             is_in_clones = not is_untracked and bool(scan.git_files or not scan.root.volume)

@@ -20,10 +20,7 @@ def tracked_files(project: Path, path: Path) -> frozenset[str] | None:
     Returns:
         None without a repository or without the program git.
     """
-    top = _work_tree(project)
-    if top is None or not path.is_relative_to(top):
-        top = _work_tree(path)
-    if top is None or which("git") is None:
+    if (top := _deciding_work_tree(project, path)) is None:
         return None
     done = _git(top, ["ls-files", "-z", "--recurse-submodules"], path)
     if _NO_REPOSITORY in done.stderr.lower():
@@ -34,6 +31,12 @@ def tracked_files(project: Path, path: Path) -> frozenset[str] | None:
     prefix = "" if path == top else f"{path.relative_to(top)}/"
     names = os.fsdecode(done.stdout).split("\0")[:-1]
     return frozenset(name[len(prefix) :] for name in names if f"{name}/".startswith(prefix))
+
+
+def has_history(project: Path, path: Path) -> bool:
+    """Whether a commit has ever had a file at or below a path."""
+    top = _deciding_work_tree(project, path)
+    return top is not None and bool(_git(top, ["rev-list", "-1", "HEAD"], path).stdout)
 
 
 def has_uncommitted_changes(path: Path) -> bool:
@@ -47,6 +50,13 @@ def has_uncommitted_changes(path: Path) -> bool:
     except PermissionError:
         return True
     return bool(done.returncode or done.stdout)
+
+
+def _deciding_work_tree(project: Path, path: Path) -> Path | None:
+    top = _work_tree(project)
+    if top is None or not path.is_relative_to(top):
+        top = _work_tree(path)
+    return top if which("git") else None
 
 
 def _work_tree(path: Path) -> Path | None:

@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from shoal.cli.binds.entries import Entry, Source, entry_of
-from shoal.cli.binds.git import tracked_files
+from shoal.cli.binds.git import has_history, tracked_files
 from shoal.cli.compose.relative_binds import leaves_project, real_source
 from shoal.model.errors import InvalidArgument
 from shoal.model.project_binds import MAX_CONTENT_BYTES, BindRoot, PathKind
@@ -42,6 +42,9 @@ class Scan(Struct, kw_only=True):
 
     Attributes:
         git_files: see `tracked_files`.
+        is_data_only: the app has written to the volume, and Git has never tracked a file here.
+            Nothing is sent then: an empty list would restart the service, and in a copy of the
+            project without `.git`, it would delete the tracked files of the last deploy.
         tracked: of a read-only bind, everything.
         untracked: empty if there is nothing, or if it is `left_out`.
         special: sockets, FIFOs and devices, which are skipped.
@@ -52,6 +55,7 @@ class Scan(Struct, kw_only=True):
     source: Source
     kind: PathKind
     git_files: frozenset[str] | None = None
+    is_data_only: bool = False
     tracked: list[Entry] = []
     untracked: list[Entry] = []
     left_out: LeftOut
@@ -75,6 +79,8 @@ def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
     scan = Scan(root=root, source=source, kind=_kind(source), left_out=LeftOut())
     if scan.kind is not PathKind.MISSING:
         scan.git_files = tracked_files(project.resolve(), source.path)
+    if root.is_written and not scan.git_files:
+        scan.is_data_only = not has_history(project.resolve(), source.path)
     _Walk(scan, stop).run()
     return scan
 

@@ -230,6 +230,16 @@ def test_written_volume_gets_only_tracked_files(tmp_path: Path) -> None:
     check_unchanged(found, threading.Event())
 
 
+def test_written_volume_gets_nothing_unless_git_has_tracked_a_file(tmp_path: Path) -> None:
+    write_files(tmp_path, {"data/rows": "", "conf/a": "", "conf/local": ""})
+    assert scan(tmp_path, "./conf", is_written=True).is_data_only
+    commit_files(tmp_path, {"conf/a": ""})
+    git(tmp_path, "rm", "conf/a")
+    assert not scan(tmp_path, "./conf", is_written=True).is_data_only
+    assert scan(tmp_path, is_written=True).is_data_only
+    assert not scan(tmp_path).is_data_only
+
+
 @pytest.mark.root
 def test_unreadable_data_needs_sudo_until_the_volume_is_written() -> None:
     with TemporaryDirectory() as name:
