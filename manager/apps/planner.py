@@ -49,7 +49,7 @@ from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
 from shoal.model.objects import Service
 from shoal.model.one_shot import keeping_one_shot
 from shoal.model.risks import RiskyChange
-from shoal.model.sidecars import owner_names
+from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec_differences import differing_services
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES, check_spec
@@ -334,15 +334,12 @@ class Planner:
         count = before.spec.task_template.force_update
         if not compare_specs(before.spec, with_force_update(spec, count))[0]:
             return count
-        owners = () if is_job(spec) else owner_names(spec)  # sidecars follow them anyway
-        followed = (
-            self._steps.get(dependency.service)
-            for dependency in service.depends_on
-            if dependency.restart and dependency.service not in owners
-        )
+        followed = {wait.service for wait in service.depends_on if wait.restart}
+        if is_sidecar(spec) and not readiness_of(self._view, before).completed:
+            followed -= set(owner_names(spec))  # running tasks follow their owners anyway
         if (
             spec.name in self._target.forced
-            or any(step is not None and step.replaces_tasks for step in followed)
+            or any(map(self._gets_new_tasks, followed))
             or (not job_schedule(spec) and readiness_of(self._view, before).given_up)
         ):
             return count + 1
@@ -351,6 +348,14 @@ class Planner:
                 # A restart that an interrupted deploy still owes.
                 return max(count, last.services[spec.name].task_template.force_update)
         return count
+
+    def _gets_new_tasks(self, name: str) -> bool:
+        """Whether the plan replaces a service's tasks, or those whose namespaces they share."""
+        step = self._steps.get(name)
+        owners = owner_names(step.spec) if step is not None else ()
+        return (step is not None and step.replaces_tasks) or any(
+            map(self._gets_new_tasks, owners)
+        )
 
     def _plan_version(self) -> None:
         """Add the version, unless it is the last one already; that stops earlier deploys."""

@@ -91,6 +91,21 @@ async def test_changed_sidecar_is_written_together_with_its_owner(cluster: AppCl
 
 
 @simulated
+async def test_completed_sidecar_runs_again_in_a_new_network(cluster: AppCluster) -> None:
+    job = {
+        "image": "job",
+        "network_mode": "service:client",
+        "deploy": {"mode": "replicated-job"},
+    }
+    for vpn, runs in (("vpn:1", 1), ("vpn:1", 1), ("vpn:2", 2)):
+        document = pair(vpn)
+        document["services"]["setup"] = job
+        assert (await cluster.deploy(document)).succeeded
+        tasks = cluster.memory.tasks_of_service(cluster.service("setup").id)
+        assert sum(task.status.state is TaskState.COMPLETE for task in tasks) == runs
+
+
+@simulated
 async def test_dry_run_says_that_the_owner_has_no_task(cluster: AppCluster) -> None:
     document = pair()
     document["services"]["vpn"]["deploy"] = {"replicas": 0}
