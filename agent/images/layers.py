@@ -183,6 +183,7 @@ class LayerStore:
 def _reporting_offset(descriptor: int, on_read: Callable[[int], None]) -> Iterator[None]:
     """Report how far the child process has read: it shares the file's offset."""
     loop, size = asyncio.get_running_loop(), os.fstat(descriptor).st_size
+    timer: asyncio.TimerHandle
 
     def report() -> None:
         nonlocal timer

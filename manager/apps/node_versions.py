@@ -13,6 +13,7 @@ from manager.view import View
 from shoal.model.apps import short_name
 from shoal.model.endpoint_options import has_endpoint_options
 from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.ingress.host_label import TLS_PORT_LABEL
 from shoal.model.objects import Node
 from shoal.model.shoal_labels import OVERLAP, is_on
 from shoal.model.sidecars import is_sidecar
@@ -45,6 +46,7 @@ FEATURES = (
     Feature("a fixed address or an interface setting", has_endpoint_options),
     Feature("a writable bind of the project's folder", has_bind_volume, needs_answer=True),
     Feature("a read-only bind of the project's folder, or an image mount", mounts_image),
+    Feature("a domain for a port with its own TLS", lambda spec: TLS_PORT_LABEL in spec.labels),
 )
 
 

@@ -11,10 +11,11 @@ from msgspec.structs import replace
 from manager.apps.external_volumes import named_volumes
 from manager.control.lookup import visible_networks
 from manager.view import View
-from shoal.model.defaults import image_of, ingress_ports, secret_and_config_ids
+from shoal.model.defaults import ingress_ports, secret_and_config_ids
 from shoal.model.host_api import InventoryItem
 from shoal.model.ids import NodeID
 from shoal.model.objects import Config, Secret
+from shoal.model.service_images import image_names
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec
 
@@ -66,7 +67,7 @@ class _Users:
 
 
 def _images(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryItem]:
-    users = _Users(view, lambda spec: [image_of(spec).rpartition("@")[2]])
+    users = _Users(view, lambda spec: [name.rpartition("@")[2] for name in image_names(spec)])
     users.add(answers, lambda container: [container["ImageID"]])
     copies: dict[str, dict[NodeID, _Json]] = defaultdict(dict)
     for answer in answers:

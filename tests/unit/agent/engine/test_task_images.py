@@ -12,6 +12,7 @@ from agent.engine.controller import Credentials, EngineController
 from agent.engine.engine import Engine
 from agent.engine.task_images import TaskImages
 from agent.images.image import Image, ImageConfig, Progress
+from agent.images.progress import EXTRACTING, PullProgress
 from agent.runtime.task_controller import FilesMissing, RuntimeFailure
 from agent.secrets_and_configs import SecretsAndConfigs
 from shoal.model.assignment import AssignedTask
@@ -65,6 +66,7 @@ class Created:
 
     def __init__(self) -> None:
         self.registry: tuple[()] = ()
+        self.run_directory = Path("/run/shoal")
         self.images: list[str] = []
 
     async def create(self, request: ContainerCreate, *_: object, **__: object) -> None:
@@ -124,6 +126,14 @@ async def test_mounted_images_are_pulled_once_each() -> None:
     mounts = [Mount(type="image", source=name, target="/m") for name in ("y", FILES, FILES)]
     images = Images(x=None)
     assert (await prepare(images, *mounts), images.pulled) == (["x"], ["y", FILES])
+
+
+def test_progress_changes_while_a_large_layer_is_unpacked() -> None:
+    progress = PullProgress()
+    progress.add(Progress(status="Downloading", layer="a", current=9_000_000))
+    progress.add(Progress(status=EXTRACTING, layer="a", current=2_000_000))
+    assert str(progress).startswith("9.0 MB")
+    assert str(progress).endswith("2.0 MB extracted")
 
 
 async def test_lost_project_files_say_how_to_upload_them_again() -> None:

@@ -140,7 +140,7 @@ async def test_running_app_gets_a_domain_and_keeps_it_in_a_rollback(shop: AppClu
 async def test_editor_sees_no_drift_in_ports_that_the_flag_took_over(shop: AppCluster) -> None:
     flag = {"deploy": {"labels": {HOST_FROM_FLAG: "true"}}}
     await shop.deploy(project(web=web(*BOTH, domain="a.test:8443") | flag))
-    names = {network.id: network.name for network in shop.memory.networks()}
+    names = {str(network.id): network.name for network in shop.memory.networks()}
     stored = with_network_names(shop.service("web").spec, names)
     files = converted(project(web=web(*BOTH)), {}, [stored])
     assert endpoint_of(files.app.services["web"].spec).ports == ()

@@ -8,13 +8,16 @@ from msgspec.structs import replace
 from manager.dispatcher.image_copies import ImageCopies
 from manager.dispatcher.image_hosts import ImageHosts
 from manager.store.memory import Memory
+from shoal.model.access.image_names import images_of
 from shoal.model.container import Mount, VolumeOptions
+from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID
 from shoal.model.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, SeedState
 from shoal.model.service_images import image_names
 from shoal.model.spec.service import Global, ServiceMode, ServiceSpec
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import NodeRole, NodeState, TaskState
+from shoal.model.validate.container import check_container
 from shoal.model.volume_locations import NodeVolumes, OutdatedCopy, VolumeReport, copy_name
 from tests.builders import make_node, make_service, make_spec, make_task
 from tests.unit.manager.dispatcher.image_agents import Agents, nodes_with
@@ -55,7 +58,7 @@ async def test_mounted_and_seed_images_are_needed_and_copied_except_data(
         hosts = ImageHosts(view, agents, 7946)
         assert await hosts.needed([*DIGESTS, f"sha256:{'e' * 64}"]) == DIGESTS
         assert [hosts.services_with(digest) for digest in DIGESTS] == [["web"]] * 3
-        for name in hosts.digests_of(view.services()[0]).values():
+        for name in hosts.digests_of(next(iter(view.services()))).values():
             assert await ImageCopies(view, hosts, agents).keep(name)
     copies = [nodes_with(agents, digest) for digest in DIGESTS]
     assert copies == [["m1", "w1"], ["m1", "w1"], ["m1"]]
@@ -90,7 +93,9 @@ async def test_data_image_stays_while_a_volume_may_need_it(tmp_path: Path, case:
         spec = replace(spec, mode=ServiceMode(global_=Global()))
     view = cluster(spec)
     if case == "starting":
-        view.put(make_task(service=view.services()[0], state=TaskState.PREPARING, node="m1"))
+        view.put(
+            make_task(service=next(iter(view.services())), state=TaskState.PREPARING, node="m1")
+        )
     if case == "down":
         view.put(make_node("w1", state=NodeState.DOWN))
     if case == "outdated":
@@ -102,3 +107,13 @@ async def test_data_image_stays_while_a_volume_may_need_it(tmp_path: Path, case:
     async with Agents(tmp_path, {"w1": {}}).serving() as agents:
         agents.seeds["w1", "data"] = APPLIED
         assert await ImageHosts(view, agents, 7946).seeded(DIGESTS) == []
+
+
+def test_deployers_tags_do_not_concern_uploaded_images() -> None:
+    assert [image.familiar for image in images_of(spec_with("data"))] == ["app:1"]
+
+
+def test_mounted_image_needs_a_valid_name() -> None:
+    mount = Mount(type="image", source="not@valid", target="/x")
+    with pytest.raises(InvalidArgument, match="not a valid repository/tag"):
+        check_container(ContainerSpec(image="app:1", mounts=(mount,)), "web", {})
