@@ -9,7 +9,13 @@ from manager.view import View
 from shoal.model.address_plan import AddressPlan
 from shoal.model.addresses import family_of, network_of
 from shoal.model.apps import app_of
-from shoal.model.endpoint_options import fixed_addresses, fixed_mac
+from shoal.model.endpoint_options import (
+    MAC_ADDRESS,
+    fixed_addresses,
+    fixed_mac,
+    option_of,
+    options_on,
+)
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Network, Service, Task
 from shoal.model.spec.service import ServiceSpec
@@ -42,7 +48,7 @@ def networks_with_options(view: View, spec: ServiceSpec) -> Iterator[Network]:
 
 
 def _check_mac(view: View, spec: ServiceSpec, network: Network) -> None:
-    if not (mac := fixed_mac(spec.task_template, network.id)):
+    if not (mac := option_of(options_on(spec.task_template, network.id), MAC_ADDRESS)):
         return
     what = f"MAC address {mac} on network {network.name}"
     if network.spec.driver == "ipvlan":

@@ -5,6 +5,7 @@ named like Compose's keys: `shoal.ipv4_address=172.20.0.53`. Readers skip invali
 versions before 0.3 stored unchecked.
 """
 
+import hashlib
 import re
 from collections.abc import Mapping
 from functools import lru_cache
@@ -78,8 +79,15 @@ def fixed_addresses(template: TaskSpec, network: str) -> tuple[str, ...]:
 
 
 def fixed_mac(template: TaskSpec, network: str) -> str:
-    """Return the fixed MAC address on a network; empty if there is none."""
-    return option_of(options_on(template, network), MAC_ADDRESS)
+    """Return the MAC address on a network; empty if it follows from the IPv4 address.
+
+    A fixed IPv6 address needs one that stays too, or neighbours keep sending to the old task.
+    """
+    options = options_on(template, network)
+    mac, ipv6 = option_of(options, MAC_ADDRESS), option_of(options, IPV6_ADDRESS)
+    if mac or not ipv6 or option_of(options, IPV4_ADDRESS):
+        return mac
+    return "06:" + hashlib.sha256(ipv6.encode()).digest()[:5].hex(":")
 
 
 def has_fixed_address(spec: ServiceSpec) -> bool:

@@ -13,11 +13,13 @@ from typing import Protocol
 
 import structlog
 
-from agent.network.desired_state import ClusterNetworks, Endpoint
+from agent.network.desired_state import GWBRIDGE, ClusterNetworks, Endpoint
 from agent.network.dns.container_dns import ContainerDns, DescriptorKeeper, DnsForwarding
 from agent.network.dns.held_virtual_ips import HeldVirtualIps
 from agent.network.dns.network_views import ClusterViews, NetworkView, app_of_container
+from agent.network.nftables.inbound_rules import add_inbound_rules
 from agent.network.subnet_routes import add_routes, missing_routes, several_subnets
+from shoal.model.apps import app_of
 from shoal.model.errors import ClusterError, Internal, Unavailable
 
 _log = structlog.get_logger(__name__)
@@ -66,6 +68,9 @@ class DnsServiceDiscovery:
         self._retry_needed = asyncio.Event()
 
     async def update_container(self, endpoint: Endpoint, netns: str) -> None:
+        await self._update(endpoint, netns, is_running=False)
+
+    async def _update(self, endpoint: Endpoint, netns: str, *, is_running: bool) -> None:
         container, networks = endpoint.container, endpoint.dns_networks
         self._retries.pop(container, None)
         forwarding = DnsForwarding(
@@ -84,10 +89,28 @@ class DnsServiceDiscovery:
         except OSError as error:
             raise Internal(f"the namespace of container {container} is gone") from error
         try:
+            if app and not is_running:
+                await self._redirect_inbound(endpoint, descriptor, app)
             await self._dns.open(container, descriptor, networks, forwarding, app, addresses)
         finally:
             os.close(descriptor)
         await self._remember(endpoint)
+
+    async def _redirect_inbound(self, endpoint: Endpoint, netns: int, app: str) -> None:
+        """Let a task that listens on its name get the connections of its published ports."""
+        gateway_side = endpoint.on(GWBRIDGE)
+        if gateway_side is None or self._networks is None:
+            return
+        of_app = {n.id for n in self._networks.networks.values() if app_of(n.labels) == app}
+        own = next((i for i in endpoint.interfaces if i.network in of_app), endpoint.first)
+        try:
+            await asyncio.to_thread(add_inbound_rules, netns, gateway_side, own)
+        except OSError as error:  # a kernel without nft_socket; most programs do not need it
+            _log.warning(
+                "published ports reach only programs that listen on all addresses",
+                container=endpoint.container,
+                reason=str(error),
+            )
 
     async def _remember(self, endpoint: Endpoint) -> None:
         self._known[endpoint.container] = endpoint
@@ -115,7 +138,7 @@ class DnsServiceDiscovery:
 
     async def resume_container(self, endpoint: Endpoint, netns: str) -> None:
         try:
-            await self.update_container(endpoint, netns)
+            await self._update(endpoint, netns, is_running=True)
         except ClusterError as error:
             _log.warning(
                 "container has no DNS yet", container=endpoint.container, reason=str(error)

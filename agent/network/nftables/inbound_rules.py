@@ -1,0 +1,72 @@
+"""Leads published ports and routes to a program that listens only on its service's name.
+
+They arrive at the task's address on the gateway network, while the name resolves to its address
+on a cluster network. Under Compose both are the same. In the container's namespace:
+
+    chain redirect { type nat hook prerouting priority -90;
+                     ip daddr GATEWAY_SIDE socket wildcard != 2 accept
+                     ip daddr GATEWAY_SIDE meta l4proto { tcp, udp } dnat to OWN }
+    chain unheard  { type filter hook prerouting priority -80;
+                     FIRST_REDIRECTED_UDP_PACKET socket wildcard != 2 accept
+                     FIRST_REDIRECTED_UDP_PACKET drop }
+
+`socket` matches if any socket takes the packet, so only what would be refused is redirected,
+and the container's own NAT rules come first. Without `unheard`, a UDP flow that began before
+the program listened would stay redirected, and its answers would have the wrong source.
+"""
+
+import contextlib
+import socket
+import struct
+from collections.abc import Iterator
+
+from agent.network.desired_state import Interface
+from agent.network.load_balancing import packed
+from agent.network.netlink.channel import NETLINK_NETFILTER, Channel, Request
+from agent.network.netns import in_namespace
+from agent.network.nftables import messages as nft
+from agent.network.nftables.vip_rules import FAMILIES, TRANSLATED, Family, destination
+
+TABLE = "shoal_inbound"
+_REDIRECT, _UNHEARD = "redirect", "unheard"
+_HOOK_PREROUTING = 0
+_DROP = 0
+_CONFIRMED = 0x8
+"""In `ct status`: not the first packet of its flow."""
+
+
+def add_inbound_rules(netns: int, gateway_side: Interface, own: Interface) -> None:
+    """Create the table in a new container's namespace. Raises `OSError` if that is refused."""
+    with in_namespace(netns):
+        channel = Channel(NETLINK_NETFILTER)
+    requests = [
+        nft.add_table(TABLE),
+        nft.add_base_chain(TABLE, _REDIRECT, "nat", _HOOK_PREROUTING, -90),
+        nft.add_base_chain(TABLE, _UNHEARD, "filter", _HOOK_PREROUTING, -80),
+    ]
+    for version, outer, inner in (
+        (4, gateway_side.ipv4, own.ipv4),
+        (6, gateway_side.ipv6, own.ipv6),
+    ):
+        if outer and inner:
+            requests += _rules(FAMILIES[version], packed(outer), packed(inner))
+    with contextlib.closing(channel):
+        nft.transact(channel, requests)
+
+
+def _rules(family: Family, outer: bytes, inner: bytes) -> Iterator[Request]:
+    tcp, udp = (
+        [nft.load_protocol(), nft.equals(bytes([number]))]
+        for number in (socket.IPPROTO_TCP, socket.IPPROTO_UDP)
+    )
+    accept_if_heard = [nft.find_socket(), nft.differs(b"\2"), nft.verdict(nft.ACCEPT)]
+    arriving = [*destination(family), nft.equals(outer)]
+    yield nft.add_rule(TABLE, _REDIRECT, [*arriving, *accept_if_heard])
+    for protocol in (tcp, udp):
+        redirect = [nft.load_value(inner), nft.dnat(family.protocol)]
+        yield nft.add_rule(TABLE, _REDIRECT, [*arriving, *protocol, *redirect])
+    status = [nft.load_ct_status(), nft.mask(TRANSLATED | _CONFIRMED)]
+    translated = [*status, nft.equals(struct.pack("=I", TRANSLATED))]
+    redirected = [*udp, *translated, *destination(family), nft.equals(inner)]
+    yield nft.add_rule(TABLE, _UNHEARD, [*redirected, *accept_if_heard])
+    yield nft.add_rule(TABLE, _UNHEARD, [*redirected, nft.verdict(_DROP)])
