@@ -9,10 +9,11 @@ from manager.control.lookup import find_node
 from manager.orchestrator.slots import name_of
 from manager.scheduler import outdated_copies
 from manager.scheduler.anonymous_volumes import replacing
+from manager.scheduler.path_pins import leave_command, pinned_node, pins_of
 from manager.scheduler.volume_advice import is_lost
 from manager.scheduler.volume_claims import meets_constraints, report_of
 from manager.scheduler.volume_holds import anonymous_volumes, mounted_volumes, users_of
-from manager.scheduler.volume_hosts import pinned_volumes
+from manager.scheduler.volume_hosts import current_spec, pinned_volumes
 from manager.sidecars import linked_services
 from manager.view import View, adopted_volumes
 from shoal.model.changes import Change, Delete, Group, Update
@@ -136,6 +137,7 @@ def _check_source(view: View, volumes: tuple[str, ...], source: Node, target: No
                 " or names the volume after its node. Stop it first"
             )
         pinned |= _volumes_of_linked_tasks(view, task, source.id)
+        _check_host_paths(view, task, target)
         left = [name for name in pinned if not _is_only_on(view, name, target.id, source.id)]
         if rest := set(left).difference(volumes):
             raise FailedPrecondition(
@@ -153,6 +155,19 @@ def _volumes_of_linked_tasks(view: View, task: Task, node: NodeID) -> set[str]:
         if other.wanted and other.node_id == node
         for volume in pinned_volumes(view, other)
     }
+
+
+def _check_host_paths(view: View, task: Task, target: Node) -> None:
+    """A task that waits already loses nothing if its volumes move first."""
+    spec = current_spec(view, task)
+    for pin in pins_of(view, spec) if task.wanted and task.node_id is not None else ():
+        if pinned_node(view, spec, pin) != target.id:
+            raise FailedPrecondition(
+                f"service {spec.name} is pinned by the host path {pin.path}, which this command"
+                f" does not copy. Scale it to 0, copy that path to {name_of(target)} (rsync -a)"
+                " and move the volumes; before you scale it up, run:"
+                f" {leave_command(spec, pin)}"
+            )
 
 
 def _is_only_on(view: View, volume: str, target: NodeID, source: NodeID) -> bool:

@@ -46,6 +46,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return NOTHING
     if has_local_data(view, tasks[0]):  # the spec shows no VOLUME, and no plugin's scope
         return NOTHING
+    if AppNodes(view).has_rules(tasks[0]):  # its new task might return to the same node
+        return NOTHING
     counts: dict[NodeID, int] = {}
     for task in tasks:
         if task.node_id is not None:

@@ -17,6 +17,7 @@ import msgspec
 from manager.scheduler.app_nodes import AppNodes, Choice
 from manager.scheduler.filters import Demand, Filter, demand_of
 from manager.scheduler.nodeinfo import Load
+from manager.scheduler.path_pins import written_paths
 from manager.scheduler.pipeline import ENOUGH_NODES, explain, refusal, relevant_filters
 from manager.scheduler.sidecars import SidecarPlacement
 from manager.scheduler.spread import Rank, SpreadTree, label_readers
@@ -365,6 +366,7 @@ class SchedulingPass:
             changes += self._sidecars.pairing(task, node, self._now)
         if pinned_volumes(self._view, task):
             self._volumes.add(changed)
+        if pinned_volumes(self._view, task) or written_paths(self._view, task.service_spec):
             changes.extend(self._stop_lost_predecessor(task))
         yield Group(tuple(changes), reason=ASSIGNED_MESSAGE)
 

@@ -49,7 +49,7 @@ def _notice(link: Link, home: str, inside: str, apart: str, *, is_cluster: bool)
         return text + (f". Not kept on one node: {apart}" if apart else "")
     if link.reason is Reason.LOOPBACK and is_cluster:
         text = "a loopback port is open only on the node of its task"
-        text += f", so {inside} will stay on {home}" if home else ""
+        text += f", so those of {inside} are kept on {home}" if home else ""
         return text + (f". Not kept on one node: {apart}" if apart else "")
     if link.reason in (Reason.DATA, Reason.DIRECTORY) and apart and home:
         return (

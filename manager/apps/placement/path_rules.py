@@ -67,12 +67,18 @@ class PathOutcome:
             return self._with_nodes(rule, preferred, answered - need.present - need.creatable)
         if need.is_pinned and self._chosen is not None:
             return self._with_nodes(rule, [self._chosen], ())
-        nodes = need.required & (need.holders | need.present)
+        nodes = need.required & (need.holders | need.present | self._created_on)
         is_everywhere = nodes == need.states.keys() and len(nodes) > 1
         is_standard = bool(nodes) and nodes >= answered and not is_data_path(need.path)
         if (is_everywhere or is_standard) and not need.on_network - need.present:
             return rule
         return self._with_nodes(rule, nodes, answered - nodes)
+
+    @property
+    def _created_on(self) -> Nodes:
+        """The group's node, if it lacks a directory that is empty wherever it exists."""
+        need = self._need
+        return frozenset() if need.holders else need.creatable & {self._chosen}
 
     def _with_nodes(
         self, rule: PathRule, nodes: Iterable[NodeID], lacking: Iterable[NodeID]
@@ -149,14 +155,22 @@ class PathOutcome:
         if not self._known:
             silence = self._silence(need.unknown) if need.unknown else "no node has it"
             return f"{self._subject} has to exist on the task's node: {silence}"
-        if not rule.nodes:
-            text = "exists on every node, and does not pin the service"
+        if self._created_on:
+            created, empty = (
+                node_names(self._view, at) for at in (self._created_on, need.present)
+            )
+            text = (
+                f"is created on {created}, where the service has to run; it is empty on {empty}"
+            )
+        elif not rule.nodes:
+            asked = " that could be checked" if need.unknown else ""
+            text = f"exists on every node{asked}, and does not pin the service"
         else:
             text = f"exists on {node_names(self._view, rule.nodes)}; the service runs there"
         if need.on_network:
             text += "; it is on a network file system"
         elif need.host_path.is_writable and is_data_path(need.path) and len(need.using) > 1:
-            text += "; the service runs on several nodes already, each with its own files"
+            text += "; it runs on several nodes already, each with its own files"
         return f"{self._subject} {text}"
 
     def _per_node(self) -> str:

@@ -10,7 +10,8 @@ from manager.control.services import ServiceUpdate
 from manager.scheduler.app_nodes import live_tasks
 from shoal.model.app_placement import AppPlacement
 from shoal.model.changes import Delete, Update
-from shoal.model.objects import Node
+from shoal.model.objects import Node, Service
+from shoal.model.spec.service import Replicated, ServiceSpec
 from shoal.model.spec.task import Placement
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project
@@ -81,6 +82,10 @@ async def forget_placement(shop: AppCluster) -> None:
 async def follow_advice(shop: AppCluster, name: str, node: str) -> None:
     """Make the update that the waiting task's `docker service update` command describes."""
     command = waiting(shop, name).partition("and run: ")[2].partition(";")[0]
+    await run_update(shop, name, command, node)
+
+
+async def run_update(shop: AppCluster, name: str, command: str, node: str) -> None:
     words = shlex.split(command.replace("NODE", node))
     assert (words[:3], words[-1]) == (["docker", "service", "update"], f"{APP}_{name}")
     flags, stored = dict(zip(words[3:-1:2], words[4::2], strict=True)), shop.service(name)
@@ -94,6 +99,16 @@ async def follow_advice(shop: AppCluster, name: str, node: str) -> None:
             stored.spec.task_template, placement=Placement(constraints=constraints)
         ),
     )
+    await _update(shop, stored, spec)
+
+
+async def scale(shop: AppCluster, name: str, replicas: int) -> None:
+    stored = shop.service(name)
+    mode = replace(stored.spec.mode, replicated=Replicated(replicas=replicas))
+    await _update(shop, stored, replace(stored.spec, mode=mode))
+
+
+async def _update(shop: AppCluster, stored: Service, spec: ServiceSpec) -> None:
     await shop.manager.operations.services.update(
         stored.id, ServiceUpdate(spec=spec, version=stored.version)
     )

@@ -80,7 +80,7 @@ async def test_loopback_ports_stay_on_the_node_of_the_deploy(shop: AppCluster) -
         await shop.deploy(app(**ports, db=service(volume("v"))))
         assert hosts(shop, *ports, "db") == {"m1"}
     await shop.deploy(app(web=service(ports=loopback(1))), "other")
-    assert "so web will stay on w1" in shop.notices
+    assert "so those of web are kept on w1" in shop.notices
 
 
 @simulated

@@ -5,11 +5,14 @@ from typing import Any
 
 import pytest
 
+from manager.backup.volume_moves import new_hold
+from manager.scheduler.path_pins import leave_command, pins_of
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.app_placement import AppPlacement
 from shoal.model.audit import Caller, CallerKind
-from shoal.model.errors import InvalidArgument, Unavailable
+from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.host_path_api import PathKind, PathState
+from shoal.model.volume_transfer import HoldRequest
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 from tests.unit.manager.apps.placed_apps import (
     ALL,
@@ -18,6 +21,8 @@ from tests.unit.manager.apps.placed_apps import (
     follow_advice,
     forget_placement,
     hosts,
+    run_update,
+    scale,
     service,
     set_availability,
     volume,
@@ -202,6 +207,35 @@ async def test_stack_of_docker_is_not_pinned_by_a_rollback(shop: AppCluster) -> 
     assert (await shop.rollback()).succeeded
     await set_availability(shop, min(hosts(shop, "db")), "drain")
     assert shop.running("db")
+
+
+@simulated
+async def test_volume_move_does_not_strand_a_pinned_service(shop: AppCluster) -> None:
+    await shop.deploy(app(db=service(bind(DATA), volume("v"))))
+    request = HoldRequest(volumes=("shop_v",), source="w1", target="m2")
+    with pytest.raises(FailedPrecondition, match=f"pinned by the host path {DATA}"):
+        new_hold(shop.memory, request, "move", shop.manager.clock.now())
+
+
+@simulated
+async def test_pinned_replicas_are_not_rebalanced(shop: AppCluster) -> None:
+    deploy = {"replicas": 3, "labels": {"shoal.rebalance": "true"}}
+    await shop.deploy(app(db=service(bind(DATA), deploy=deploy)))
+    before = shop.running("db")
+    await asyncio.sleep(120)
+    assert shop.running("db") == before
+
+
+@simulated
+async def test_advice_works_while_the_service_is_scaled_to_zero(shop: AppCluster) -> None:
+    await shop.deploy(DATABASE)
+    shop.node_files.put(DATA, "w1", "m2")
+    await shop.deploy(app(db=service(bind(DATA), deploy={"replicas": 0})))
+    (pin,) = pins_of(shop.memory, shop.service("db").spec)
+    await run_update(shop, "db", leave_command(shop.service("db").spec, pin), "m2")
+    await scale(shop, "db", 1)
+    await shop.deploy(DATABASE, force_recreate=True)
+    assert hosts(shop, "db") == {"m2"}
 
 
 @simulated
