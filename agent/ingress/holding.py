@@ -12,6 +12,7 @@ import select
 import socket
 from collections.abc import Callable
 from ipaddress import ip_address
+from weakref import WeakValueDictionary
 
 import structlog
 from yarl import URL
@@ -25,8 +26,8 @@ _log = structlog.get_logger(__name__)
 
 MAX_HELD = 1000
 _CHECK_SECONDS, _CONNECT_SECONDS, _RETRY_SECONDS, _REFUSE_SECONDS = 1.0, 2.0, 0.1, 5.0
-_RELEASE_SECONDS = 0.003
-"""Between two connections to tasks, so that they do not overflow a short listen queue."""
+_TURNS, _TURN_SECONDS = 4, 0.1
+"""So many released connections may be unanswered for this long: listen queues are short."""
 _UNAVAILABLE = (
     b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: text/plain; charset=utf-8\r\n"
     b"Content-Length: 20\r\nConnection: close\r\n\r\nno available server\n"
@@ -46,7 +47,7 @@ class HeldConnections:
         self._routing: Routing | None = None
         self._backends: dict[str, str] | None = None
         self._changed = asyncio.Event()  # replaced after each change
-        self._next_release = 0.0
+        self._turns = WeakValueDictionary[str, asyncio.Semaphore]()
         self.count = 0
 
     def update(self, routing: Routing) -> None:
@@ -70,43 +71,58 @@ class HeldConnections:
                     group.create_task(self._handle(client, new_socket), name="held request")
 
     async def _handle(self, client: socket.socket, new_socket: NewSocket) -> None:
-        with client, contextlib.suppress(OSError):  # Traefik has closed the connection
+        with client, contextlib.suppress(OSError), contextlib.ExitStack() as turn:
             client.setblocking(False)
-            task = await self._hold(client, new_socket) if self.count < self._limit else None
+            is_full = self.count >= self._limit
+            task = None if is_full else await self._hold(client, new_socket, turn)
             if task is None:
                 await _refuse(client)
                 return
             with task:
                 for end in (client, task):
                     end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                await relay(client, task)
+                asyncio.get_running_loop().call_later(_TURN_SECONDS, turn.close)
+                await relay(client, task, turn.close)
 
-    async def _hold(self, client: socket.socket, new_socket: NewSocket) -> socket.socket | None:
-        """Return a connection to a task; None if none comes, or if the visitor has left."""
-        now, address = asyncio.get_running_loop().time, client.getsockname()[0]
-        deadline = now() + self._seconds
+    async def _hold(
+        self, client: socket.socket, new_socket: NewSocket, turn: contextlib.ExitStack
+    ) -> socket.socket | None:
+        """Return a connection to a task; None if none comes, or if the visitor has left.
+
+        Closing `turn` lets the backend's next connection go on.
+        """
+        address = client.getsockname()[0]
+        deadline = asyncio.get_running_loop().time() + self._seconds
+        turns = self._turns.setdefault(address, asyncio.Semaphore(_TURNS))
         self.count += 1
         try:
-            while now() < deadline and not _is_closed(client):
-                servers, is_held = self._state_of(address)
-                if servers:
-                    self._next_release = max(now(), self._next_release + _RELEASE_SECONDS)
-                    await asyncio.sleep(self._next_release - now())
-                    if _is_closed(client):
-                        break
+            while await self._wait_for_task(client, address, deadline):
+                await turns.acquire()
+                turn.callback(turns.release)
+                servers, _ = self._state_of(address)
+                if servers and not _is_closed(client):
                     server = random.choice(servers)  # noqa: S311 - load balancing
                     if (task := await _connect(server, new_socket)) is not None:
                         return task
-                    await asyncio.sleep(_RETRY_SECONDS)
-                elif is_held:
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout_at(min(deadline, now() + _CHECK_SECONDS)):
-                            await self._changed.wait()
-                else:
-                    break
+                turn.close()
+                await asyncio.sleep(_RETRY_SECONDS)
         finally:
             self.count -= 1
         return None
+
+    async def _wait_for_task(
+        self, client: socket.socket, address: str, deadline: float
+    ) -> bool:
+        """Return whether the backend has a task before the deadline."""
+        now = asyncio.get_running_loop().time
+        while now() < deadline and not _is_closed(client):
+            servers, is_held = self._state_of(address)
+            if servers or not is_held:
+                return bool(servers)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(min(deadline, now() + _CHECK_SECONDS)):
+                    await self._changed.wait()
+        return False
 
     def _state_of(self, address: str) -> tuple[list[tuple[str, int]], bool]:
         """Return the tasks of the backend with this address, and whether to wait for one."""

@@ -12,7 +12,7 @@ import contextlib
 import select
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from agent.network.desired_state import Protocol
 from agent.network.published_ports.backend_connection import (
@@ -108,12 +108,17 @@ class UserlandProxy:
         await relay(client, backend)
 
 
-async def relay(client: socket.socket, backend: socket.socket) -> None:
-    """Copy both directions until they end, and close both sockets."""
+async def relay(
+    client: socket.socket, backend: socket.socket, on_answer: Callable[[], None] | None = None
+) -> None:
+    """Copy both directions until they end, and close both sockets.
+
+    `on_answer` is called whenever the backend has sent data.
+    """
     try:
         async with asyncio.TaskGroup() as group:
             group.create_task(_copy(client, backend))
-            group.create_task(_copy(backend, client))
+            group.create_task(_copy(backend, client, on_answer))
     except* OSError:
         _reset(backend)
         _reset(client)
@@ -122,10 +127,14 @@ async def relay(client: socket.socket, backend: socket.socket) -> None:
         client.close()
 
 
-async def _copy(source: socket.socket, sink: socket.socket) -> None:
+async def _copy(
+    source: socket.socket, sink: socket.socket, on_data: Callable[[], None] | None = None
+) -> None:
     """Copy one direction until its end; SCTP messages stay separate."""
     loop = asyncio.get_running_loop()
     while data := await loop.sock_recv(source, _CHUNK):
+        if on_data is not None:
+            on_data()
         await loop.sock_sendall(sink, data)
     with contextlib.suppress(OSError):  # the connection is already closed
         sink.shutdown(socket.SHUT_WR)

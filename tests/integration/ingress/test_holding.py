@@ -31,10 +31,13 @@ class Site:
     def __init__(self, traefik: Traefik, held: HeldConnections, session: aiohttp.ClientSession):
         self.traefik, self.held, self.session = traefik, held, session
         self.received: list[str] = []
+        self.may_answer = asyncio.Event()
+        self.may_answer.set()
         self.apps = Apps()
 
     async def answer(self, request: web.BaseRequest) -> web.StreamResponse:
         self.received.append(request.path)
+        await self.may_answer.wait()
         if "Upgrade" in request.headers:
             websocket = web.WebSocketResponse()
             await websocket.prepare(request)
@@ -125,6 +128,17 @@ async def test_held_requests_arrive_once_and_unchanged(traefik: Traefik) -> None
         assert get.result()[1]["X-Forwarded-For"] == "127.0.0.1"
         assert post.result()[1]["size"] == 1_000_000
         assert chat.result() == "hello"
+
+
+async def test_unanswered_requests_do_not_block_the_others(traefik: Traefik) -> None:
+    async with updating(traefik, HeldConnections()) as site, asyncio.TaskGroup() as group:
+        site.may_answer.clear()
+        requests = [group.create_task(site.ask("/poll")) for _ in range(10)]
+        await until(lambda: site.held.count == 10)
+        await site.start_task()
+        await until(lambda: len(site.received) == 10)
+        site.may_answer.set()
+        assert [(await request)[0] for request in requests] == [200] * 10
 
 
 async def test_request_of_a_visitor_who_left_is_dropped(traefik: Traefik) -> None:
