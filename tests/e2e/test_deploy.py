@@ -101,7 +101,7 @@ def test_from_a_folder_to_https(fresh_cluster: Cluster, tmp_path: Path) -> None:
 
 
 def refuse_and_plan(folder: Folder) -> None:
-    folder.override(web={"imgae": "x", "volumes": ["./web:/x"]})
+    folder.override(web={"imgae": "x", "volumes": ["undeclared:/x"]})
     output = folder.shoal("deploy", status=1)
     assert sum("services.web." in line for line in output.splitlines()) == 2
     assert "Building" not in output

@@ -18,7 +18,7 @@ from shoal.cli.binds.archive import END_OF_ARCHIVE, Archive, Ownership
 from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.folder_users import folder_user
 from shoal.cli.binds.git import has_uncommitted_changes
-from shoal.cli.binds.scan import Scan, check_unchanged, scan_root
+from shoal.cli.binds.scan import Scan, check_subpath, check_unchanged, scan_root
 from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.relative_binds import (
@@ -83,6 +83,8 @@ class BindFiles:
         document, directory = self._project.document, self._project.directory
         all_are_relative = not binds_folder_by_path(document, directory)
         for root in await self._roots(request):
+            for bind in relative_binds(document):
+                check_subpath(directory, root, bind.source)
             hidden = hidden_paths(document, root.path) if all_are_relative else []
             wanted = replace(root, excluded=(*root.excluded, *hidden))
             self._scans.append(await _stoppable(scan_root, directory, wanted))

@@ -73,7 +73,7 @@ def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
     if leaves_project(project, root.path):
         raise InvalidArgument(
             f"{root.path} leads out of the project through a symlink, to {source.path}. In the"
-            f" Compose file, write {os.path.relpath(source.path, project)} to copy those files,"
+            f" Compose file, write {_as_source(project, source.path)} to copy those files,"
             " or an absolute path to mount a directory of the node"
         )
     scan = Scan(root=root, source=source, kind=_kind(source), left_out=LeftOut())
@@ -83,6 +83,29 @@ def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
         scan.is_data_only = not has_history(project.resolve(), source.path)
     _Walk(scan, stop).run()
     return scan
+
+
+def check_subpath(project: Path, root: BindRoot, source: str) -> None:
+    """Refuse a bind below a volume's path if its symlink would not resolve in that volume."""
+    top, path = (Path(os.path.normpath(project / name)) for name in (root.path, source))
+    if not root.volume or top not in path.parents:
+        return
+    if any(path.is_relative_to(top / name) for name in root.excluded):
+        return
+    links = [step for step in (path, *path.parents) if top in step.parents]
+    real = real_source(project, source)
+    if not real.is_relative_to(real_source(project, root.path)) or any(
+        os.path.islink(link) and link.readlink().is_absolute() for link in links
+    ):
+        raise InvalidArgument(
+            f"{source} is part of the volume for {root.path}, but a symlink leads from there to"
+            f" {real}. In the Compose file, write {_as_source(project, real)} instead"
+        )
+
+
+def _as_source(project: Path, real: Path) -> str:
+    relative = os.path.relpath(real, project.resolve())
+    return relative if relative.partition("/")[0] in (".", "..") else f"./{relative}"
 
 
 def check_unchanged(scan: Scan, stop: threading.Event) -> None:

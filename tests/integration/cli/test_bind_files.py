@@ -24,7 +24,7 @@ from shoal.cli.binds.archive import END_OF_ARCHIVE, Archive, Ownership
 from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.folder_users import folder_user, writing_process
 from shoal.cli.binds.git import has_uncommitted_changes
-from shoal.cli.binds.scan import Scan, check_unchanged, scan_root
+from shoal.cli.binds.scan import Scan, check_subpath, check_unchanged, scan_root
 from shoal.cli.client.api import Client
 from shoal.cli.compose.relative_binds import hidden_paths
 from shoal.common.engine_http.router import Router
@@ -289,6 +289,19 @@ def test_symlink_out_of_the_project_is_never_followed_silently(tmp_path: Path) -
     loaded = project_of(project, {"compose.yaml": text})
     assert loaded.files == {"./out/sub/a": b"1"}
     assert f"the content of {tmp_path}/shared/sub/a is sent" in loaded.warnings[0]
+
+
+def test_bind_inside_a_volume_may_only_be_a_symlink_within_it(tmp_path: Path) -> None:
+    write_files(tmp_path, {"data/v1/a": "", "other/a": ""})
+    links = {"near": "v1", "far": "../other", "full": f"{tmp_path}/data/v1"}
+    for name, target in links.items():
+        (tmp_path / "data" / name).symlink_to(target)
+    root = BindRoot(path="./data", volume="data")
+    for source in ("./data/near/a", "./data/missing", "./other"):
+        check_subpath(tmp_path, root, source)
+    for source, real in (("./data/far/a", "./other/a"), ("./data/full", "./data/v1")):
+        with pytest.raises(InvalidArgument, match=f"write {real} instead"):
+            check_subpath(tmp_path, root, source)
 
 
 def test_socket_as_source_is_refused(tmp_path: Path) -> None:
