@@ -152,10 +152,10 @@ def write_data_under_compose(app: App) -> None:
     eventually(lambda: app.ask("/"), lambda answer: answer == "web 1")
     app.check(1)
     refusal = app.shoal("deploy", "--yes", status=1)
-    assert "running container" in refusal
+    assert "./data is in use" in refusal
     assert app.cluster.docker("m1", "service", "ls", "-q") == ""
     app.check(1)
-    app.compose("down")
+    app.compose("stop")
 
 
 def deploy(app: App) -> None:
