@@ -9,6 +9,7 @@ import socket
 import ssl
 import subprocess
 import time
+from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -102,7 +103,8 @@ class App:
                     threads.submit(self.add_note, nodes[len(requests) % len(nodes)])
                 )
         output = command.result()
-        assert [failure for each in requests if (failure := each.result())] == [], output
+        failures = Counter(failure for each in requests if (failure := each.result()))
+        assert not failures, output + self.shoal("logs", "--all", "--tail=20", "notes")
 
     def check(self, version: int) -> None:
         """The app runs in this version, has every note, and takes another."""
