@@ -79,6 +79,8 @@ def _late(view: View, volume: str, node: NodeID, claims: list[VolumeClaim]) -> I
             TaskState.RUNNING,
             TaskState.COMPLETE,
         )
+        if task.status.err.startswith("waits for host path"):
+            continue  # it starts only after the user's next step
         if is_late and volume in mounted_volumes(view, task, node):
             yield task
 

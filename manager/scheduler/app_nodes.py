@@ -154,5 +154,5 @@ def _why_not_at_pin(
         if other != node:
             return f"its host path {rules[0].path} is on {', '.join(rules[0].nodes.values())}"
     if volumes is not None and node not in volumes:
-        return "its volumes are on another node: `shoal volume move` brings them here"
+        return "its volumes are on another node"
     return refused(node)

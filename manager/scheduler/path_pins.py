@@ -84,10 +84,12 @@ def why_pinned(view: View, spec: ServiceSpec, pins: Sequence[PathRule], refusal:
     how = "to move the service, copy the data to the same path on another node (rsync -a)"
     if node is None or node.state is NodeState.DOWN:
         how = "bring the node back, or restore a backup to the same path on another node"
+    empty = "an empty directory"
     if local_volumes(spec):
+        empty += " or empty volumes"
         how += ", bring its volumes there (`shoal volume move` or `restore`)"
     return (
         f"waits for host path {paths} on {hostname} ({refusal}); {how} and run:"
         f" {leave_command(spec, pins[0])}; without a copy, that command starts the service with"
-        f" an empty directory and without the data on {hostname}"
+        f" {empty} and without the data on {hostname}"
     )

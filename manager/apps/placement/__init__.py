@@ -1,1 +1,1 @@
-"""Chooses the nodes for an app's host paths, volumes and loopback ports. Pure."""
+"""Chooses the nodes for an app's host paths, volumes and loopback ports."""

@@ -30,7 +30,7 @@ def group_notices(
                 map(by_name.__getitem__, link.services), groups, strict=True
             )
             if main is None or group is not main
-            if main is None or group not in nodes or nodes[group] != nodes[main]
+            if main is None or group is None or nodes.get(group) != nodes[main]
         ]
         home = node_names(view, [nodes[main]]) if main is not None else ""
         names = _some([short_name(by_name[name].spec) for name in inside])

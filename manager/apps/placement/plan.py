@@ -59,7 +59,7 @@ def with_placement(
     needs = path_needs(view, members, survey)
     grouping = Grouping(view, members, needs, room)
     nodes = NodeChoice(view, app, me, room).choose(dict.fromkeys(grouping.by_service.values()))
-    refusals, notices, details = [], [], []
+    refusals, notices, details = list[str](), list[str](), list[str]()
     rules = defaultdict[str, dict[str, PathRule]](dict)
 
     def report(member: Member, text: str, lines: list[str]) -> None:
