@@ -137,7 +137,7 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
             for key, volume in document.root["volumes"].entries().items()
             if not bound_device(volume)
         },
-        notices=tuple(findings.notices),
+        notices=findings.merged_notices(),
     )
 
 

@@ -15,6 +15,7 @@ from shoal.model.units import parse_duration, parse_size
 
 MAX_REFUSALS = 100
 _MAX_SHOWN = 80
+_MAX_REPEATS = 3
 _INTEGER = re.compile(r"[-+]?\d{1,18}", re.ASCII)
 _DECIMAL = re.compile(r"(\d{1,9}(\.\d*)?|\.\d+)(e-?\d{1,2})?", re.ASCII)
 _BOOLEANS = {
@@ -28,6 +29,22 @@ class Findings(msgspec.Struct):
 
     refusals: dict[str, None] = {}
     notices: dict[str, None] = {}
+
+    def merged_notices(self) -> tuple[str, ...]:
+        """Return the notices; one that many elements have is given once, with their number."""
+        paths: dict[str, list[str]] = {}
+        for notice in self.notices:
+            path, _, sentence = notice.partition(": ")
+            paths.setdefault(sentence, []).append(path)
+        merged = []
+        for notice in self.notices:
+            path, _, sentence = notice.partition(": ")
+            same = paths[sentence]
+            if len(same) <= _MAX_REPEATS:
+                merged.append(notice)
+            elif path == same[0]:
+                merged.append(f"{path} and {len(same) - 1} more: {sentence}")
+        return tuple(merged)
 
 
 class TooManyRefusals(Exception):

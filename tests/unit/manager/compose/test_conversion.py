@@ -177,3 +177,12 @@ def test_waiting_for_health_without_a_check_gets_a_notice() -> None:
     web = {"image": "a", "depends_on": {"db": {"condition": "service_healthy"}}}
     (notice,) = convert("app", {"services": {"web": web, "db": {"image": "a"}}}, {}, {}).notices
     assert "HEALTHCHECK" in notice
+
+
+def test_a_notice_of_many_elements_is_given_once() -> None:
+    def notices(count: int) -> list[str]:
+        ports = [{"target": 80 + number, "app_protocol": "http"} for number in range(count)]
+        return [notice.partition(": ")[0] for notice in app_of({"ports": ports}).notices]
+
+    assert notices(3) == [f"services.web.ports[{number}].app_protocol" for number in range(3)]
+    assert notices(40) == ["services.web.ports[0].app_protocol and 39 more"]
