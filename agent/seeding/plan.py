@@ -122,6 +122,7 @@ class _Planner:
         self._seeded = dict(record.files)
         self._present = dict(found)
         self._children = Counter(parent_of(path) for path in found if path != ROOT)
+        self._seed = seed
         self._others = others
         self._databases = Databases({*record.files, *found, *seed})
         self._written_databases = {
@@ -205,9 +206,16 @@ class _Planner:
         return is_in_use
 
     def _owner(self, path: str, entry: Entry) -> tuple[int, int]:
-        """A new file follows its directory if the app has changed that directory's owner."""
-        seeded, present = self._seeded.get(parent_of(path)), self._present[parent_of(path)]
-        return entry.owner if seeded and seeded.owner == present.owner else present.owner
+        """Return the owner of the file's directory, unless the seed gives it its own.
+
+        Owners of tracked files depend on who checked them out, so they differ between deploys.
+        """
+        parent = parent_of(path)
+        seeded, present = self._seeded.get(parent), self._present[parent]
+        if seeded is None or seeded.owner != present.owner:  # the app has chosen it
+            return present.owner
+        is_like_parent = entry.is_tracked and entry.owner == self._seed[parent].owner
+        return present.owner if is_like_parent else entry.owner
 
 
 def _mode(seeded: Entry, present: Entry, entry: Entry) -> int:

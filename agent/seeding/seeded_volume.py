@@ -62,12 +62,15 @@ class SeededVolume:
         self._new_staging_directory = new_staging_directory
         self._progress = progress
 
-    def is_new(self) -> bool:
-        """Whether it is empty, and not because the app deleted its files."""
-        summary = self.record_file.summary()
-        if summary is not None and (summary.is_written or summary.applied != Seed()):
+    def is_new(self, seed: Seed) -> bool:
+        """Whether to fill it as a whole: it is empty, but not because the app emptied it."""
+        if not is_empty(self._root):
             return False
-        return is_empty(self._root)
+        if (record := self.record_file.load()) is None:
+            return self.record_file.last_seed() is None
+        if record.summary.is_written or record.files.keys() != {ROOT}:
+            return False
+        return record.summary.applied == Seed() or is_data_image(seed.untracked)
 
     def fill(self, unpacked: UnpackedSeed, summary: Summary) -> None:
         """Replace the empty directory, which no container uses, by a complete copy."""
@@ -119,10 +122,10 @@ class SeededVolume:
 
     def rebuild_record(self, unpacked: UnpackedSeed, mount_points: frozenset[str]) -> None:
         """Assume that the volume got this seed, so that all differences are the app's."""
-        status, is_filled = self._root.stat(), not is_empty(self._root)
+        status = self._root.stat()
         summary = Summary(inode=status.st_ino, mount_points=mount_points)
         files = {ROOT: entry_of(status)}
-        if is_filled:
+        if not is_empty(self._root) or self.record_file.last_seed() is not None:
             files.update(unpacked.entries)
             summary = replace(
                 summary,

@@ -36,6 +36,7 @@ PATH_CHANGED = frozenset(
     {errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EEXIST, errno.ENOTEMPTY, errno.EISDIR}
 )
 """Errors that mean that the app has put something else at a path."""
+_MAX_NAME = 255
 _SECOND = 1_000_000_000
 _CLOCK_TICK = 20_000_000
 
@@ -107,6 +108,10 @@ def scan(root: Path, record: Record, seed: Entries, progress: Progress) -> dict[
     return _Scan(root, record, seed, progress).run()
 
 
+def _is_possible(name: str) -> bool:
+    return len(os.fsencode(name)) <= _MAX_NAME
+
+
 class _Scan:
     def __init__(self, root: Path, record: Record, seed: Entries, progress: Progress) -> None:
         self._root, self._record, self._seed, self._progress = root, record, seed, progress
@@ -143,14 +148,15 @@ class _Scan:
         with os.scandir(directory) as entries:
             other = next((entry.name for entry in entries if entry.name not in known), None)
         for name in known:
-            self._read_entry(child_of(path, name), directory, name)
+            if _is_possible(name):
+                self._read_entry(child_of(path, name), directory, name)
         if other is None:
             return
         changing = (name for name in known if self._may_change(child_of(path, name)))
         journals = {journal for name in changing for journal in with_journals(name)}
         for name in {other, *MARKER_NAMES, *journals} - known:
             with suppress(FileNotFoundError):
-                if len(os.fsencode(name)) <= 255:
+                if _is_possible(name):
                     status = os.lstat(name, dir_fd=directory)
                     self._found[child_of(path, name)] = entry_of(status)
 

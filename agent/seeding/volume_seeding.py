@@ -9,6 +9,7 @@ from shlex import quote
 from typing import Protocol
 
 import msgspec
+import structlog
 from msgspec.structs import replace
 
 from agent.images.progress import PullProgress
@@ -23,6 +24,8 @@ from agent.seeding.seeder import Seeder
 from agent.volume_content import is_empty
 from agent.volumes import Volume
 from shoal.model.project_binds import content_digest, is_data_image
+
+log = structlog.get_logger(__name__)
 
 
 class SeedImages(Protocol):
@@ -98,7 +101,7 @@ class VolumeSeeding:
 
     async def _fill_if_new(self, volume: Volume, summary: Summary) -> bool:
         seed = self.request.seed
-        if seed == Seed() or not await self._seeder.run_on(volume, SeededVolume.is_new):
+        if seed == Seed() or not await self._seeder.run_on(volume, lambda v: v.is_new(seed)):
             return False
         async with self._unpacked(seed, is_required=True) as unpacked:
             if self._other_users() is not None:
@@ -109,15 +112,15 @@ class VolumeSeeding:
 
     async def _rebuild_record(self, volume: Volume, file: RecordFile) -> None:
         """Compare with the seed that the volume had before its move, or else with this one."""
-        origin = await asyncio.to_thread(file.last_seed)
-        if origin is not None and origin.key != self.request.seed.key:
+        origin, current = await asyncio.to_thread(file.last_seed), self.request.seed
+        is_other = origin is not None and origin.key != current.key
+        for seed in (origin, current) if origin and is_other else (current,):
             try:
-                await self._compare_with(volume, origin)
-            except FilesMissing:
-                pass
+                await self._compare_with(volume, seed)
+            except FilesMissing as error:  # a comparison changes no file, so the task can start
+                log.warning("volume not compared", volume=volume.name, reason=str(error))
             else:
                 return
-        await self._compare_with(volume, self.request.seed)
 
     async def _compare_with(self, volume: Volume, seed: Seed) -> None:
         async with self._unpacked(seed, skip_untracked=is_data_image(seed.untracked)) as files:

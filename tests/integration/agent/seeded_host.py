@@ -6,7 +6,6 @@ import shutil
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 from agent import renames
 from agent.images.progress import PullProgress
@@ -112,6 +111,6 @@ def write_files(directory: Path, files: Files) -> None:
 
 def write_unnoticeably(file: Path, content: str) -> None:
     """Change a file, but not its modification time."""
-    before: Any = file.stat()
+    before = file.stat()
     file.write_text(content)
     os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))

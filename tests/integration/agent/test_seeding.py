@@ -278,3 +278,39 @@ async def test_folder_without_git_does_not_delete_tracked_files(host: SeededHost
     write_files(host.root, {"rows": "A"})
     await host.start(host.seed({}))
     assert host.files() == {"conf": "1", "rows": "A"}
+
+
+async def test_volume_that_the_app_emptied_stays_empty_after_a_move(host: SeededHost) -> None:
+    await host.start(seed := host.seed({}, {"inbox.pdf": "U"}))
+    (host.root / "inbox.pdf").unlink()
+    await host.replace_by_copy(is_move=True)
+    await host.start(seed)
+    assert not host.files()
+    assert (await host.state()).is_written
+
+
+async def test_restored_volume_starts_without_its_seed(host: SeededHost) -> None:
+    await host.start(seed := host.seed({"conf": "1"}))
+    await host.replace_by_copy(is_move=False)
+    shutil.rmtree(host.image(seed.tracked))
+    await host.start(seed)
+    assert host.files() == {"conf": "1"}
+
+
+async def test_new_tracked_file_from_another_checkout_gets_its_directorys_owner(
+    host: SeededHost,
+) -> None:
+    for uid, seed in ((1000, host.seed({"a": "1"})), (1001, host.seed({"a": "2", "b/c": "2"}))):
+        for path in (image := host.image(seed.tracked), *image.rglob("*")):
+            os.chown(path, uid, uid)
+        await host.start(seed)
+    assert {path.stat().st_uid for path in host.root.rglob("*")} == {1000}
+
+
+async def test_state_does_not_visit_the_files_that_the_app_added(host: SeededHost) -> None:
+    await host.start(host.seed({"dir/conf": "1"}), "web", "x" * 300)
+    write_files(host.root, {f"dir/{number}": "A" for number in range(500)})
+    steps: list[None] = []
+    host.on_step = lambda: steps.append(None)
+    assert (await host.state()).is_written
+    assert len(steps) < 10

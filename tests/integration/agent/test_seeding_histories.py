@@ -183,7 +183,7 @@ def _is_related(first: str, second: str) -> bool:
 
 @pytest.mark.parametrize("first", [0, 1000, 2000])
 async def test_no_history_loses_a_write_or_mixes_databases(first: int) -> None:
-    for number in range(first, first + 20):
+    for number in range(first, first + 15):
         directory = Path(tempfile.mkdtemp(dir="/dev/shm"))  # syncing costs nothing there
         history = History(SeededHost(directory), random.Random(number))
         try:

@@ -1,9 +1,13 @@
 """Services without `restart` that exit with 0 during the deploy that creates them."""
 
 import asyncio
+from typing import Any
 
+from manager.apps.service_specs import with_network_names
 from manager.apps.status import app_status
-from shoal.model.defaults import Mode, is_job, mode_of
+from manager.editing.drift import drift_of
+from manager.editing.edits import converted, edit_target
+from shoal.model.defaults import Mode, is_job, mode_of, restart_rule
 from shoal.model.ids import NodeID
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
@@ -111,3 +115,34 @@ async def test_on_failure_service_that_exits_with_0_is_completed(cluster: AppClu
     assert not (await cluster.deploy(document)).changed
     assert states(cluster) == {"db": "running", "setup": "completed"}
     assert task_states(cluster, "setup") == [TaskState.COMPLETE]
+
+
+@simulated
+async def test_editor_keeps_the_job_until_restart_is_added(cluster: AppCluster) -> None:
+    await cluster.deploy(project(seed="once"))
+
+    async def edit(before: dict[str, Any], edited: dict[str, Any]) -> None:
+        spec = cluster.service("seed").spec
+        names: dict[str, str] = {n.id: n.name for n in cluster.memory.networks()}
+        stored = [with_network_names(spec, names)]
+        old, new = (converted(project(seed=seed), {}, stored) for seed in (before, edited))
+        assert not [place for place in drift_of(cluster.memory, old) if "image" not in place]
+        assert (await cluster.roll_out(edit_target(cluster.memory, old, new), 0)).succeeded
+
+    changed = {"image": "once", "command": ["again"]}
+    await edit({"image": "once"}, changed)
+    assert task_states(cluster, "seed") == [TaskState.COMPLETE] * 2
+    await edit(changed, {"image": "web", "restart": "always"})
+    assert states(cluster) == {"seed": "running"}
+
+
+@simulated
+async def test_restart_policy_accepts_the_words_of_restart(cluster: AppCluster) -> None:
+    conditions = {"unless-stopped": "any", "Always": "any", "no": "none", "none": "none"}
+    services = {
+        word.lower(): {"image": "web", "deploy": {"restart_policy": {"condition": word}}}
+        for word in conditions
+    }
+    assert (await cluster.deploy(project(**services))).succeeded
+    for word, condition in conditions.items():
+        assert restart_rule(cluster.service(word.lower()).spec).condition == condition
