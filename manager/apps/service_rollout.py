@@ -19,6 +19,7 @@ from manager.apps.readiness import Readiness, trouble_of, update_state
 from manager.apps.service_watch import ServiceWatch, Trouble, is_lack_of_room
 from manager.compose.app_spec import Condition
 from manager.control.list_filters import count_tasks
+from manager.orchestrator import one_shots
 from manager.orchestrator.restart import STOP_MARGIN
 from manager.orchestrator.slots import compare_specs, name_of, unreachable
 from manager.view import View
@@ -106,7 +107,7 @@ class ServiceRollout:
                     self._show("Waiting", "for other services to finish their updates")
             if self.phase is Phase.REMOVING and self._old_tasks_ended():
                 await self._apply()
-            if self.phase is Phase.WATCHING:
+            if self.phase is Phase.WATCHING and not self._is_about_to_convert():
                 self._pause_for_owners(others)
                 await self._look(budget)
         except (Unavailable, Conflict):
@@ -117,6 +118,13 @@ class ServiceRollout:
                 self._show("Waiting", self.refusal)
             else:
                 self.fail(Trouble(plain_sentence(error)))
+
+    def _is_about_to_convert(self) -> bool:
+        """Whether the service is about to become a job, so that its exit is no crash."""
+        service, now = self._view.service_named(self.step.spec.name), self._clock.now()
+        return (
+            service is not None and one_shots.conversion(self._view, service, now) is not None
+        )
 
     def _follow_conversion(self) -> None:
         """Go on with the job that the orchestrator has made of a service that exited with 0."""

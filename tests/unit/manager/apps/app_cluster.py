@@ -1,7 +1,7 @@
 """A manager with its control loop in virtual time, and agents that go by an image's name.
 
 `slow` takes 30 s to become healthy, `crash` fails after a second, `job` completes after ten,
-`once` after one,
+`once` after one, and `third-try` after two crashes.
 `stuck` is prepared for ever, and `hung` starts for ever. `modern` is rejected as by an agent of
 an earlier version. `lingering` takes 500 s to stop. `other-port` and the other names of
 `ClosedPort` report that cause after 30 s. Any other image runs.
@@ -197,6 +197,9 @@ class AppCluster:
             elif task.desired_state > TaskState.READY and task.id not in self._started:
                 self._started.add(task.id)
                 name = image_of(task.service_spec).partition(":")[0]
+                if name == "third-try":
+                    tries = len(self.memory.tasks_of_service(task.service_id))
+                    name = "crash" if tries < 3 else "once"
                 life = _LIVES.get(name, ((1, TaskState.RUNNING),))
                 if not self.node_files.provide(task):
                     life = ((0, TaskState.REJECTED),)

@@ -44,6 +44,12 @@ async def test_service_that_exits_with_0_becomes_a_job_and_runs_once(
 
 
 @simulated
+async def test_exit_with_0_after_two_crashes_is_no_crash_loop(cluster: AppCluster) -> None:
+    assert (await cluster.deploy(project(seed="third-try"))).succeeded
+    assert states(cluster) == {"seed": "completed"}
+
+
+@simulated
 async def test_dependent_services_go_on(cluster: AppCluster) -> None:
     document = project(
         seed="once", web=after("web", "seed", "started"), api=after("api", "seed")
