@@ -58,11 +58,16 @@ def test_writes_survive_deploy_rollback_and_move(cluster: Cluster, tmp_path: Pat
 
     def contents() -> list[str]:
         script = "cat /data/conf/app /data/state /data/rows.db /missing/upload"
-        return [*inside(cluster, "web", script).split(), inside(cluster, "reader", "cat /conf/app")]
+        return [
+            *inside(cluster, "web", script).split(),
+            inside(cluster, "reader", "cat /conf/app"),
+        ]
 
     subprocess.run(["git", "init", "-q", tmp_path], check=True)
     project = {"compose.yaml": json.dumps({"services": SERVICES}), ".gitignore": "*.db\n"}
-    output = deploy(project | {"data/conf/app": "1\n", "data/state": "1\n", "data/rows.db": "1\n"})
+    output = deploy(
+        project | {"data/conf/app": "1\n", "data/state": "1\n", "data/rows.db": "1\n"}
+    )
     assert "service setup exited with status 0" in output
     inside(cluster, "web", "echo app >/missing/upload")
     inside(cluster, "web", "echo app >/data/state; echo app >>/data/rows.db", user="0")
