@@ -9,7 +9,7 @@ from manager.compose.app_spec import AppService, AppSpec, ProjectBind
 from manager.view import View
 from shoal.model.apps import short_name
 from shoal.model.defaults import Mode, mode_of
-from shoal.model.project_binds import Content, PathKind, content_digest
+from shoal.model.project_binds import Content, PathKind, is_data_image
 from shoal.model.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
@@ -123,7 +123,7 @@ def root_risks(root: Root) -> Iterator[RiskyChange]:
     """Yield the risks of a path's volume."""
     if root.volume is None:
         return
-    name, untracked = root.volume.name, root.untracked
+    name = root.volume.name
     if not root.is_known and root.state.is_written:
         text = (
             f"{root.path} becomes volume {name}, which exists on"
@@ -132,17 +132,37 @@ def root_risks(root: Root) -> Iterator[RiskyChange]:
             " folder, rename it and its bind"
         )
         yield service_risk(RiskKind.VOLUME_SHARED, root.service, text)
-    if untracked is None or not untracked.files:
-        return
-    is_named = content_digest((root.current or Images()).untracked) == untracked.digest
-    is_there = untracked.digest in root.reusable and root.state.exists
-    if not (root.state.has_applied(untracked.digest) or (is_named and is_there)):
-        text = (
-            f"{root.path} has files that Git does not track ({_amount([untracked])}), and they"
-            f" are copied to volume {name}. That brings along the data of Docker Compose, but"
-            " also a development database: to start without them, move them out of the folder"
-        )
+    if not root.keeps_data and (text := _untracked_risk(root, name)):
         yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text)
+
+
+def _untracked_risk(root: Root, volume: str) -> str:
+    """Say how the untracked files in an unwritten volume change; "" if they do not."""
+    untracked, earlier = root.untracked, (root.current or Images()).untracked
+    has_untracked = any(len(copy.applied) > 1 for copy in root.state.copies.values())
+    if untracked is not None and root.state.has_applied(untracked.digest):
+        return ""
+    if untracked is None or not untracked.files:
+        # Nodes keep the files of a data image in this case.
+        if not has_untracked or root.images == root.current or is_data_image(earlier):
+            return ""
+        return (
+            f"an earlier deploy copied untracked files of {root.path} to volume {volume}, and"
+            " this folder has none. The app has not written there, so files that the folder"
+            " lacks are deleted. To keep them, deploy from the folder that has them"
+        )
+    if root.state.exists and root.reusable.get(untracked.digest) == earlier:
+        return ""
+    start = f"{root.path} has files that Git does not track ({_amount([untracked])}), and they"
+    if has_untracked:
+        return (
+            f"{start} replace those of an earlier deploy in volume {volume}. To keep those,"
+            " deploy from the folder that has them"
+        )
+    return (
+        f"{start} are copied to volume {volume}. That brings along the data of Docker Compose,"
+        " but also a development database: to start without them, move them out of the folder"
+    )
 
 
 def takeover_risks(

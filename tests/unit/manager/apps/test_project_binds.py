@@ -98,6 +98,25 @@ async def test_untracked_files_are_a_risk_once_and_never_join_data(shop: AppClus
 
 
 @simulated
+async def test_deleting_or_replacing_untracked_files_is_a_risk(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    app.folder = {"./data": Local(untracked="uploads")}
+    await app.deploy(DATA)
+    for folder, expected in (
+        ({"./data": Local(untracked="other")}, "replace those of an earlier deploy"),
+        ({"./data": Local()}, "files that the folder lacks are deleted"),
+        ({}, "files that the folder lacks are deleted"),
+    ):
+        app.folder = folder
+        (risk,) = (await app.plan(DATA)).risks
+        assert expected in risk.message
+    await shop.remover.remove()
+    assert (await app.plan(DATA)).risks
+    await app.deploy(DATA)
+    assert not (await app.plan(DATA)).risks
+
+
+@simulated
 async def test_volume_on_a_silent_node_counts_as_written(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.folder = {"./data": Local(untracked="first")}
