@@ -7,6 +7,8 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from typing_extensions import override
+
 from agent import renames
 from agent.images.progress import PullProgress
 from agent.runtime.task_controller import FilesMissing
@@ -27,6 +29,7 @@ class _WatchedProgress(Progress):
         super().__init__()
         self._on_step = on_step
 
+    @override
     def advance(self, *, files: int = 0, size: int = 0) -> None:
         self._on_step()
         super().advance(files=files, size=size)
