@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from shoal.model.defaults import is_job, replicas_of
+from shoal.model.defaults import is_job
 from shoal.model.spec.service import GlobalJob, ReplicatedJob, ServiceMode, ServiceSpec
 from shoal.model.spec.task import RestartPolicy
 
@@ -12,9 +12,9 @@ ONE_SHOT_LABEL = "io.shoal.one-shot"
 
 def job_mode(mode: ServiceMode) -> ServiceMode:
     """Return the job mode that corresponds to a replicated or global one."""
-    if mode.global_ is not None:
+    if mode.replicated is None:
         return ServiceMode(global_job=GlobalJob())
-    count = replicas_of(ServiceSpec(mode=mode))
+    count = mode.replicated.replicas
     return ServiceMode(
         replicated_job=ReplicatedJob(max_concurrent=count, total_completions=count)
     )
