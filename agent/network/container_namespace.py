@@ -111,6 +111,8 @@ def add_interfaces(
     if with_ipv6:
         _enable_ipv6(netns, with_ipv6)
     for each in interfaces:
+        if not each.link:
+            _announce_addresses(netns, each)
         if each.sysctls:
             _set_sysctls(netns, each)
     for each in interfaces:
@@ -124,9 +126,11 @@ def _configure(container_channel: Channel, interface: Interface) -> None:
     if interface.ipv6 and interface.network != GWBRIDGE:
         # The kernel's own would be unusable during a second of duplicate address detection.
         addresses.append(link_local_of(interface.mac))
+    up = link_requests.set_link(interface.name, index)
+    add = [route_requests.new_address(index, address) for address in addresses]
     requests = [
-        link_requests.set_link(interface.name, index),
-        *(route_requests.new_address(index, address) for address in addresses),
+        # On a parent link addresses come first, so that the kernel announces them.
+        *([up, *add] if interface.link else [*add, up]),
         *(route_requests.new_link_route(index, subnet) for subnet in interface.beside),
         *(route_requests.default_route(index, gateway) for gateway in interface.gateways),
     ]
@@ -177,6 +181,17 @@ def _enable_ipv6(netns: int, interfaces: Sequence[str]) -> None:
             for setting, value in (("addr_gen_mode", "1"), ("accept_ra", "0")):
                 (_IPV6 / name / setting).write_text(value)
             (_IPV6 / name / "disable_ipv6").write_text("0")
+
+
+def _announce_addresses(netns: int, interface: Interface) -> None:
+    """Send a gratuitous ARP when a macvlan or ipvlan interface comes up.
+
+    Otherwise switches and neighbours keep sending to the host that had the address before.
+    """
+    with in_namespace(netns):
+        (_SYS / "net/ipv4/conf" / interface.name / "arp_notify").write_text("1")
+        if interface.ipv6:
+            (_IPV6 / interface.name / "ndisc_notify").write_text("1")
 
 
 def _set_sysctls(netns: int, interface: Interface) -> None:

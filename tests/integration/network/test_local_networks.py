@@ -350,6 +350,19 @@ async def bears(host: HostNetwork, child: LocalNetwork) -> bool:
     return not refused
 
 
+async def test_macvlan_container_announces_its_address(host: HostNetwork) -> None:
+    pools = (Pool(subnet="10.99.0.0/24", gateway="10.99.0.254", within="10.99.0.133/32"),)
+    child = made(5, driver="macvlan", parent="eth0", mode="bridge", pools=pools)
+    if not await bears(host, child):
+        return
+    entry = ("10.99.0.133", "dev", "eth0")
+    old = ("lladdr", "02:00:00:00:00:01", "nud", "stale")
+    in_host(OUTSIDE, "ip", "neighbour", "replace", *entry, *old)
+    await host.set_local_networks([child])
+    mac = (await host.attach("one", on(5))).first.mac
+    await eventually(lambda: mac in in_host(OUTSIDE, "ip", "neighbour", "show", *entry))
+
+
 async def test_a_network_on_no_link_leads_nowhere(host: HostNetwork) -> None:
     await host.set_local_networks([made(1, driver="macvlan", mode="bridge", internal=True)])
     one, two = await host.attach("one", on(1)), await host.attach("two", on(1))

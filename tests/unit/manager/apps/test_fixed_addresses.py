@@ -6,8 +6,10 @@ from typing import Any
 import pytest
 
 from agent.engine.from_task import attachments_of
+from manager.apps.service_specs import with_network_names
 from manager.compose.conversion import convert
 from manager.dispatcher.networks import NetworkAssignments, task_networks
+from manager.editing.edits import converted, edit_target
 from shoal.model.address_plan import AddressPlan
 from shoal.model.addresses import without_prefix
 from shoal.model.assignment import AssignedTask
@@ -178,8 +180,8 @@ async def test_growing_app_gives_up_its_virtual_ips(cluster: AppCluster) -> None
 @simulated
 async def test_macvlan_with_a_range_of_one_address(cluster: AppCluster) -> None:
     for image in ("one", "two"):
-        services = {"web": on_lan(image=image), "dns": on_lan(DNS, image)}
-        document = app(config={"ip_range": "172.29.7.200/32"}, **services)
+        config = {"ip_range": "172.29.7.200/32"}
+        document = app(24, config, web=on_lan(image=image), dns=on_lan(DNS, image))
         document["networks"]["lan"] |= {"driver": "macvlan", "driver_opts": {"parent": "eth0"}}
         assert (await cluster.deploy(document)).succeeded
         assert (address_of(cluster, "web"), address_of(cluster, "dns")) == ("172.29.7.200", DNS)
@@ -209,6 +211,40 @@ async def test_interface_settings_reach_the_container(cluster: AppCluster) -> No
 
 
 def test_written_compose_file_has_the_keys_of_compose() -> None:
-    settings = {"ipv4_address": DNS, "mac_address": MAC, "link_local_ips": ["169.254.1.1"]}
+    settings: dict[str, Any] = {
+        "ipv4_address": DNS,
+        "mac_address": MAC,
+        "link_local_ips": ["169.254.1.1"],
+    }
     spec = convert(APP, app(dns=on_lan(**settings)), {}, {}).services["dns"].spec
     assert compose_document([spec])["services"]["dns"]["networks"] == {"lan": settings}
+
+
+@simulated
+async def test_fixed_ipv6_address_keeps_its_mac_address(cluster: AppCluster) -> None:
+    macs = set()
+    for image in ("one", "two"):
+        document = app(dns=on_lan(image=image, ipv6_address="fd00:7::53"))
+        document["networks"]["lan"]["enable_ipv6"] = True
+        document["networks"]["lan"]["ipam"]["config"].append({"subnet": "fd00:7::/64"})
+        assert (await cluster.deploy(document)).succeeded
+        macs.add(task_networks(running_task(cluster, "dns"))[0].mac)
+    assert len(macs) == 1
+
+
+@simulated
+async def test_editor_changes_the_address_of_a_long_named_service(cluster: AppCluster) -> None:
+    key = "k" * 60
+    await cluster.deploy(app(24, None, **{key: on_lan(DNS)}))
+    (service,) = cluster.memory.services_of_app(APP)
+    names: dict[str, str] = {network.id: network.name for network in cluster.memory.networks()}
+    stored = [with_network_names(service.spec, names)]
+    shown, edited = compose_document(stored), compose_document(stored)
+    edited["services"][key]["networks"]["lan"]["ipv4_address"] = NEXT
+    before, after = (
+        converted({"services": d["services"], "networks": {"lan": {}}}, {}, stored)
+        for d in (shown, edited)
+    )
+    assert (await cluster.roll_out(edit_target(cluster.memory, before, after), 0)).succeeded
+    tasks = cluster.memory.tasks_of_service(service.id)
+    assert [t.networks[0].addresses for t in tasks if t.wanted] == [(f"{NEXT}/24",)]
