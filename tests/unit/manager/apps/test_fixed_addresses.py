@@ -248,3 +248,16 @@ async def test_editor_changes_the_address_of_a_long_named_service(cluster: AppCl
     assert (await cluster.roll_out(edit_target(cluster.memory, before, after), 0)).succeeded
     tasks = cluster.memory.tasks_of_service(service.id)
     assert [t.networks[0].addresses for t in tasks if t.wanted] == [(f"{NEXT}/24",)]
+
+
+@simulated
+async def test_address_passes_on_from_unplaced_crashed_and_removed_tasks(
+    cluster: AppCluster,
+) -> None:
+    nowhere = {"deploy": {"placement": {"constraints": ["node.hostname==nowhere"]}}}
+    job = {"deploy": {"mode": "replicated-job"}}
+    for earlier in (on_lan(DNS) | nowhere, on_lan(DNS, "crash"), on_lan(DNS, "job") | job):
+        await cluster.deploy(app(dns=earlier))
+        assert (await cluster.deploy(app(dns=on_lan(DNS)))).succeeded
+    assert (await cluster.deploy(app(renamed=on_lan(DNS)), remove_orphans=True)).succeeded
+    assert address_of(cluster, "renamed") == DNS
