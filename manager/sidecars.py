@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from manager.view import View
 from shoal.model.defaults import Mode, is_job, mode_of, replicas_of
+from shoal.model.ingress.port_readiness import closed_port_of
 from shoal.model.objects import Service, Task
 from shoal.model.sidecars import (
     NamespaceOwners,
@@ -135,6 +136,13 @@ def slots_of(view: View, service: Service) -> list[int]:
 def is_living(task: Task) -> bool:
     """Whether the task runs or is about to."""
     return task.wanted and not task.ended
+
+
+def is_healthy(task: Task) -> bool:
+    """Whether the task runs, or only waits for a routed port, which a sidecar may open."""
+    state = task.status.state
+    awaits_port = state is TaskState.STARTING and closed_port_of(task.status.err) is not None
+    return state is TaskState.RUNNING or awaits_port
 
 
 def is_blocked(task: Task) -> bool:

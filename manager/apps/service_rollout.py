@@ -22,6 +22,7 @@ from manager.control.list_filters import count_tasks
 from manager.orchestrator import one_shots
 from manager.orchestrator.restart import STOP_MARGIN
 from manager.orchestrator.slots import compare_specs, name_of, unreachable
+from manager.sidecars import is_healthy
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.app_api import Progress, ServiceFailure
@@ -148,7 +149,7 @@ class ServiceRollout:
         for dependency in self.step.depends_on:
             other = others[dependency.service]
             if other.phase is not Phase.FAILED:
-                if not (other.meets(dependency.condition) or self._changes_with(other)):
+                if not (other.meets(dependency.condition) or self._may_join(other)):
                     awaited.append(f"{other.name} to {_AWAITED[dependency.condition]}")
             elif dependency.required and self.step.action is not Action.KEEP:
                 self.phase = Phase.FAILED
@@ -158,14 +159,19 @@ class ServiceRollout:
             self._show("Waiting", f"for {', '.join(awaited)}")
         return not awaited
 
-    def _changes_with(self, other: "ServiceRollout") -> bool:
-        """Whether the other is its owner, and has just been written with new tasks too.
+    def _may_join(self, other: "ServiceRollout") -> bool:
+        """Whether this is a sidecar of the other, and is written before that one is ready.
 
-        Written any later, a sidecar would restart twice. Its agent keeps the order of starts.
+        If both get new tasks, it would else restart twice; its agent keeps the order of starts.
+        And the owner may wait for a routed port that the sidecar opens.
         """
         is_written = other.phase is Phase.WATCHING and other._rolls_back_for is None
         is_owner = other.step.spec.name in owner_names(self.step.spec)
-        return is_owner and is_written and self.step.replaces_tasks and other._gets_new_tasks()
+        if not (is_owner and is_written) or other._watch is None:
+            return False
+        tasks = other._watch.tasks
+        is_up = tasks.has_started and all(map(is_healthy, tasks.coming))
+        return is_up or (self.step.replaces_tasks and other._gets_new_tasks())
 
     def _gets_new_tasks(self) -> bool:
         return self.step.replaces_tasks or self.step.action is Action.RECREATE

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from manager.loops.wake_rules import on_change_of
-from manager.sidecars import is_blocked, linked_services, shares_namespaces
+from manager.sidecars import linked_services, shares_namespaces
 from manager.view import View
 from shoal.model.changes import Event
 from shoal.model.objects import Service, Task
@@ -24,7 +24,7 @@ def affected_services(event: Event, view: View) -> Sequence[str]:
 def _progress(stored: object) -> object:
     match stored:
         case Task():
-            return stored.status.state, stored.desired_state, stored.moves, is_blocked(stored)
+            return stored.status.state, stored.desired_state, stored.moves, stored.status.err
         case Service():
             return stored.spec_version
         case _:

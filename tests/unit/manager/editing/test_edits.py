@@ -307,3 +307,26 @@ async def test_a_service_goes_back_to_any_kept_version(client: Client) -> None:
     assert "its versions are: 1, 2, 3" in refusal["message"]
     await send(client, await client.get(f"{WEB}/versions/1/preview"))
     assert (await client.get("/services/web"))["Spec"] == first
+
+
+@pytest.mark.parametrize(
+    ("path", "shown"),
+    [
+        (SHOP, "network_mode: service:vpn"),
+        ("/shoal/v1/services/shop_client", "shoal.run.network: service:shop_vpn"),
+    ],
+)
+async def test_edit_keeps_the_network_of_a_sidecar(
+    client: Client, path: str, shown: str
+) -> None:
+    await create(client, "shop_vpn", Labels=IN_SHOP)
+    await create(
+        client, "shop_client", Labels={**IN_SHOP, "shoal.run.network": "service:shop_vpn"}
+    )
+    assert shown in (await client.get(f"{path}/source"))["Text"]
+    answer = await preview(client, path, "replicas: 1", "replicas: 2")
+    assert "Changes" in answer, answer
+    changes = [change for change in answer["Changes"] if change["Action"] != "keep"]
+    assert [(change["Name"], change["Fields"]) for change in changes] == [
+        ("client", ["replicas"])
+    ]
