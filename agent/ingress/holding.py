@@ -59,7 +59,7 @@ class HeldConnections:
     async def serve(self, listener: socket.socket, new_socket: NewSocket) -> None:
         """Accept connections until cancelled."""
         listener.setblocking(False)
-        listener.listen(MAX_HELD)
+        listener.listen(socket.SOMAXCONN)
         async with asyncio.TaskGroup() as group:
             while True:
                 try:

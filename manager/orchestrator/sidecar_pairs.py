@@ -83,6 +83,20 @@ def is_kept_for_sidecars(view: View, owner: Task) -> bool:
     return False
 
 
+def is_kept_for_owner(view: View, task: Task) -> bool:
+    """Whether a replaced sidecar runs on, because its owner's successor is not ready yet.
+
+    Until then requests reach the old owner's address, where this task may be what listens.
+    """
+    name = network_owner(task.service_spec)
+    if not name or why_owner_is_gone(view, task) or not _starts_first(view, task):
+        return False
+    return any(
+        owner.service_spec.name == name and owner.status.state < TaskState.RUNNING
+        for owner in newer_owners(view, task)
+    )
+
+
 def sidecars_stop_time(view: View, owner: Task) -> timedelta:
     """Return how long the sidecars may take that stop before this task does."""
     if not view.sidecars_of(owner.service_spec.name):

@@ -9,7 +9,7 @@ taken back does not disturb it, nor does a successor that was created while its 
 from collections.abc import Mapping, Sequence
 
 from manager.orchestrator.new_tasks import TaskMaker
-from manager.orchestrator.sidecar_pairs import is_kept_for_sidecars
+from manager.orchestrator.sidecar_pairs import is_kept_for_owner, is_kept_for_sidecars
 from manager.orchestrator.slots import (
     creation_order,
     slot_key_of,
@@ -45,6 +45,7 @@ def tasks_to_stop(make: TaskMaker, tasks: Sequence[Task]) -> Mapping[TaskID, str
         if task is not running
         and task is not next_task
         and not (is_running(make, task) and is_kept_for_sidecars(make.view, task))
+        and not (is_running(make, task) and is_kept_for_owner(make.view, task))
     }
 
 

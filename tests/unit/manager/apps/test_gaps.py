@@ -59,3 +59,18 @@ async def test_overlapping_tasks_run_on_the_node_of_the_volume(shop: AppCluster)
     first, second = shop.memory.tasks_of_service(shop.service("web").id)
     assert first.node_id == second.node_id
     assert shop.running("web").isdisjoint(old)
+
+
+@simulated
+async def test_old_sidecar_runs_until_the_new_owner_is_ready(shop: AppCluster) -> None:
+    client = {"image": "client", "network_mode": "service:vpn"}
+    await shop.deploy(project(vpn="vpn", client=client))
+    old = shop.running("client")
+    async with asyncio.TaskGroup() as group:
+        deploying = group.create_task(shop.deploy(project(vpn="slow", client=client)))
+        await asyncio.sleep(20)
+        assert old < shop.running("client")
+    assert deploying.result().succeeded
+    await asyncio.sleep(5)
+    (new,) = shop.running("client")
+    assert new not in old
