@@ -70,6 +70,9 @@ SHARED_MODULES = (
     "shoal.model.validate.node",
     "shoal.model.volume_locations",
     "shoal.model.volume_transfer",
+    "shoal.model.host_paths",
+    "shoal.model.ingress.port_readiness",
+    "shoal.model.sidecars",
 )
 """These import all that both programs need (`tests/architecture/test_shared_modules.py`)."""
 

@@ -19,26 +19,25 @@ def group_notices(
     by_name = {member.name: member for member in members}
     is_cluster = sum(1 for _ in view.nodes()) > 1
     for link in grouping.links:
-        groups = [grouping.by_service.get(name) for name in link.services]
-        main = next((group for group in groups if group in nodes), None)
-        if link.reason is Reason.SOCKET and main is not groups[0]:
-            main = None
-        inside = [n for n, group in zip(link.services, groups, strict=True) if group is main]
-        apart = [
-            f"{short_name(member.spec)} ({_why_apart(view, member, group, nodes)})"
-            for member, group in zip(
-                map(by_name.__getitem__, link.services), groups, strict=True
-            )
-            if main is None or group is not main
-            if main is None or group is None or nodes.get(group) != nodes[main]
-        ]
-        home = node_names(view, [nodes[main]]) if main is not None else ""
-        names = _some([short_name(by_name[name].spec) for name in inside])
-        if text := _notice(link, home, names, _some(apart), is_cluster=is_cluster):
-            left = main.left if main is not None and link.reason is Reason.LOOPBACK else None
-            if main is not None and left not in (None, nodes[main]):
-                earlier = node_names(view, filter(None, [left]))
-                text += f". To bring them back to {earlier}, deploy with --force-recreate"
+        groups = {name: grouping.by_service.get(name) for name in link.services}
+        # Only the socket's first user decides where that app is kept.
+        leaders = list(groups.values())[: 1 if link.reason is Reason.SOCKET else None]
+        main = next((group for group in leaders if group in nodes), None)
+        home = nodes[main] if main is not None else None
+        inside, apart = [], []
+        for name, group in groups.items():
+            member = by_name[name]
+            if home is not None and group is not None and nodes.get(group) == home:
+                inside.append(short_name(member.spec))
+            else:
+                why = _why_apart(view, member, group, nodes)
+                apart.append(f"{short_name(member.spec)} ({why})")
+        where = node_names(view, [home] if home else [])
+        text = _notice(link, where, _some(inside), _some(apart), is_cluster=is_cluster)
+        if text and link.reason is Reason.LOOPBACK and main and main.left and main.left != home:
+            earlier = node_names(view, [main.left])
+            text += f". To bring them back to {earlier}, deploy with --force-recreate"
+        if text:
             yield text
 
 
