@@ -41,7 +41,7 @@ def linked_services(view: View, spec: ServiceSpec) -> list[Service]:
 
 def linked_specs(view: View, spec: ServiceSpec) -> list[ServiceSpec]:
     """Return the specs of those services, and the older ones that their tasks still have."""
-    specs = []
+    specs: list[ServiceSpec] = []
     for service in linked_services(view, spec):
         tasks = (task for task in view.tasks_of_service(service.id) if not task.ended)
         versions = {task.spec_version: task.service_spec for task in tasks}

@@ -42,7 +42,8 @@ async def _admit(
     backend: Backend, config: HostConfig, changes: Sequence[Change]
 ) -> Sequence[Change]:
     memory = backend.operations.memory
-    if caller_is_limited() or any(map(memory.all_keyed, (DeployerImages, DeployerSidecar))):
+    has_records = memory.all_keyed(DeployerImages) or memory.all_keyed(DeployerSidecar)
+    if caller_is_limited() or has_records:
         return await (await _limits(backend, config)).admit(changes)
     return ()
 

@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 
 from manager.sidecars import (
     is_blocked,
+    is_healthy,
     is_living,
     joined_tasks,
     linked_services,
@@ -44,9 +45,11 @@ def why_it_follows_owner(view: View, task: Task) -> str | None:
         return gone
     for owner in newer_owners(view, task):
         name = owner.service_spec.name
-        awaits_health = awaits_health_of(task.service_spec, name)
-        joinable = TaskState.RUNNING if awaits_health else TaskState.STARTING
-        if owner.status.state >= joinable or _starts_first(view, task):
+        has_started = owner.status.state >= TaskState.STARTING
+        joinable = (
+            is_healthy(owner) if awaits_health_of(task.service_spec, name) else has_started
+        )
+        if joinable or _starts_first(view, task):
             return f"it shares a namespace with a task of {name} that is being replaced"
     return None
 

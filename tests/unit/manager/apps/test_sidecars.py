@@ -80,7 +80,7 @@ async def test_owner_update_and_rollback_replace_the_sidecar(cluster: AppCluster
 @simulated
 async def test_changed_sidecar_is_written_together_with_its_owner(cluster: AppCluster) -> None:
     waits = {"depends_on": {"vpn": {"condition": "service_healthy"}}}
-    assert (await cluster.deploy(pair("slow:1", **waits))).succeeded
+    assert (await cluster.deploy(pair("slow:1", "client:1", **waits))).succeeded
     assert (await cluster.deploy(pair("slow:2", "client:2", **waits))).succeeded
     specs = (
         cluster.memory.versions_of_service(cluster.service(n).id) for n in ("vpn", "client")

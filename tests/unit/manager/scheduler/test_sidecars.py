@@ -12,7 +12,8 @@ from manager.scheduler import schedule
 from manager.serving import gets_requests
 from manager.sidecars import joined_tasks
 from shoal.model.errors import FailedPrecondition
-from shoal.model.objects import Task
+from shoal.model.ingress.port_readiness import ClosedPort, closed_port_message
+from shoal.model.objects import Task, TaskStatus
 from shoal.model.shoal_labels import REBALANCE
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode
@@ -128,6 +129,20 @@ def test_start_first_owner_serves_until_the_new_sidecar_runs() -> None:
     assert [task for task in pairs.wanted("vpn") if gets_requests(pairs.tables, task)] == [old]
     assert pairs.owners() == [pairs.only("vpn")] != [old]
     assert gets_requests(pairs.tables, pairs.only("vpn"))
+
+
+def test_sidecar_moves_when_its_healthy_owner_only_waits_for_a_routed_port() -> None:
+    pairs = Pairs()
+    pairs.owner(update=START_FIRST)
+    pairs.sidecar(labels={"shoal.run.after-healthy": "vpn"})
+    (owner,), old = pairs.owners(), pairs.only("client")
+    pairs.owner(image="app:2", update=START_FIRST)
+    pairs.decide_all()
+    (new,) = (task for task in pairs.wanted("vpn") if task != owner)
+    for error in ("", closed_port_message(80, ClosedPort.NOT_LISTENING, [])):
+        pairs.put(replace(new, status=TaskStatus(state=TaskState.STARTING, err=error)))
+        pairs.decide_all()
+        assert (pairs.only("client") != old) is bool(error)
 
 
 def test_sidecar_never_runs_beside_its_predecessor_in_one_network() -> None:
