@@ -42,7 +42,9 @@ async def _admit(
     backend: Backend, config: HostConfig, changes: Sequence[Change]
 ) -> Sequence[Change]:
     memory = backend.operations.memory
-    has_records = memory.all_keyed(DeployerImages) or memory.all_keyed(DeployerSidecar)
+    has_records = bool(memory.all_keyed(DeployerImages)) or bool(
+        memory.all_keyed(DeployerSidecar)
+    )
     if caller_is_limited() or has_records:
         return await (await _limits(backend, config)).admit(changes)
     return ()
