@@ -5,6 +5,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
 import msgspec
+from typing_extensions import override
 
 _LISTEN, _ACCEPTS_CONNECTIONS = "0A", "00010000"
 _OWN_DNS = IPv4Address("127.0.0.11")
@@ -16,6 +17,7 @@ class Listener(msgspec.Struct, frozen=True):
     address: IPv4Address | IPv6Address
     port: int
 
+    @override
     def __str__(self) -> str:
         host = f"[{self.address}]" if isinstance(self.address, IPv6Address) else self.address
         return f"{host}:{self.port}"

@@ -19,7 +19,7 @@ from shoal.common.http_client import public_tls_context
 _RATE = 20
 _SERVER = (
     "mkdir -p /w/cgi-bin; cd /w/cgi-bin; printf '#!/bin/sh\\nread -r body;"
-    " echo Content-Length: 3; echo; echo ok' >index.cgi;"
+    " echo Connection: close; echo Content-Length: 3; echo; echo ok' >index.cgi;"
     " chmod +x index.cgi; exec httpd -f -p 80 -h /w"
 )
 _IMAGE = {"image": "demo/web:1", "init": True}

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
+from typing_extensions import override
 
 from agent.health.health_check import Health
 from agent.health.prober import EarlyProbes, Prober
@@ -33,6 +34,7 @@ class Program(SystemClock):
     def age(self) -> float:
         return round(asyncio.get_running_loop().time() - self._start, 3)
 
+    @override
     def now(self) -> datetime:
         return STARTED + timedelta(seconds=self.age)
 
@@ -54,7 +56,7 @@ class Program(SystemClock):
             self.first.setdefault(health.status, self.age)
 
         prober = Prober(self, self, "web", EarlyProbes(self, is_premature) if is_task else None)
-        config = HealthConfig(test=("CMD", "check"), **check)  # type: ignore[arg-type]
+        config = HealthConfig(test=("CMD", "check"), **check)
         with suppress(TimeoutError):
             async with asyncio.timeout(100):
                 await prober.run(config, process, STARTED, report, Health())
