@@ -70,7 +70,7 @@ services:
     networks: [front]
     platform: linux/arm64/v8
     ports:
-      - {name: web, target: 80, published: "80", app_protocol: http}
+      - {name: web, target: 80, published: "8000", app_protocol: http}
       - {host_ip: "::1", target: 81}
     post_start: [{command: a b, user: root, privileged: true, working_dir: /a, environment: {A: b}}]
     pre_stop: [{command: [c], user: "1", privileged: true, working_dir: /c, environment: [C=d]}]
