@@ -78,6 +78,25 @@ services:
     pull_refresh_after: 1h
     scale: 2
     x-shoal-host: app.example.com
+  addressed:
+    image: example/dns:1
+    mac_address: 02:42:ac:11:00:02
+  two_networks:
+    image: example/dns:1
+    networks:
+      default:
+      front:
+        interface_name: lan0
+        ipv4_address: 172.31.0.2
+        ipv6_address: 2001:db8::2
+        link_local_ips: [169.254.0.2]
+        mac_address: 02:42:ac:11:00:03
+        priority: 1
+        gw_priority: 1
+  overlapping:
+    image: example/web:1
+    volumes: [data:/data]
+    x-shoal-overlap: true
 networks:
   front:
     driver: bridge
