@@ -22,6 +22,7 @@ from agent.api.new_images import NewImageHandlers
 from agent.api.other_hosts import ContainerRouter
 from agent.api.registries import RegistryHandlers
 from agent.api.release import ReleaseHandlers
+from agent.api.start_check import add_start_check_route
 from agent.api.system import HostInfo, SystemHandlers
 from agent.api.volume_archives import VolumeArchiveHandlers
 from agent.api.volumes import VolumeHandlers
@@ -82,5 +83,6 @@ def build(
     NetworkConnectHandlers(engine, gateway).add_routes(router)
     usage.add_health_trial_route(router, engine)
     add_host_paths_route(router, engine.plugins)
+    add_start_check_route(router, engine.plugins)
     cluster.add_routes(router, gateway)
     return router

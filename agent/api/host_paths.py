@@ -3,6 +3,7 @@
 import asyncio
 import os
 import stat
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
@@ -26,17 +27,19 @@ def add_host_paths_route(router: Router, plugins: HostPlugins) -> None:
     """Add it before the route that forwards all other paths below `/shoal/`."""
 
     async def serve(call: Call) -> web.StreamResponse:
-        paths = call.texts("path")
-        if len(paths) > MAX_PATHS or any(path[:1] != "/" or "\0" in path for path in paths):
-            raise InvalidArgument(
-                f"path: give at most {MAX_PATHS} absolute paths", field="path"
-            )
-        remote = await plugins.remote_mounts()
-        async with asyncio.TaskGroup() as group:
-            states = {path: group.create_task(_state(plugins, remote, path)) for path in paths}
-        return call.json({path: state.result() for path, state in states.items()})
+        return call.json(await path_states(plugins, call.texts("path")))
 
     router.add("GET", HOST_PATHS_PATH, serve)
+
+
+async def path_states(plugins: HostPlugins, paths: Sequence[str]) -> dict[str, PathState]:
+    """Return what the host has at each path."""
+    if len(paths) > MAX_PATHS or any(path[:1] != "/" or "\0" in path for path in paths):
+        raise InvalidArgument(f"path: give at most {MAX_PATHS} absolute paths", field="path")
+    remote = await plugins.remote_mounts()
+    async with asyncio.TaskGroup() as group:
+        states = {path: group.create_task(_state(plugins, remote, path)) for path in paths}
+    return {path: state.result() for path, state in states.items()}
 
 
 async def _state(plugins: HostPlugins, remote: RemoteMounts, path: str) -> PathState:

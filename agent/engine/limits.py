@@ -108,14 +108,19 @@ def _check_memory(host: HostConfig) -> None:
         )
 
 
-def _check_processors(host: HostConfig, machine: Machine) -> None:
-    cpus, shares = machine.cpus, host.cpu_shares
-    if not (host.nano_cpus == 0 or _MIN_NANO_CPUS <= host.nano_cpus <= cpus * _NANO):
+def check_cpu_limit(nano_cpus: int, cpus: int) -> None:
+    """Refuse a limit that is too small, or above the host's number of CPUs."""
+    if not (nano_cpus == 0 or _MIN_NANO_CPUS <= nano_cpus <= cpus * _NANO):
         raise _refusal(
             "NanoCpus",
             f"range of CPUs is from 0.01 to {cpus:.2f}, as there are only {cpus} CPUs"
             " available",
         )
+
+
+def _check_processors(host: HostConfig, machine: Machine) -> None:
+    cpus, shares = machine.cpus, host.cpu_shares
+    check_cpu_limit(host.nano_cpus, cpus)
     if shares < 0:
         raise _refusal(
             "CpuShares", f"invalid CPU shares ({shares}): value must be a positive integer"

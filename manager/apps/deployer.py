@@ -23,6 +23,7 @@ from manager.apps.planner import DeployPlan, ObjectStep, Planner
 from manager.apps.project_binds import ProjectBinds
 from manager.apps.risks import deploy_risks
 from manager.apps.rollout import Rollout
+from manager.apps.start_checks import StartChecks
 from manager.apps.target import (
     Target,
     origin_of,
@@ -84,7 +85,10 @@ class Deployer:
         target = await self.with_volumes_checked(project_target(self._memory, spec, request))
         target = replace(target, previous_origin=self._origin(app), binds=binds)
         target = with_reseeded_services(self._memory, await pinner.pinned(target))
-        return with_credentials(target, request.credentials)
+        specs = [service.spec for service in target.app.services.values()]
+        warnings = await StartChecks(self._memory, self._ask_agent).port_warnings(specs)
+        warned = replace(target.app, notices=(*target.app.notices, *warnings))
+        return with_credentials(replace(target, app=warned), request.credentials)
 
     async def bind_roots(self, app: str, request: DeployRequest) -> list[BindRoot]:
         """Return the paths of the project whose files a deploy needs."""
@@ -145,9 +149,10 @@ class Deployer:
     async def dry_run(self, target: Target) -> Plan:
         """Say what a deploy would do, or refuse it as the deploy would."""
         copy, plan = await self._plan(target)
-        changes = await asyncio.to_thread(
+        expected = await asyncio.to_thread(
             forecast, copy, plan, self._clock.now(), self._operations.ids
         )
+        changes = await StartChecks(copy, self._ask_agent).with_obstacles(expected)
         notices = (*target.app.notices, *target.binds.details, *plan.notices, *plan.details)
         return Plan(changes=changes, notices=notices, risks=plan.risks)
 

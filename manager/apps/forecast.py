@@ -5,6 +5,7 @@ Time stands still in the copy, so no deadline passes and no node is lost.
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -15,15 +16,16 @@ from manager.orchestrator import node_health
 from manager.orchestrator.slots import OutdatedTasks, stopping
 from manager.store.draft import Draft
 from manager.store.tables import Tables
+from manager.view import View
 from shoal.model.app_api import PlannedChange
 from shoal.model.apps import short_name
 from shoal.model.changes import Change, Update
 from shoal.model.defaults import is_job
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import IdSource, TaskID
-from shoal.model.objects import Service, Task, TaskStatus
+from shoal.model.objects import Node, Service, Task, TaskStatus
 from shoal.model.sidecars import is_sidecar
-from shoal.model.spec.service import UpdateConfig
+from shoal.model.spec.service import ServiceSpec, UpdateConfig
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import TaskState
 
@@ -34,15 +36,34 @@ _MAX_PASSES = 10 * _UPDATE_STEPS
 _ROWS = tuple(row for row in TABLE if row.decide is not node_health.decide)
 
 
-def forecast(
-    today: Tables, plan: DeployPlan, now: datetime, ids: IdSource
-) -> tuple[PlannedChange, ...]:
-    """Return what the plan would do to the cluster; `today` is not changed."""
-    objects = (
-        PlannedChange(kind=one.kind, name=one.name, action=one.action) for one in plan.objects
+class Forecast(NamedTuple):
+    """What a plan would do.
+
+    Attributes:
+        later: the cluster afterwards.
+        starts: the services that would get new tasks, with the nodes of those.
+    """
+
+    changes: tuple[PlannedChange, ...]
+    later: View
+    starts: list[tuple[ServiceSpec, list[Node]]]
+
+
+def forecast(today: Tables, plan: DeployPlan, now: datetime, ids: IdSource) -> Forecast:
+    """Follow a plan on a copy of the cluster; `today` is not changed."""
+    later = _after(today, (*plan.placement_changes, *plan.all_changes), now, ids)
+    changes = (
+        *(PlannedChange(kind=s.kind, name=s.name, action=s.action) for s in plan.objects),
+        *(_service_change(step, today, later) for step in plan.services),
     )
-    changes = (*plan.placement_changes, *plan.all_changes)
-    return (*objects, *service_forecast(today, plan.services, changes, now, ids))
+    services = filter(None, (later.service_named(step.spec.name) for step in plan.services))
+    starts = [(service.spec, _new_nodes(service, today, later)) for service in services]
+    return Forecast(changes, later, [(spec, nodes) for spec, nodes in starts if nodes])
+
+
+def _new_nodes(service: Service, today: Tables, later: Tables) -> list[Node]:
+    new = (task for task in later.tasks_of_service(service.id) if today.task(task.id) is None)
+    return list(filter(None, map(later.node, {task.node_id for task in new if task.node_id})))
 
 
 def service_forecast(
@@ -53,6 +74,11 @@ def service_forecast(
     ids: IdSource,
 ) -> tuple[PlannedChange, ...]:
     """Return what the changes would do to the service of each step."""
+    later = _after(today, changes, now, ids)
+    return tuple(_service_change(step, today, later) for step in steps)
+
+
+def _after(today: Tables, changes: Sequence[Change], now: datetime, ids: IdSource) -> Tables:
     services = [change.object for change in changes if isinstance(change.object, Service)]
     if (tasks := sum(readiness_of(today, one).desired for one in services)) > MAX_TASKS:
         raise InvalidArgument(
@@ -61,7 +87,7 @@ def service_forecast(
         )
     simulation = Simulation(today, now, ids)
     simulation.run([_without_pauses(today, change) for change in changes])
-    return tuple(_service_change(step, today, simulation.view) for step in steps)
+    return simulation.view
 
 
 def _without_pauses(view: Tables, change: Change) -> Change:

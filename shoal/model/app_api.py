@@ -104,6 +104,7 @@ class PlannedChange(SwarmJSON, frozen=True, kw_only=True):
         fields: what differs, such as `image` or `env`; never the values.
         restarts: how many tasks would be replaced.
         unplaced: how many tasks would find no node, for the scheduler's `reason`.
+        obstacles: why tasks would not start on the nodes that they find.
     """
 
     kind: str
@@ -113,6 +114,7 @@ class PlannedChange(SwarmJSON, frozen=True, kw_only=True):
     restarts: int = 0
     unplaced: int = 0
     reason: str = ""
+    obstacles: tuple[str, ...] = ()
 
 
 class Plan(SwarmJSON, frozen=True, kw_only=True):

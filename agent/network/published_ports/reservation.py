@@ -9,6 +9,7 @@ the rules redirect all their traffic. The sockets are in the namespace of the ca
 """
 
 import errno
+import os
 import socket
 from collections.abc import Iterable, Iterator
 
@@ -111,6 +112,19 @@ class _BoundSockets(msgspec.Struct, frozen=True):
     def close(self) -> None:
         for each in self.sockets:
             each.close()
+
+
+def check_available(binding: PortBinding) -> None:
+    """Raise what keeps a port from being reserved now. Blocking."""
+    if (opened := _bind(binding)) is not None:
+        opened.close()
+        return
+    kind = socket.SOCK_DGRAM if binding.protocol == "udp" else _STREAM
+    owner = port_owner(binding.host_port, kind)
+    holder = "a container (see docker ps)" if owner.pid == os.getpid() else owner
+    raise FailedPrecondition(
+        f"port {binding.host_port}/{binding.protocol} is in use by {holder}"
+    )
 
 
 def _overlap(one: str, other: str) -> bool:

@@ -167,7 +167,7 @@ async def _dry_run(client: Client, project: Project, arguments: argparse.Namespa
     if has_host and not (await client.get(INGRESS_PATH, IngressStatus)).configured:
         print("The ingress would be switched on, and take ports 80 and 443 of every host.")
     print("This was a dry run: nothing was built or changed.")
-    return 1 if any(change.unplaced for change in plan.changes) else 0
+    return 1 if any(change.unplaced or change.obstacles for change in plan.changes) else 0
 
 
 async def _deploy_and_watch(

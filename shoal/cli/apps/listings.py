@@ -52,4 +52,5 @@ def _effects(change: PlannedChange) -> str:
         effects.append(f"restarts {counted(change.restarts, 'task')}")
     if change.unplaced:
         effects.append(f"no room for {counted(change.unplaced, 'task')}: {change.reason}")
+    effects += (f"would not start: {obstacle}" for obstacle in change.obstacles)
     return "; ".join(effects)

@@ -70,7 +70,7 @@ TABLE = (
     *_rows(VIEWER, "GET HEAD", "/_ping", unmasked_for=VIEWER),
     *_rows(VIEWER, "GET", "/version|info|events", "/shoal/versions"),
     *_rows(VIEWER, "GET", "/system/df", unmasked_for=ADMIN),
-    *_rows(ADMIN, "GET", "/internal/info", "/shoal/host-paths"),
+    *_rows(ADMIN, "GET", "/internal/info", "/shoal/host-paths|start-check"),
     # Containers
     *_rows(VIEWER, "GET", "/containers/json", _ONE + "/json|top|stats|changes"),
     *_rows(VIEWER, "GET", _ONE + "/logs", unmasked_for=VIEWER),

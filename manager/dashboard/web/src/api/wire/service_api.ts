@@ -17,6 +17,7 @@ export interface PlannedChange {
   Restarts?: number;
   Unplaced?: number;
   Reason?: string;
+  Obstacles?: string[];
 }
 
 export interface Request {

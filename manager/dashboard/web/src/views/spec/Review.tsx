@@ -88,7 +88,7 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
   );
 }
 
-function Effect({ Kind, Name, Action, Fields, Restarts, Unplaced, Reason }: PlannedChange) {
+function Effect({ Kind, Name, Action, Fields, Restarts, Unplaced, Reason, Obstacles }: PlannedChange) {
   return (
     <li class="row">
       <Badge tone={Action === "remove" ? "bad" : "busy"}>
@@ -105,6 +105,11 @@ function Effect({ Kind, Name, Action, Fields, Restarts, Unplaced, Reason }: Plan
           {plural(Unplaced, "task")} would find no host: {Reason}
         </Notice>
       ) : null}
+      {Obstacles?.map((obstacle) => (
+        <Notice key={obstacle} tone="bad">
+          It would not start: {obstacle}
+        </Notice>
+      ))}
     </li>
   );
 }
