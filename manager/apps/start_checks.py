@@ -21,6 +21,7 @@ from shoal.model.container import HostConfig
 from shoal.model.defaults import endpoint_of, host_ports, is_host_port, protocol_of
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.host_path_api import MAX_PATHS
+from shoal.model.ids import NetworkID
 from shoal.model.ingress.host_label import HOST_LABEL, INGRESS_PORTS
 from shoal.model.local_volumes import volume_mounts
 from shoal.model.objects import Node
@@ -87,7 +88,7 @@ class StartChecks:
     def _needs(self, later: View, spec: ServiceSpec) -> NodeNeeds:
         template = spec.task_template
         limits = template.resources.limits if template.resources is not None else None
-        networks = (later.network(attachment.target) for attachment in template.networks)
+        networks = (later.network(NetworkID(each.target)) for each in template.networks)
         parents = (parent_of(network.spec) for network in networks if network is not None)
         host = with_run_options(HostConfig(), run_options(spec.labels))
         return NodeNeeds(

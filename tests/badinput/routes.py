@@ -153,6 +153,7 @@ CLUSTER = (
             body=body,
         )
         for verb, model, body in (
+            ("binds", DeployRequest, {"Document": {}}),
             ("plan", DeployRequest, {"Document": {}}),
             ("deploy", DeployRequest, {"Document": {}}),
             ("rollback", RollbackRequest, {"Version": 1}),
@@ -340,6 +341,10 @@ HOST = (
     _get("/info"),
     _get("/shoal/usage"),
     _get("/shoal/health-trial/{id}", "/shoal/health-trial/nosuch"),
+    _get("/shoal/host-paths", "/shoal/host-paths?path=/nosuch", query=("path",)),
+    _get("/shoal/start-check", "/shoal/start-check?needs={}", query=("needs",)),
+    _post("/shoal/v1/files", query=("name",)),
+    _get("/shoal/v1/volume/seed", query=("name", "recorded")),
     _get("/system/df", query=("type",)),
     _post("/auth", body={}),
     _get("/events", "/events?until=1", query=("since",), filters=True),
