@@ -195,9 +195,11 @@ class EtcdKV:
         await self._call_repeatable(
             "KV/Compact", request, (), MAINTENANCE_DEADLINE, revision=revision
         )
-        # etcd counts the freed pages only after the next write, such as this short lease.
+        # etcd counts the freed pages only after further writes, and a read that is still open
+        # delays that by one. These leases cause some: when they are granted, and as each ends.
         with suppress(errors.Unavailable):
-            await self.lease_grant(1)
+            for seconds in (1, 4, 7):
+                await self.lease_grant(seconds)
 
     async def defragment(self) -> None:
         request = rpc.DefragmentRequest()
