@@ -153,6 +153,13 @@ def _untracked_risk(root: Root, volume: str) -> str:
         )
     if root.state.exists and root.reusable.get(untracked.digest) == earlier:
         return ""
+    if root.wanted_volume is not None and root.wanted_volume.is_file:
+        effect = "replaces that of an earlier deploy in" if has_untracked else "is copied to"
+        return (
+            f"Git does not track {root.path} ({format_size(untracked.size)}), and it {effect}"
+            f" volume {volume}. If it is configuration, mount it with :ro;"
+            " if it is a development database, move it out of the folder"
+        )
     start = f"{root.path} has files that Git does not track ({_amount([untracked])}), and they"
     if has_untracked:
         return (

@@ -390,3 +390,12 @@ async def test_silent_node_blocks_only_a_new_volume(shop: AppCluster) -> None:
     assert (await app.deploy(project(web=binding("./site:/site:ro")))).succeeded
     with pytest.raises(InvalidArgument, match="w1 did not report a version"):
         await app.plan(DATA)
+
+
+@simulated
+async def test_an_untracked_file_gets_advice_for_configuration(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    app.folder = {"./site.conf": Local(untracked="text", kind=PathKind.FILE)}
+    (risk,) = (await app.plan(project(web=binding("./site.conf:/site.conf")))).risks
+    assert "Git does not track ./site.conf (1" in risk.message
+    assert "mount it with :ro" in risk.message
