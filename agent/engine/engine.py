@@ -124,7 +124,8 @@ class Engine:
         self._clock = clock
         self._stack = AsyncExitStack()
         self.runtime = runtime
-        self.volumes, self.seeder = volumes, Seeder(volumes)
+        self.volumes = volumes
+        self.seeder = Seeder(volumes)
         state, run = settings.directory.parent, settings.bundles.parent
         self.run_directory = run
         self.plugins = HostPlugins(state, locations_of(run), volumes, files, clock)

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from urllib.parse import urlencode
 
-from manager.apps.bind_mounts import mounts_in
 from manager.apps.bind_volumes import admin_images
 from manager.apps.images import AskAgent
 from manager.apps.seed_states import VolumeState
@@ -12,6 +11,7 @@ from manager.apps.versions import current_specs, stored_versions
 from manager.control.operations import Operations
 from manager.view import managers_in
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.defaults import mounts_in
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.project_binds import content_digest, is_data_image, is_uploaded, seed_images

@@ -10,6 +10,7 @@ from manager.apps.bind_layout import Layout
 from manager.compose.app_spec import AppService, ProjectBind
 from manager.compose.project_binds import path_below
 from shoal.model.container import ImageOptions, Mount, VolumeOptions
+from shoal.model.defaults import mounts_in
 from shoal.model.project_binds import (
     CONTENT_ROOT,
     PATH_LABEL,
@@ -122,11 +123,6 @@ def _with_seed(mount: Mount, images: Images) -> Mount:
     }
     labels = {name: value for name, value in labels.items() if value}
     return replace(mount, volume_options=replace(options, labels=labels))
-
-
-def mounts_in(spec: ServiceSpec) -> tuple[Mount, ...]:
-    container = spec.task_template.container_spec
-    return container.mounts if container is not None else ()
 
 
 def with_mounts(spec: ServiceSpec, mounts: Iterable[Mount]) -> ServiceSpec:

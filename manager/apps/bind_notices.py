@@ -3,12 +3,12 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from manager.apps.bind_contents import Root
-from manager.apps.bind_mounts import BindMounts, Images, mounts_in
+from manager.apps.bind_mounts import BindMounts, Images
 from manager.apps.seed_states import VolumeState
 from manager.compose.app_spec import AppService, AppSpec, ProjectBind
 from manager.view import View
 from shoal.model.apps import short_name
-from shoal.model.defaults import Mode, mode_of
+from shoal.model.defaults import is_global, mounts_in
 from shoal.model.project_binds import Content, PathKind, is_data_image
 from shoal.model.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
@@ -57,8 +57,7 @@ def _outcome(spec: ServiceSpec, bind: ProjectBind, root: Root) -> str:
     if not root.is_writable:
         why = "has data that the app wrote" if root.keeps_data else "another service uses"
         return f"stays volume {volume.name}, which {why}; the service stays on its node"
-    is_global = mode_of(spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB)
-    is_pinned = not is_global and is_on(spec.labels, PIN_VOLUMES, default=True)
+    is_pinned = not is_global(spec) and is_on(spec.labels, PIN_VOLUMES, default=True)
     where = "pinned to a node" if is_pinned else "with a separate copy on each node"
     text = f"becomes volume {volume.name}, {where}; {_filling(root)}"
     if volume.is_file and not bind.read_only and not root.keeps_data:

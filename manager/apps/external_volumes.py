@@ -8,7 +8,7 @@ from manager.orchestrator.slots import name_of
 from manager.scheduler.volume_claims import meets_constraints, report_of
 from manager.view import View
 from shoal.model.apps import short_name
-from shoal.model.defaults import Mode, mode_of
+from shoal.model.defaults import is_global
 from shoal.model.local_volumes import local_volumes, volume_mounts
 from shoal.model.objects import Node
 from shoal.model.plugins import VOLUME, reported
@@ -46,8 +46,7 @@ def _hosts_without(view: View, spec: ServiceSpec, volume: str) -> list[Node]:
     """Return the hosts that may get a task although they have not reported the volume."""
     suitable = [node for node in view.nodes() if meets_constraints(spec, node)]
     reports = [report_of(view, node.id) for node in suitable]
-    is_global = mode_of(spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB)
-    follows_it = not is_global and volume in local_volumes(spec)
+    follows_it = not is_global(spec) and volume in local_volumes(spec)
     if follows_it and any(volume in report.local for report in reports):
         return []
     return [

@@ -7,7 +7,6 @@ import posixpath
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
-from manager.apps.bind_mounts import mounts_in
 from manager.apps.bind_volumes import bind_volumes, known_volumes
 from manager.apps.images import AskAgent
 from manager.apps.path_survey import survey_paths
@@ -15,6 +14,7 @@ from manager.apps.versions import current_specs
 from manager.compose.project_binds import path_below
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.defaults import mounts_in
 from shoal.model.project_binds import bind_path, folder_path, is_uploaded
 from shoal.model.spec.service import ServiceSpec
 

@@ -13,7 +13,7 @@ from manager.apps import bind_notices
 from manager.apps.bind_contents import Root
 from manager.apps.bind_images import ReusableImages
 from manager.apps.bind_layout import Layout, layout_of
-from manager.apps.bind_mounts import BindMounts, Images, mounts_in, seeds_of
+from manager.apps.bind_mounts import BindMounts, Images, seeds_of
 from manager.apps.bind_volumes import bind_volumes, known_volumes, taken_names
 from manager.apps.folder_sources import (
     Document,
@@ -33,6 +33,7 @@ from shoal.common.pacing import paced
 from shoal.model.app_api import DeployRequest
 from shoal.model.app_names import service_key
 from shoal.model.apps import short_name
+from shoal.model.defaults import mounts_in
 from shoal.model.errors import InvalidArgument
 from shoal.model.project_binds import BindRoot
 from shoal.model.risks import RiskyChange

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from manager.apps.bind_mounts import mounts_in, with_mounts
+from manager.apps.bind_mounts import with_mounts
 from manager.apps.manual_edits import edits_of, undone_edits
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.service_risks import adopted_paths, service_risks
@@ -13,7 +13,7 @@ from manager.view import View
 from shoal.model.app_names import built_image_name, service_key
 from shoal.model.apps import app_of, short_name
 from shoal.model.data_mounts import Storage, data_mounts
-from shoal.model.defaults import image_of, is_job
+from shoal.model.defaults import image_of, is_job, mounts_in
 from shoal.model.objects import Service
 from shoal.model.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.spec.service import ServiceSpec

@@ -6,7 +6,7 @@ from manager.compose.app_spec import AppService, Condition
 from manager.compose.document import Document
 from manager.compose.element import Element
 from shoal.model.app_names import service_name
-from shoal.model.defaults import Mode, is_job, mode_of
+from shoal.model.defaults import Mode, is_global, is_job, mode_of
 from shoal.model.run_options import AFTER_HEALTHY, PREFIX, SERVICE_MODE
 from shoal.model.sidecars import COMPOSE_KEYS
 
@@ -66,13 +66,12 @@ def check_owners(document: Document, services: Mapping[str, AppService]) -> None
     for key, sidecar in services.items():
         for element, owner in owner_keys(document, key).items():
             given, spec = document.root["services"][key][element], services[owner].spec
-            is_global = mode_of(sidecar.spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB)
             if is_job(spec):
                 given.refuse(
                     f"{owner} is a job, and its namespaces end with it: let {owner} join {key}"
                     " instead, or let both join a service that keeps running"
                 )
-            elif is_global and mode_of(spec) is not Mode.GLOBAL:
+            elif is_global(sidecar.spec) and mode_of(spec) is not Mode.GLOBAL:
                 given.refuse(
                     f"{key} runs on every node, but {owner} does not: give both"
                     " deploy.mode: global, or neither"

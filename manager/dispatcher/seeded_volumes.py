@@ -7,12 +7,11 @@ was uploaded for has them, so that they do not stay on the disks twice more.
 from collections.abc import Iterable
 
 from manager.view import View
-from shoal.model.defaults import Mode, mode_of
+from shoal.model.defaults import is_global, mounts_in
 from shoal.model.objects import Node
 from shoal.model.project_binds import SeedState, content_digest, seed_images
 from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import TaskState
 from shoal.model.volume_locations import NodeVolumes, OutdatedCopy, copy_name
 
@@ -27,10 +26,8 @@ def volumes_to_ask(
     """
     names: set[str] = set()
     for spec in specs:
-        mounts = (spec.task_template.container_spec or ContainerSpec()).mounts
-        seeded = {mount.source for mount in mounts if image in seed_images(mount)}
-        is_global = mode_of(spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB)
-        if seeded and (is_global or _has_unstarted_task(view, spec.name, image)):
+        seeded = {mount.source for mount in mounts_in(spec) if image in seed_images(mount)}
+        if seeded and (is_global(spec) or _has_unstarted_task(view, spec.name, image)):
             return []
         names |= seeded
     found = [(node, name) for name in sorted(names) for node in _nodes_with(view, name)]

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.apps.bind_mounts import mounts_in, with_mounts
+from manager.apps.bind_mounts import with_mounts
 from manager.apps.bind_volumes import bind_volumes
 from manager.apps.service_specs import (
     with_shared_volumes,
@@ -29,7 +29,7 @@ from manager.editing.merging import merged
 from manager.view import View
 from shoal.model.apps import app_of, short_name
 from shoal.model.compose_files import NOT_KEPT
-from shoal.model.defaults import image_of
+from shoal.model.defaults import image_of, mounts_in
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.local_volumes import volume_warnings

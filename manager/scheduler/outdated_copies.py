@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from manager.scheduler.volume_nodes import node_of_copy
 from manager.view import View
 from shoal.model.changes import Change, Create, Decision, Delete, Group, Update
-from shoal.model.defaults import Mode, mode_of
+from shoal.model.defaults import is_global
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.local_volumes import is_named_by_node, local_volumes
 from shoal.model.volume_locations import (
@@ -112,7 +112,7 @@ def _in_use(view: View) -> set[_Copy]:
         if view.service_named(claim.service) is not None
     }
     for service in view.services():
-        if mode_of(service.spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB):
+        if is_global(service.spec):
             volumes = local_volumes(service.spec)
             tasks = view.tasks_of_service(service.id) if volumes else ()
             found.update((t.node_id, name) for t in tasks if t.node_id for name in volumes)

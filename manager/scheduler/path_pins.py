@@ -8,7 +8,8 @@ from manager.scheduler.volume_nodes import node_of_copy
 from manager.view import View
 from shoal.model.app_placement import AppPlacement, PathRule, PathUse
 from shoal.model.apps import app_of
-from shoal.model.host_paths import host_paths, is_global
+from shoal.model.defaults import is_global
+from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID
 from shoal.model.local_volumes import local_volumes
 from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES, abandoned_hosts, is_on

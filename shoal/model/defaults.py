@@ -13,6 +13,7 @@ from typing import Any, get_args
 import msgspec
 
 from shoal.model import run_options, shoal_labels
+from shoal.model.container import Mount
 from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
 from shoal.model.lifecycle_hooks import PRE_STOP
@@ -64,6 +65,17 @@ def mode_of(spec: ServiceSpec) -> Mode:
     if spec.mode.global_job is not None:
         return Mode.GLOBAL_JOB
     return Mode.REPLICATED
+
+
+def mounts_in(spec: ServiceSpec) -> tuple[Mount, ...]:
+    """Return the mounts of a service's container."""
+    container = spec.task_template.container_spec
+    return container.mounts if container is not None else ()
+
+
+def is_global(spec: ServiceSpec) -> bool:
+    """Whether the service or job has a task on each node."""
+    return mode_of(spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB)
 
 
 def is_job(spec: ServiceSpec) -> bool:

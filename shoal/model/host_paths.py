@@ -5,7 +5,14 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from shoal.model.container import HostConfig, Mount
-from shoal.model.defaults import Mode, host_ports, is_job, job_size, mode_of, replicas_of
+from shoal.model.defaults import (
+    host_ports,
+    is_global,
+    is_job,
+    job_size,
+    mounts_in,
+    replicas_of,
+)
 from shoal.model.local_volumes import local_volumes
 from shoal.model.run_options import address_ports, run_options, with_run_options
 from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
@@ -54,7 +61,7 @@ def host_paths(spec: ServiceSpec) -> dict[str, HostPath]:
         for device in with_run_options(HostConfig(), {"device": devices}).devices:
             path = posixpath.normpath(device.path_on_host)
             found[path] = HostPath(path, is_device=True)
-    for mount in _mounts(spec):
+    for mount in mounts_in(spec):
         if (path := bind_source(mount)) and path not in API_SOCKETS:
             earlier = found.get(path, HostPath(path))
             found[path] = earlier._replace(
@@ -73,15 +80,11 @@ def is_within(path: str, directory: str) -> bool:
 
 def api_sockets(spec: ServiceSpec) -> list[str]:
     """Return the sources by which a service binds the Engine API's socket."""
-    return [path for mount in _mounts(spec) if (path := bind_source(mount)) in API_SOCKETS]
+    return [path for mount in mounts_in(spec) if (path := bind_source(mount)) in API_SOCKETS]
 
 
 def has_loopback_port(spec: ServiceSpec) -> bool:
     return any(ip_address(port.address).is_loopback for port in address_ports(spec.labels))
-
-
-def is_global(spec: ServiceSpec) -> bool:
-    return mode_of(spec) in (Mode.GLOBAL, Mode.GLOBAL_JOB)
 
 
 def concurrent_tasks(spec: ServiceSpec) -> int:
@@ -102,8 +105,3 @@ def is_spread(spec: ServiceSpec) -> bool:
         or any(".Task.Slot" in volume or ".Node." in volume for volume in volumes)
         or (bool(volumes) and not is_on(spec.labels, SHARE_VOLUMES))
     )
-
-
-def _mounts(spec: ServiceSpec) -> tuple[Mount, ...]:
-    container = spec.task_template.container_spec
-    return container.mounts if container is not None else ()

@@ -18,11 +18,11 @@ from manager.scheduler.volume_claims import can_abandon, shared_plugins
 from manager.scheduler.volume_hosts import VolumeHosts
 from manager.view import View, adopted_volumes
 from shoal.model.data_mounts import is_data_path
+from shoal.model.defaults import is_global
 from shoal.model.host_paths import (
     api_sockets,
     concurrent_tasks,
     has_loopback_port,
-    is_global,
     is_spread,
     is_within,
 )

@@ -13,8 +13,9 @@ from manager.view import View
 from shoal.model.app_placement import AppPlacement, PathUse
 from shoal.model.apps import app_of
 from shoal.model.data_mounts import is_data_path
+from shoal.model.defaults import is_global
 from shoal.model.host_path_api import PathKind, PathState, PathSurvey
-from shoal.model.host_paths import HostPath, host_paths, is_global, is_spread, is_within
+from shoal.model.host_paths import HostPath, host_paths, is_spread, is_within
 from shoal.model.ids import NodeID
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 

@@ -5,11 +5,11 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
-from manager.apps.bind_mounts import mounts_in
 from manager.apps.deployer import Deployer
 from manager.store.codec import encode
 from shoal.model.app_api import DeployRequest, Plan, Verdict
 from shoal.model.container import Mount
+from shoal.model.defaults import mounts_in
 from shoal.model.errors import Unavailable
 from shoal.model.host_path_api import HOST_PATHS_PATH
 from shoal.model.ids import NodeID
