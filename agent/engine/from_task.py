@@ -71,7 +71,7 @@ def attachments_of(task: AssignedTask) -> tuple[Attachment, ...]:
         return ()
     publishes = bool(task.ports) or PUBLISH in task.run_options
     service = ServiceID("") if publishes or not task.networks else task.service_id
-    chosen = [option_of(each.driver_opts, INTERFACE_NAME) for each in task.networks]
+    chosen = [option_of(network.driver_opts, INTERFACE_NAME) for network in task.networks]
     # The others get their names here too, or one of them might take a chosen `eth0`.
     free = (f"eth{n}" if any(chosen) else "" for n in count() if f"eth{n}" not in chosen)
     return (

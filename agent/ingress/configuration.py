@@ -119,7 +119,9 @@ def _own_tls_transports(services: Options) -> Options:
 
     The managers name the tasks' addresses, as they do for plain HTTP.
     """
-    names = (each.get("loadBalancer", {}).get("serversTransport") for each in services.values())
+    names = (
+        service.get("loadBalancer", {}).get("serversTransport") for service in services.values()
+    )
     return {
         name: {
             "insecureSkipVerify": True,

@@ -62,7 +62,7 @@ def virtual_ips(
     service: NetworkService, endpoints: Iterable[NetworkEndpoint]
 ) -> dict[str, Backends]:
     """Return a service's virtual IPs on a network, each with its serving backends."""
-    return virtual_ips_to(service, [each for each in endpoints if each.serving])
+    return virtual_ips_to(service, [endpoint for endpoint in endpoints if endpoint.serving])
 
 
 def virtual_ips_to(

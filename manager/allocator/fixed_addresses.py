@@ -36,7 +36,10 @@ def holders_of(view: View, network: Network, address: str) -> Iterator[Task | Se
         return
     for task in view.tasks_on_network(network.id):
         held = (
-            a for one in task.networks if one.network_id == network.id for a in one.addresses
+            a
+            for attachment in task.networks
+            if attachment.network_id == network.id
+            for a in attachment.addresses
         )
         if not task.ended and number in map(address_to_int, held):
             yield task

@@ -87,7 +87,7 @@ def allocate_addresses(
         if network is None or why is not None:
             return why or f"network {one.target} was removed"
         addresses: list[str] = []
-        fixed = {family_of(each): each for each in fixed_addresses(task.spec, network.id)}
+        fixed = {family_of(text): text for text in fixed_addresses(task.spec, network.id)}
         for pools in pools_by_family(network):
             if address := fixed.get(family_of(pools[0].subnet)):
                 if why := _why_in_use(view, network, address, task):
@@ -125,7 +125,9 @@ def _why_in_use(view: View, network: Network, address: str, task: Task) -> str |
 
 def _with_prefix(address: str, pools: Sequence[NetworkPool]) -> str:
     subnets = [network_of(pool.subnet) for pool in pools]
-    subnet = next((each for each in subnets if ip_address(address) in each), subnets[0])
+    subnet = next(
+        (candidate for candidate in subnets if ip_address(address) in candidate), subnets[0]
+    )
     return f"{address}/{subnet.prefixlen}"
 
 

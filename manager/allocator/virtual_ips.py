@@ -73,7 +73,7 @@ def _wanted(view: View, service: Service) -> Iterable[tuple[Network, Pools]]:
         service.spec.task_template,
         view.keyed(AddressPlan, app_of(service.spec.labels)),
     )
-    for target in dict.fromkeys(one.target for one in template.networks):
+    for target in dict.fromkeys(attachment.target for attachment in template.networks):
         found = view.network(NetworkID(target))
         if found is None or (plan is not None and target in plan.without_virtual_ips):
             continue

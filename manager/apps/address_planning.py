@@ -94,7 +94,10 @@ def _no_virtual_ips(network: Network) -> str:
 
 def _is_on(network: Network, spec: ServiceSpec) -> bool:
     """A project's specs name their networks, stored ones have the ids."""
-    return any(one.target in (network.name, network.id) for one in spec.task_template.networks)
+    return any(
+        attachment.target in (network.name, network.id)
+        for attachment in spec.task_template.networks
+    )
 
 
 def _fixed_on(network: Network, specs: Iterable[ServiceSpec]) -> set[str]:
@@ -158,7 +161,9 @@ def _task_count(view: View, spec: ServiceSpec) -> int:
 
 def with_stop_first(spec: ServiceSpec, full_networks: frozenset[str]) -> ServiceSpec:
     """Change the default update order of a service that gets no address for a second task."""
-    if full_networks.isdisjoint(one.target for one in spec.task_template.networks):
+    if full_networks.isdisjoint(
+        attachment.target for attachment in spec.task_template.networks
+    ):
         return spec
     update, rollback = (
         config and replace(config, order=UpdateOrder.STOP_FIRST.value)

@@ -88,7 +88,9 @@ class StartChecks:
     def _needs(self, later: View, spec: ServiceSpec) -> NodeNeeds:
         template = spec.task_template
         limits = template.resources.limits if template.resources is not None else None
-        networks = (later.network(NetworkID(each.target)) for each in template.networks)
+        networks = (
+            later.network(NetworkID(attachment.target)) for attachment in template.networks
+        )
         parents = (parent_of(network.spec) for network in networks if network is not None)
         host = with_run_options(HostConfig(), run_options(spec.labels))
         return NodeNeeds(

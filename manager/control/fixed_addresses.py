@@ -71,9 +71,11 @@ def _check_in_subnet(network: Network, address: str) -> None:
             f"{what} needs a network with an IPv{family} subnet of your choice, and"
             f" {network.name} has none: give it {ipv6}a subnet under ipam.config",
         )
-    pool = next((one for one in pools if ip_address(address) in network_of(one.subnet)), None)
+    pool = next(
+        (pool for pool in pools if ip_address(address) in network_of(pool.subnet)), None
+    )
     if pool is None:
-        subnets = ", ".join(one.subnet for one in pools)
+        subnets = ", ".join(pool.subnet for pool in pools)
         raise invalid(
             "", f"{what} is outside network {network.name}: choose an address in {subnets}"
         )

@@ -130,7 +130,7 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
     ) -> images_pb2.FindLastCopiesResponse:
         node = NodeID(peer_of_call(context).node_id)
         needed = {each: self._hosts.services_with(each) for each in request.digests}
-        for digest in await self._hosts.seeded([each for each in needed if needed[each]]):
+        for digest in await self._hosts.seeded([image for image in needed if needed[image]]):
             del needed[digest]
         copies = [
             images_pb2.LastCopy(digest=digest, services=services)

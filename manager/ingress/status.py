@@ -57,7 +57,7 @@ def _state(service: Service, node: Node, tasks: Sequence[Task]) -> tuple[str, st
     if is_down(node):
         return "down", ""
     if taken := [
-        each for each in node.taken_ports if (each.protocol, each.port) in INGRESS_PORTS
+        port for port in node.taken_ports if (port.protocol, port.port) in INGRESS_PORTS
     ]:
         return "failed", "; ".join(map(str, taken))
     if not is_capable(node):

@@ -68,7 +68,14 @@ def option_of(options: Mapping[str, str], name: str) -> str:
 
 def options_on(template: TaskSpec, network: str) -> Mapping[str, str]:
     """Return the driver options of the attachment to a network."""
-    return next((one.driver_opts for one in template.networks if one.target == network), {})
+    return next(
+        (
+            attachment.driver_opts
+            for attachment in template.networks
+            if attachment.target == network
+        ),
+        {},
+    )
 
 
 def fixed_addresses(template: TaskSpec, network: str) -> tuple[str, ...]:
@@ -102,4 +109,8 @@ def has_fixed_address(spec: ServiceSpec) -> bool:
 
 def has_endpoint_options(spec: ServiceSpec) -> bool:
     """Whether the service uses any of `OPTIONS`."""
-    return any(n in one.driver_opts for one in spec.task_template.networks for n in OPTIONS)
+    return any(
+        n in attachment.driver_opts
+        for attachment in spec.task_template.networks
+        for n in OPTIONS
+    )

@@ -63,7 +63,7 @@ def hosts_of_flag(labels: Mapping[str, str]) -> str:
     if not is_on(labels, HOST_FROM_FLAG):
         return ""
     suffix = f":{labels.get(HOST_PORT_FROM_FILE, '')}"
-    return ",".join(each.removesuffix(suffix) for each in labels.get(HOST_LABEL, "").split(","))
+    return ",".join(host.removesuffix(suffix) for host in labels.get(HOST_LABEL, "").split(","))
 
 
 def abandoned_hosts(labels: Mapping[str, str]) -> list[str]:

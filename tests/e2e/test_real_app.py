@@ -103,7 +103,7 @@ class App:
                     threads.submit(self.add_note, nodes[len(requests) % len(nodes)])
                 )
         output = command.result()
-        failures = Counter(failure for each in requests if (failure := each.result()))
+        failures = Counter(failure for request in requests if (failure := request.result()))
         assert not failures, output + self.shoal("logs", "--all", "--tail=20", "notes")
 
     def check(self, version: int) -> None:

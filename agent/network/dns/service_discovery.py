@@ -83,7 +83,9 @@ class DnsServiceDiscovery:
         if not networks:
             return
         app = app_of_container(endpoint, self._networks) if self._networks else ""
-        addresses = [each.ipv4 for each in endpoint.interfaces if each.network in networks]
+        addresses = [
+            interface.ipv4 for interface in endpoint.interfaces if interface.network in networks
+        ]
         try:
             descriptor = os.open(netns, os.O_RDONLY | os.O_CLOEXEC)
         except OSError as error:

@@ -123,7 +123,7 @@ def replacement(vips: Sequence[VipState]) -> list[Request]:
 
 def pick_chains_for(vips: Iterable[VipState]) -> set[PickChain]:
     """Return the chains that these virtual IPs need."""
-    return {(family(each.address), each.half, _count(each)) for each in vips if _count(each)}
+    return {(family(vip.address), vip.half, _count(vip)) for vip in vips if _count(vip)}
 
 
 def _count(vip: VipState) -> int:
@@ -179,9 +179,7 @@ def _family_requests(kind: Family, changes: Sequence[VipChange]) -> Iterator[Req
         for n, backend in enumerate(each.backends)
     ]
     yield from nft.add_elements(TABLE, kind.backends, backends)
-    sizes = [
-        (packed(each.address), nft.value_data(_size(each.half, _count(each)))) for each in new
-    ]
+    sizes = [(packed(vip.address), nft.value_data(_size(vip.half, _count(vip)))) for vip in new]
     yield from nft.add_elements(TABLE, kind.sizes, sizes)
     yield from nft.add_elements(TABLE, kind.virtual, added)
 

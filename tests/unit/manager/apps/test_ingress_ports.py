@@ -57,7 +57,7 @@ def test_domain_replaces_the_published_port(
     app = convert("shop", project(web=web(*ports, port(2222, 22), domain=domain)), {}, {})
     spec = app.services["web"].spec
     assert (spec.labels[HOST_LABEL], spec.labels.get(TLS_PORT_LABEL)) == (route, tls)
-    assert [each.published_port for each in endpoint_of(spec).ports] == [2222]
+    assert [port.published_port for port in endpoint_of(spec).ports] == [2222]
     assert host_ports(spec) == ()
     [text] = app.notices
     assert text.startswith("services.web.ports: the ingress takes over")

@@ -68,7 +68,9 @@ async def test_app_with_long_names_deploys_and_rolls_back(cluster: AppCluster) -
     for image in ("one", "two"):
         assert (await cluster.deploy(document(image))).succeeded
     assert (await cluster.rollback()).succeeded
-    assert {one.action for one in (await cluster.plan(document("one"))).values()} == {"keep"}
+    assert {change.action for change in (await cluster.plan(document("one"))).values()} == {
+        "keep"
+    }
     service = cluster.memory.service_named(service_name(APP, LONG))
     assert service is not None
     assert service.spec.task_template.networks[0].aliases == (LONG,)

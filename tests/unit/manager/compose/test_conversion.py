@@ -52,7 +52,7 @@ def test_braces_in_a_variable_reach_the_program(value: str) -> None:
 def test_only_a_small_file_that_nobody_writes_becomes_a_config() -> None:
     volumes = [bind(path, f"/{at}") for at, path in enumerate(FILES)]
     app = app_of({"volumes": volumes}, {"volumes": [bind("./b") | {"read_only": False}]})
-    assert [one.path for one in app.services["web"].binds if one.config] == ["./a/x.conf"]
+    assert [mount.path for mount in app.services["web"].binds if mount.config] == ["./a/x.conf"]
     assert len(app.services["web"].binds) == len(FILES)
 
 
