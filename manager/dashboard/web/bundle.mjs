@@ -1,4 +1,4 @@
-// node bundle.mjs DIRECTORY: writes the page there, each file also compressed.
+// node bundle.mjs DIRECTORY: bundles the dashboard into DIRECTORY, with a gzipped copy of each file.
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { gzipSync } from "node:zlib";
@@ -21,23 +21,23 @@ const { metafile } = await build({
 const outputs = Object.keys(metafile.outputs);
 const script = outputs.find((path) => metafile.outputs[path].entryPoint === "src/main.tsx");
 const { imports, cssBundle } = metafile.outputs[script];
-const address = (path) => `assets/${basename(path)}`;
+const url = (path) => `assets/${basename(path)}`;
 const head = [
-  `<link rel="icon" href="${address(outputs.find((path) => path.endsWith(".svg")))}">`,
-  `<link rel="stylesheet" href="${address(cssBundle)}">`,
-  `<script type="module" src="${address(script)}"></script>`,
+  `<link rel="icon" href="${url(outputs.find((path) => path.endsWith(".svg")))}">`,
+  `<link rel="stylesheet" href="${url(cssBundle)}">`,
+  `<script type="module" src="${url(script)}"></script>`,
   ...imports
     .filter(({ kind }) => kind === "import-statement")
-    .map(({ path }) => `<link rel="modulepreload" href="${address(path)}">`),
+    .map(({ path }) => `<link rel="modulepreload" href="${url(path)}">`),
 ];
 const page = join(directory, "index.html");
 writeFileSync(page, readFileSync("src/index.html", "utf8").replace("<!-- assets -->", head.join("\n")));
 
-// The libraries' licences ask that their notices go with each copy.
+// The libraries' licences require their notices to be included in every copy.
 const { dependencies } = JSON.parse(readFileSync("package.json", "utf8"));
 const notices = Object.entries(dependencies).map(([name, version]) => {
   const library = join("node_modules", name);
-  const file = readdirSync(library).find((each) => /^licen[cs]e/i.test(each));
+  const file = readdirSync(library).find((entry) => /^licen[cs]e/i.test(entry));
   return `${name} ${version}\n\n${readFileSync(join(library, file), "utf8")}`;
 });
 writeFileSync(join(directory, "licenses.txt"), notices.join("\n\n"));

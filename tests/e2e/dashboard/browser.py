@@ -1,4 +1,4 @@
-"""Debian's Chromium with the dashboard open in it."""
+"""Opens the dashboard in Debian's Chromium."""
 
 import json
 import os
@@ -20,10 +20,10 @@ PHONE: Any = {"width": 375, "height": 740}
 HOSTILE = "<img src=x onerror=alert(1)>\"'></td><script>alert(2)</script>{{7*7}}"
 TRANSFERRED_BYTES = "performance.getEntries().reduce((n, e) => n + (e.transferSize ?? 0), 0)"
 DESKTOP: Any = {"width": 1280, "height": 720}
-_PATIENCE_MS = 60_000
-# A busy machine makes managers change their leader. A request that is refused for that reason
-# is repeated, as a user would. Any other 503 is an error, and so is a lasting one.
-_OUTLAST_ELECTIONS = """{
+_TIMEOUT_MS = 60_000
+# On a busy machine the leader can change. Requests that fail during the election are retried,
+# as a user would do. Any other 503 is an error, and so is one that persists.
+_RETRY_DURING_ELECTIONS = """{
   const send = fetch;
   window.fetch = async (...request) => {
     for (let tries = 1; ; tries++) {
@@ -44,17 +44,17 @@ _OUTLAST_ELECTIONS = """{
 def chromium() -> Iterator[Browser]:
     program = Path(__file__).with_name("steady_chromium.py")
     assert shutil.which("chromium-headless-shell"), "needs Chromium: scripts/install --tests"
-    expect.set_options(timeout=_PATIENCE_MS)
+    expect.set_options(timeout=_TIMEOUT_MS)
     with sync_playwright() as playwright:
         flags = ["--no-proxy-server", "--disable-gpu", "--ignore-certificate-errors"]
-        flags.append("--host-resolver-rules=MAP *.com ~NOTFOUND")  # its maker's services
+        flags.append("--host-resolver-rules=MAP *.com ~NOTFOUND")  # blocks Google's services
         browser = playwright.chromium.launch(executable_path=program, args=flags)
         yield browser
         browser.close()
 
 
 def shoal(cluster: Cluster, *words: str, host: str = "m1", stdin: str = "") -> str:
-    """What the command prints; it is run again until it succeeds, as after an election."""
+    """Run a `shoal` command and return its output. Retries, in case of a leader election."""
     environment = {**os.environ, "DOCKER_HOST": cluster.hosts[host]["docker_host"]}
     done = eventually(
         lambda: subprocess.run(
@@ -70,42 +70,42 @@ def shoal(cluster: Cluster, *words: str, host: str = "m1", stdin: str = "") -> s
     return done.stdout
 
 
-def one_time_address(cluster: Cluster, host: str, *flags: str) -> str:
+def sign_in_link(cluster: Cluster, host: str, *flags: str) -> str:
     return str(json.loads(shoal(cluster, "dashboard", "--json", *flags, host=host))["url"])
 
 
 class Dashboard:
-    """One tab with storage of its own, and the errors that its console has shown."""
+    """A browser tab with its own storage. Records the errors on its console."""
 
     def __init__(self, browser: Browser, address: str, **options: Any) -> None:
         self.origin = address.partition("/#")[0].rstrip("/")
         self.page = browser.new_context(reduced_motion="reduce", **options).new_page()
-        self.page.set_default_timeout(_PATIENCE_MS)
+        self.page.set_default_timeout(_TIMEOUT_MS)
         self._errors: list[str] = []
         self._expected: list[str] = []
-        self.page.on("console", self._note)
+        self.page.on("console", self._record_error)
         self.page.on("pageerror", lambda error: self._errors.append(f"{error} {error.stack}"))
         self.page.add_init_script("window.alert = () => console.error('a text ran as script')")
-        self.page.add_init_script(_OUTLAST_ELECTIONS)
+        self.page.add_init_script(_RETRY_DURING_ELECTIONS)
         self.page.goto(address)
 
-    def _note(self, message: ConsoleMessage) -> None:
-        """Note errors, also of the content security policy; the script above judges a 503."""
+    def _record_error(self, message: ConsoleMessage) -> None:
+        """Record console errors, including CSP violations. The retry script reports 503s."""
         if message.type == "error" and "status of 503" not in message.text:
             self._errors.append(f"{message.text} {message.location['url']}")
 
     def expect_errors(self, pattern: str) -> None:
-        """Let errors pass that the test causes; Chromium reports each `status of 4xx`."""
+        """Allow errors that the test causes. Chromium logs every `status of 4xx`."""
         self._expected.append(pattern)
 
     def unexpected_errors(self) -> list[str]:
-        """Return those since the last call."""
+        """Return the unexpected console errors since the last call."""
         found = [e for e in self._errors if not any(re.search(p, e) for p in self._expected)]
         self._errors, self._expected = [], []
         return found
 
     def await_state(self) -> None:
-        """Wait until the user is signed in and the cluster's state has come."""
+        """Wait until the user is signed in and the cluster's state has loaded."""
         expect(self.page.locator(".frame h1")).to_be_visible()
 
     def go(self, path: str) -> None:
@@ -130,12 +130,12 @@ class Dashboard:
         self.main.get_by_role("link", name=label, exact=True).click()
 
     def submit(self) -> None:
-        """Agree to the open dialog, and wait until that has succeeded."""
+        """Submit the open dialog and wait until it closes."""
         self.dialog.locator("[type=submit]").click()
         expect(self.dialog).to_have_count(0)
 
     def edit(self, old: str, new: str) -> None:
-        editor = self.page.get_by_role("textbox", name="Spec")
+        editor = self.page.get_by_role("textbox", name="Compose file")
         expect(editor).to_have_value(re.compile(re.escape(old)))
         editor.fill(editor.input_value().replace(old, new))
 

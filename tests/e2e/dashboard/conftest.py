@@ -1,4 +1,4 @@
-"""One browser for the whole run. An error on a page's console fails its test."""
+"""One browser for the whole run. Any browser console error fails the test."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -9,14 +9,14 @@ from playwright.sync_api import Browser
 
 from scripts.dashboard_bundle import ensure_bundle
 from tests.e2e.cluster import Cluster
-from tests.e2e.dashboard.browser import DESKTOP, Dashboard, chromium, one_time_address
+from tests.e2e.dashboard.browser import DESKTOP, Dashboard, chromium, sign_in_link
 from tests.e2e.dashboard.screen import Screen
 from tests.e2e.dashboard.workloads import Workloads
 
 
 @pytest.fixture(scope="session")
 def parked_browser() -> Iterator[tuple[Browser, asyncio.AbstractEventLoop]]:
-    """Playwright leaves its event loop marked as running, which would stop other tests' own."""
+    """Unset Playwright's running event loop, which would block the loops of other tests."""
     ensure_bundle()
     with chromium() as browser:
         loop = asyncio.get_running_loop()
@@ -39,7 +39,7 @@ def browser(parked_browser: tuple[Browser, asyncio.AbstractEventLoop]) -> Iterat
 
 @pytest.fixture
 def open_dashboard(browser: Browser) -> Iterator[Callable[..., Dashboard]]:
-    """Opens an address, with the options of Playwright's `new_context`."""
+    """Opens a URL, with the options of Playwright's `new_context`."""
     opened: list[Dashboard] = []
 
     def open_at(address: str, **options: Any) -> Dashboard:
@@ -47,20 +47,20 @@ def open_dashboard(browser: Browser) -> Iterator[Callable[..., Dashboard]]:
         return opened[-1]
 
     yield open_at
-    for each in opened:
-        each.page.context.close()
-    assert [error for each in opened for error in each.unexpected_errors()] == []
+    for dashboard in opened:
+        dashboard.page.context.close()
+    assert [error for dashboard in opened for error in dashboard.unexpected_errors()] == []
 
 
 @pytest.fixture(scope="module")
 def tab(cluster: Cluster, browser: Browser) -> Dashboard:
-    """The tests of a file share it: a new one costs more than most of them do."""
-    return Dashboard(browser, one_time_address(cluster, "m1"))
+    """One tab per test file, because opening a tab costs more than most tests do."""
+    return Dashboard(browser, sign_in_link(cluster, "m1"))
 
 
 @pytest.fixture
 def dashboard(tab: Dashboard) -> Iterator[Dashboard]:
-    """The first screen of m1, for an admin."""
+    """The overview page on m1, signed in as an admin."""
     tab.await_state()
     tab.page.set_viewport_size(DESKTOP)
     yield tab

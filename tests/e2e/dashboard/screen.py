@@ -1,4 +1,4 @@
-"""Reads the problems on the first screen, and follows their advice."""
+"""Finds problems on the overview page and applies their suggested fixes."""
 
 import re
 import time
@@ -10,7 +10,7 @@ from tests.e2e.dashboard.browser import Dashboard
 
 
 class Screen:
-    """The first screen. Other tests may have left problems of their own on it."""
+    """The overview page. It may also show problems left by other tests."""
 
     def __init__(self, cluster: Cluster, dashboard: Dashboard) -> None:
         self._cluster = cluster
@@ -20,7 +20,7 @@ class Screen:
         heading = self._dashboard.page.get_by_role("heading").filter(has_text=re.compile(title))
         return self._dashboard.page.get_by_role("article").filter(has=heading)
 
-    def names(self, title: str) -> Locator:
+    def await_problem(self, title: str) -> Locator:
         begun, problem = time.monotonic(), self.problems(title)
         text = problem.get_attribute("aria-label")
         print(f"\n{time.monotonic() - begun:.1f} s: {text}")  # noqa: T201
@@ -39,7 +39,7 @@ class Screen:
         self._dashboard.submit()
         self._dashboard.go("/")
 
-    def is_well_with(self, *services: str) -> None:
+    def await_healthy(self, *services: str) -> None:
         for service in services:
             self._cluster.await_running("m1", service, 1)
             expect(self.problems(service)).to_have_count(0)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs Chromium without a netlink socket for routes.
+"""Runs Chromium with routing netlink sockets blocked.
 
 Chromium fails all pending requests with ERR_NETWORK_CHANGED whenever an interface of the
 machine changes, as when another test starts a sandbox. No flag turns that off.

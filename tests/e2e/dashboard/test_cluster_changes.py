@@ -1,4 +1,4 @@
-"""Actions that leave a cluster changed for good: roles, hosts, backups and certificates."""
+"""Actions that change a cluster permanently: roles, nodes, backups and certificates."""
 
 import os
 import shlex
@@ -33,12 +33,10 @@ def cluster(images: None) -> Iterator[Cluster]:
         own.sandbox("down")
 
 
-def test_a_manager_becomes_a_worker_and_a_manager_again(
-    cluster: Cluster, dashboard: Dashboard
-) -> None:
-    def give_m3(role: str) -> None:
+def test_manager_is_demoted_and_promoted(cluster: Cluster, dashboard: Dashboard) -> None:
+    def set_role_of_m3(role: str) -> None:
         dashboard.follow("m3")
-        dashboard.press("Change")
+        dashboard.press("Edit")
         dashboard.dialog.get_by_label("Role").select_option(role)
         dashboard.submit()
         eventually(
@@ -47,14 +45,14 @@ def test_a_manager_becomes_a_worker_and_a_manager_again(
         )
         dashboard.go("/")
 
-    give_m3("worker")
+    set_role_of_m3("worker")
     dashboard.follow("Add a third manager")
     expect(dashboard.row("m3")).to_contain_text("worker")
-    give_m3("manager")
-    expect(dashboard.main).to_contain_text("All is well")
+    set_role_of_m3("manager")
+    expect(dashboard.main).to_contain_text("No problems")
 
 
-def test_a_failed_backup_is_taken_again(
+def test_failed_backup_is_retried(
     cluster: Cluster, screen: Screen, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SHOAL_BACKUP_PASSPHRASE", "correct horse battery")
@@ -65,7 +63,7 @@ def test_a_failed_backup_is_taken_again(
     place.touch()
     now = [*cluster.shoal, "-H", cluster.hosts["m1"]["docker_host"], "backup", "now"]
     assert subprocess.run(now, check=False).returncode != 0
-    problem = screen.names("A backup is overdue")
+    problem = screen.await_problem("A backup is overdue")
     place.unlink()
     place.mkdir()
     screen.press(problem, "Back up now")
@@ -73,7 +71,7 @@ def test_a_failed_backup_is_taken_again(
     eventually(lambda: list(place.glob("*.backup")), bool)
 
 
-def test_an_order_is_tried_again_and_an_expired_certificate_removed(
+def test_acme_order_is_retried_and_expired_certificate_is_removed(
     cluster: Cluster, workloads: Workloads, screen: Screen, tmp_path: Path
 ) -> None:
     closed = f"--acme-directory=https://{cluster.machine_address}:{free_port()}/directory"
@@ -84,15 +82,15 @@ def test_an_order_is_tried_again_and_an_expired_certificate_removed(
     files = TlsAuthority(tmp_path).sign("own", days=30 / 86400, address=address)
     shoal(cluster, "ingress", "certificates", "add", *map(str, files))
 
-    screen.press(screen.names("site.test cannot be obtained"), "Try again now")
+    screen.press(screen.await_problem("site.test cannot be obtained"), "Try again now")
     assert "site.test" in shoal(cluster, "audit", "--caller=dashboard")
-    problem = screen.names(f"{address} has expired")
+    problem = screen.await_problem(f"{address} has expired")
     screen.press(problem, "Remove the expired one")
     expect(problem).to_have_count(0)
     shoal(cluster, "ingress", "off")
 
 
-def test_stats_go_on_after_their_agent_has_died(
+def test_stats_resume_after_agent_crash(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
     workloads.create("measured", "--constraint=node.hostname==w1", image="demo/web:1")
@@ -100,16 +98,16 @@ def test_stats_go_on_after_their_agent_has_died(
     dashboard.go("/tasks")
     dashboard.follow("measured.1")
     dashboard.follow("Stats")
-    expect(dashboard.main).to_contain_text("may use")
+    expect(dashboard.main).to_contain_text("Memory limit")
     container = container_of(cluster, "w1", "measured")
     cluster.sandbox("kill", "w1", "agent")
     eventually(lambda: cluster.call("m1", f"/containers/{container}/json"), bool)
     dashboard.press("Try again")
-    expect(dashboard.main).to_contain_text("may use")
+    expect(dashboard.main).to_contain_text("Memory limit")
     expect(dashboard.main).not_to_contain_text("Try again")
 
 
-def test_a_lost_host_is_removed_on_its_page(cluster: Cluster, dashboard: Dashboard) -> None:
+def test_down_node_is_removed_from_its_page(cluster: Cluster, dashboard: Dashboard) -> None:
     dashboard.go("/hosts/w2")
     cluster.sandbox("kill", "w2")
     dashboard.press("Remove")
@@ -117,7 +115,7 @@ def test_a_lost_host_is_removed_on_its_page(cluster: Cluster, dashboard: Dashboa
     expect(dashboard.main.locator("td:first-child")).to_have_text(["m1", "m2", "m3", "w1"])
 
 
-def test_a_filling_store_leads_to_what_fills_it(
+def test_full_store_problem_links_to_secrets_and_configs(
     cluster: Cluster, dashboard: Dashboard, screen: Screen, tmp_path: Path
 ) -> None:
     launcher, content = tmp_path / "launcher", tmp_path / "content"
@@ -129,11 +127,11 @@ def test_a_filling_store_leads_to_what_fills_it(
         cluster.sandbox("start", "m3")
     eventually(lambda: cluster.call("m3", "/nodes"), bool)
     content.write_bytes(bytes(480_000))
-    for number in range(43):  # the last ones may find no room
+    for number in range(43):  # the last ones may exceed the quota
         cluster.run("m1", "config", "create", f"ballast{number}", str(content))
     for kind in ("secrets", "configs"):
         dashboard.go("/")
-        problem = screen.names("store is .* full")
+        problem = screen.await_problem("store is .* full")
         problem.get_by_role("link", name=f"Remove unused {kind}").click()
         expect(dashboard.main.get_by_role("heading", level=1)).to_have_text(kind.title())
     expect(dashboard.row("ballast0").get_by_role("button", name="Remove")).to_be_visible()

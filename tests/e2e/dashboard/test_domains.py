@@ -1,4 +1,4 @@
-"""The dashboard and alerts tell when visitors get errors, with a real Traefik."""
+"""The dashboard and alerts report HTTP errors that visitors get. Uses a real Traefik."""
 
 import re
 import subprocess
@@ -49,7 +49,7 @@ def store(cluster: Cluster, workloads: Workloads) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("store")
-def test_a_wrong_port_and_a_removed_ingress_are_reported(
+def test_wrong_port_and_removed_ingress_are_reported(
     cluster: Cluster, dashboard: Dashboard, screen: Screen
 ) -> None:
     page, edits = dashboard.page, re.compile("/edit$")
@@ -67,12 +67,12 @@ def test_a_wrong_port_and_a_removed_ingress_are_reported(
     visit += ["--connect-to", f"::{cluster.hosts['w1']['address']}:"]
     subprocess.run(visit, check=True, capture_output=True, timeout=60)
     dashboard.go("/")
-    problem = screen.names("Requests to https://store.test fail with status 502")
+    problem = screen.await_problem("Requests to https://store.test fail with status 502")
     expect(dashboard.row("store_web")).to_contain_text("failing")
     alerts = shoal(cluster, "alerts")
     assert ("store.test fail" in alerts, "No active alerts" in alerts) == (True, False)
     screen.edit(problem, "Edit the route", "store.test:8081", "store.test:8080")
-    screen.is_well_with("store_web")
+    screen.await_healthy("store_web")
     expect(screen.problems("store.test")).to_have_count(0)
 
     dashboard.go("/services/shoal-ingress")
@@ -80,7 +80,7 @@ def test_a_wrong_port_and_a_removed_ingress_are_reported(
     expect(dashboard.dialog).to_contain_text("store.test")
     dashboard.submit()
     dashboard.go("/")
-    screen.press(screen.names("store.test cannot be reached"), "Turn the ingress on")
+    screen.press(screen.await_problem("store.test cannot be reached"), "Turn the ingress on")
     status = eventually(
         lambda: cluster.call("m1", "/shoal/v1/ingress"),
         lambda found: any(host["State"] == "running" for host in found["Hosts"]),

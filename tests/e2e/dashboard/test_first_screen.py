@@ -1,4 +1,4 @@
-"""The first screen, and what holds for all views: phones, hostile names, lost managers."""
+"""The overview page, and checks of all views: phones, HTML in names, manager failures."""
 
 import re
 import shlex
@@ -15,7 +15,7 @@ from tests.e2e.dashboard.browser import (
     PHONE,
     TRANSFERRED_BYTES,
     Dashboard,
-    one_time_address,
+    sign_in_link,
 )
 from tests.e2e.dashboard.workloads import Workloads
 
@@ -27,10 +27,10 @@ UNNAMED_CONTROL = re.compile(
 )
 
 
-def test_a_crash_is_explained_and_its_remedy_ends_it(
+def test_crash_is_explained_and_suggested_rollback_fixes_it(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
-    hosts = dashboard.page.get_by_role("region", name="Hosts")
+    hosts = dashboard.page.get_by_role("region", name="Nodes")
     expect(hosts.get_by_role("link")).to_have_text(sorted(cluster.hosts))
     script = '[ -z "$BAD" ] || { echo "no database at $BAD"; exit 3; }; sleep 3600'
     flags = ("--constraint", "node.hostname==m1", "--rollback-monitor", "1ms")
@@ -41,7 +41,7 @@ def test_a_crash_is_explained_and_its_remedy_ends_it(
     problem = dashboard.page.get_by_role("article", name="brittle")
     expect(problem.get_by_label("Last log lines")).to_contain_text("no database at db:5432")
     expect(problem).to_contain_text("Exit code 3")
-    expect(problem).to_contain_text("Host m1")
+    expect(problem).to_contain_text("Node m1")
     expect(dashboard.page).to_have_title(re.compile(r"\d+ problem"))
     assert 10_000 < dashboard.page.evaluate(TRANSFERRED_BYTES) < 100_000
     problem.get_by_role("button", name="Roll back").click()
@@ -50,13 +50,13 @@ def test_a_crash_is_explained_and_its_remedy_ends_it(
     cluster.await_running("m1", "brittle", 1)
 
 
-def test_every_view_fits_a_phone_names_its_controls_and_keeps_text_as_text(
+def test_every_view_fits_a_phone_labels_its_controls_and_escapes_html(
     cluster: Cluster, workloads: Workloads, open_dashboard: Callable[..., Dashboard]
 ) -> None:
     name = "w" * 63
     flags = ("-l", f"com.docker.stack.namespace={HOSTILE}", "--restart-delay", "1h")
     workloads.create(name, *flags, script=f"echo {shlex.quote(HOSTILE)}; exit 1")
-    phone = open_dashboard(one_time_address(cluster, "m1"), viewport=PHONE, color_scheme="dark")
+    phone = open_dashboard(sign_in_link(cluster, "m1"), viewport=PHONE, color_scheme="dark")
     page = phone.page
     expect(page.get_by_role("article", name=name)).to_contain_text(HOSTILE)
 
@@ -72,9 +72,9 @@ def test_every_view_fits_a_phone_names_its_controls_and_keeps_text_as_text(
     for tab in ("", "/logs", "/charts", "/spec", "/versions", "/timeline"):
         check(f"/services/{name}{tab}", HOSTILE)
         check(f"/stacks/{quote(HOSTILE, safe='')}{tab}", HOSTILE if tab else name)
-    check(f"/services/{quote(HOSTILE, safe='')}%", "no such service")
+    check(f"/services/{quote(HOSTILE, safe='')}%", "Service not found")
     phone.press("Menu")
-    phone.press("Dark or light")
+    phone.press("Switch theme")
     expect(page.locator("html")).to_have_css("color-scheme", "light")
     links = page.get_by_role("navigation", name="Main").get_by_role("link")
     paths = links.evaluate_all("links => links.map((link) => link.hash.slice(1))")
@@ -85,68 +85,68 @@ def test_every_view_fits_a_phone_names_its_controls_and_keeps_text_as_text(
 
 
 @ONLY_FULL
-def test_a_view_that_fails_says_so_and_comes_back(dashboard: Dashboard) -> None:
+def test_failed_view_shows_an_error_and_recovers_on_retry(dashboard: Dashboard) -> None:
     page = dashboard.page
     dashboard.expect_errors("net::ERR_FAILED|Cannot read properties")
     page.route("**/assets/Alerts-*", lambda route: route.abort())
     dashboard.go("/alerts")
-    expect(dashboard.main).to_contain_text("could not be fetched")
+    expect(dashboard.main).to_contain_text("could not be loaded")
     page.unroute_all()
     page.route("**/v1/alerts", lambda route: route.fulfill(body="{}"))
     dashboard.press("Reload")
-    expect(dashboard.main).to_contain_text("This view has failed")
+    expect(dashboard.main).to_contain_text("could not be displayed")
     page.unroute_all()
     dashboard.press("Try again")
     expect(dashboard.main).to_contain_text("Channels")
     expect(dashboard.main.get_by_role("heading", level=1)).to_have_count(1)
 
 
-def await_whole(cluster: Cluster) -> None:
+def await_all_nodes_ready(cluster: Cluster) -> None:
     form = "{{.Status}}{{.ManagerStatus}}"
-    whole = ["Ready", "Ready", "ReadyLeader", "ReadyReachable", "ReadyReachable"]
+    expected = ["Ready", "Ready", "ReadyLeader", "ReadyReachable", "ReadyReachable"]
     eventually(
         lambda: [cluster.run(m, "node", "ls", "--format", form).stdout for m in MANAGERS],
-        lambda answers: all(sorted(each.split()) == whole for each in answers),
+        lambda answers: all(sorted(answer.split()) == expected for answer in answers),
         120,
     )
 
 
 @pytest.fixture
 def restarted(cluster: Cluster) -> Iterator[None]:
-    await_whole(cluster)
+    await_all_nodes_ready(cluster)
     yield
     for manager in MANAGERS:
         cluster.sandbox("start", manager)
-    await_whole(cluster)
+    await_all_nodes_ready(cluster)
 
 
 @pytest.mark.usefixtures("restarted")
-def test_pages_outlast_the_leader_and_the_quorum(
+def test_open_pages_survive_loss_of_leader_and_quorum(
     cluster: Cluster, open_dashboard: Callable[..., Dashboard]
 ) -> None:
     leader = cluster.leader("m1")
     survivor, third = (manager for manager in MANAGERS if manager != leader)
-    at_leader, page = (open_dashboard(one_time_address(cluster, m)) for m in (leader, survivor))
+    at_leader, page = (open_dashboard(sign_in_link(cluster, m)) for m in (leader, survivor))
     at_leader.expect_errors("WebSocket connection|net::ERR_")
     at_leader.await_state()
     page.await_state()
 
     cluster.sandbox("kill", leader)
     expect(page.page.get_by_role("article", name=leader).first).to_be_visible()
-    leads = page.page.locator(".host-tiles .card", has_text="leader").get_by_role("link")
-    expect(leads).to_have_text(re.compile(f"{survivor}|{third}"))
+    leader_link = page.page.locator(".node-tiles .card", has_text="leader").get_by_role("link")
+    expect(leader_link).to_have_text(re.compile(f"{survivor}|{third}"))
 
     cluster.sandbox("kill", third)
-    expect(page.main).to_contain_text("No quorum. This is the last known state")
+    expect(page.main).to_contain_text("No quorum. Showing the last known state")
     page.page.reload()
-    expect(page.main).to_contain_text("No quorum. This is the last known state")
-    expect(page.page.get_by_role("region", name="Hosts").get_by_role("link")).to_have_count(5)
-    way_out = at_leader.main.get_by_role("alert").get_by_role("link", name=survivor)
-    expect(way_out).to_have_attribute("href", f"{page.origin}/#/")
-    expect(at_leader.main).not_to_contain_text("All is well")
+    expect(page.main).to_contain_text("No quorum. Showing the last known state")
+    expect(page.page.get_by_role("region", name="Nodes").get_by_role("link")).to_have_count(5)
+    other_manager = at_leader.main.get_by_role("alert").get_by_role("link", name=survivor)
+    expect(other_manager).to_have_attribute("href", f"{page.origin}/#/")
+    expect(at_leader.main).not_to_contain_text("No problems")
 
     for manager in (leader, third):
         cluster.sandbox("start", manager)
-    for each in (page, at_leader):
-        expect(each.page.get_by_role("banner")).to_contain_text("live")
-        expect(each.main).not_to_contain_text("last known state")
+    for tab in (page, at_leader):
+        expect(tab.page.get_by_role("banner")).to_contain_text("live")
+        expect(tab.main).not_to_contain_text("last known state")

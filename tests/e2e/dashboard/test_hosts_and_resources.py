@@ -1,4 +1,4 @@
-"""The views of hosts, and of images, volumes, networks, secrets and configs."""
+"""The pages for nodes, images, volumes, networks, secrets and configs."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -30,11 +30,11 @@ def service(cluster: Cluster) -> Iterator[None]:
         eventually(remove, lambda done: done.returncode == 0)
 
 
-def test_a_host_shows_what_depends_on_it_and_is_drained(
+def test_node_pages_show_join_command_and_forecast_and_drain_a_node(
     cluster: Cluster, dashboard: Dashboard
 ) -> None:
     dashboard.go("/hosts")
-    dashboard.press("Add a host")
+    dashboard.press("Add a node")
     token = cluster.docker("m1", "swarm", "join-token", "-q", "worker")
     expect(dashboard.dialog).to_contain_text(f"{token} {cluster.hosts['m1']['address']}:2377")
     dashboard.press("Manager")
@@ -46,8 +46,10 @@ def test_a_host_shows_what_depends_on_it_and_is_drained(
         lambda text: token in text,
     )
     dashboard.go("/hosts/w1/what-if")
-    loss = dashboard.main.get_by_role("region", name="If this host dies")
-    expect(loss.get_by_role("group", name=NAME)).to_contain_text("1 task could not move")
+    loss = dashboard.main.get_by_role("region", name="If this node fails")
+    expect(loss.get_by_role("group", name=NAME)).to_contain_text(
+        "1 task could not be rescheduled"
+    )
     try:
         dashboard.press("Pause")
         expect(dashboard.main.get_by_role("button", name="Activate")).to_be_visible()
@@ -62,12 +64,10 @@ def test_a_host_shows_what_depends_on_it_and_is_drained(
         cluster.docker("m1", "node", "update", "--availability=active", "w1")
 
 
-def test_a_hosts_labels_are_changed_and_stay_text(
-    cluster: Cluster, dashboard: Dashboard
-) -> None:
+def test_node_labels_are_edited_and_escaped(cluster: Cluster, dashboard: Dashboard) -> None:
     dashboard.page.set_viewport_size(PHONE)
     dashboard.go("/hosts/w1")
-    dashboard.press("Change")
+    dashboard.press("Edit")
     labels = dashboard.dialog.get_by_role("textbox")
     labels.fill(f"{labels.input_value()}\nnote = {HOSTILE}\n")
     dashboard.submit()
@@ -76,7 +76,7 @@ def test_a_hosts_labels_are_changed_and_stay_text(
     cluster.docker("m1", "node", "update", "--label-rm=note", "w1")
 
 
-def test_each_kind_names_its_users_and_removes_what_has_none(
+def test_resource_lists_show_users_and_remove_only_unused_resources(
     cluster: Cluster, dashboard: Dashboard
 ) -> None:
     for kind in ("volume", "network"):
@@ -113,12 +113,12 @@ def test_each_kind_names_its_users_and_removes_what_has_none(
         pytest.param("image tag busybox", marks=ONLY_FULL),
     ],
 )
-def test_lists_follow_what_is_done_on_a_worker(
+def test_lists_update_after_changes_on_a_worker(
     cluster: Cluster, dashboard: Dashboard, command: str
 ) -> None:
     kind = command.split()[0]
     dashboard.go(f"/{kind}s?q=fleeting")
-    expect(dashboard.main).to_contain_text("Nothing matches")
+    expect(dashboard.main).to_contain_text("No matching")
     cluster.docker("w1", *command.split(), "fleeting")
     try:
         expect(dashboard.row("fleeting")).to_contain_text("w1")
@@ -130,12 +130,12 @@ def test_lists_follow_what_is_done_on_a_worker(
 
 
 @ONLY_FULL
-def test_lists_are_sorted_narrowed_and_read_again(dashboard: Dashboard) -> None:
+def test_lists_are_sorted_filtered_and_refreshed(dashboard: Dashboard) -> None:
     page, names = dashboard.page, dashboard.main.locator("td:first-child")
     dashboard.go("/hosts")
     page.get_by_role("searchbox").fill("worker")
     for order in (["w1", "w2"], ["w2", "w1"]):
-        dashboard.press("Host")
+        dashboard.press("Node")
         expect(names).to_have_text(order)
     dashboard.go(f"/volumes?q={NAME}")
     expect(names).to_have_text([NAME])
@@ -145,7 +145,7 @@ def test_lists_are_sorted_narrowed_and_read_again(dashboard: Dashboard) -> None:
     dashboard.expect_errors("net::ERR_FAILED")
     page.route("**/inventory/*", lambda route: route.abort())
     dashboard.press("Refresh")
-    expect(dashboard.main.get_by_role("alert")).to_contain_text("does not answer")
+    expect(dashboard.main.get_by_role("alert")).to_contain_text("is not responding")
     with page.expect_request("**/inventory/*"):
         dashboard.press("Try again")
     page.unroute_all()

@@ -1,4 +1,4 @@
-"""The page without a pointer."""
+"""Using the dashboard with the keyboard only."""
 
 import pytest
 from playwright.sync_api import Route, expect
@@ -18,7 +18,7 @@ def tab_to(dashboard: Dashboard, text: str, key: str = "Tab") -> None:
     pytest.fail(f"{key} does not reach {text}")
 
 
-def test_a_spec_is_edited_and_a_second_enter_removes_nothing(
+def test_compose_file_is_edited_and_second_enter_cancels_a_removal(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
     page, keys = dashboard.page, dashboard.page.keyboard
@@ -31,7 +31,7 @@ def test_a_spec_is_edited_and_a_second_enter_removes_nothing(
     keys.press("Enter")
     expect(page.get_by_role("log")).to_be_visible()
     keys.press("4")
-    expect(page.get_by_role("textbox", name="Spec")).to_be_visible()
+    expect(page.get_by_role("textbox", name="Compose file")).to_be_visible()
     keys.type("e\nenvironment: [BY=keys]")
     keys.press("Control+Enter")
     expect(page.get_by_role("button", name="Apply")).to_be_focused()
@@ -39,7 +39,7 @@ def test_a_spec_is_edited_and_a_second_enter_removes_nothing(
     expect(dashboard.dialog).to_have_count(0)
     assert workloads.environment("typed") == "BY=keys"
 
-    tab_to(dashboard, "Skip the menu", "Shift+Tab")
+    tab_to(dashboard, "Skip to content", "Shift+Tab")
     keys.press("Enter")
     expect(dashboard.main).to_be_focused()
     tab_to(dashboard, "Remove")
@@ -49,7 +49,7 @@ def test_a_spec_is_edited_and_a_second_enter_removes_nothing(
     cluster.await_running("m1", "typed", 1)
 
 
-def test_rows_are_walked_until_single_keys_are_switched_off(dashboard: Dashboard) -> None:
+def test_j_and_k_move_between_rows_unless_shortcuts_are_disabled(dashboard: Dashboard) -> None:
     page, keys = dashboard.page, dashboard.page.keyboard
 
     def switch_keys() -> None:
@@ -73,7 +73,7 @@ def test_rows_are_walked_until_single_keys_are_switched_off(dashboard: Dashboard
     expect(dashboard.dialog).to_have_accessible_name("Drain m3")
 
 
-def test_a_failure_is_told_after_its_dialog_was_hidden(dashboard: Dashboard) -> None:
+def test_error_is_shown_as_toast_after_its_dialog_was_hidden(dashboard: Dashboard) -> None:
     page, keys = dashboard.page, dashboard.page.keyboard
     held: list[Route] = []
 
@@ -85,7 +85,7 @@ def test_a_failure_is_told_after_its_dialog_was_hidden(dashboard: Dashboard) -> 
     dashboard.go("/users")
     expect(dashboard.main).to_contain_text("Accounts")
     keys.press("n")
-    expect(page.get_by_label("Name")).to_be_focused()
+    expect(page.get_by_label("Username")).to_be_focused()
     keys.type("hasty")
     page.get_by_label("Password").press_sequentially("short\n")
     tab_to(dashboard, "Hide")

@@ -1,4 +1,4 @@
-"""Users in the browser, and what the page of a published service can do to a session."""
+"""Sign-in, roles, and isolation of sessions from the pages of published services."""
 
 import ssl
 from collections.abc import Callable, Iterator
@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.e2e.cluster import Cluster, eventually
-from tests.e2e.dashboard.browser import ONLY_FULL, PHONE, Dashboard, one_time_address, shoal
+from tests.e2e.dashboard.browser import ONLY_FULL, PHONE, Dashboard, shoal, sign_in_link
 from tests.e2e.dashboard.workloads import NOWHERE, Workloads
 from tests.integration.access.oidc_provider import oidc_provider
 from tests.tls_authority import TlsAuthority
@@ -32,12 +32,12 @@ HOSTILE_PAGE = """async (origin) => {
 }"""
 
 
-def test_a_user_is_added_signs_in_at_any_manager_and_is_removed(
+def test_user_is_added_signs_in_at_any_manager_and_is_removed(
     cluster: Cluster, dashboard: Dashboard, open_dashboard: Callable[..., Dashboard]
 ) -> None:
     dashboard.go("/users")
     dashboard.press("Add user")
-    dashboard.dialog.get_by_label("Name").fill("guest")
+    dashboard.dialog.get_by_label("Username").fill("guest")
     dashboard.dialog.get_by_label("Password").fill("correct horse")
     dashboard.submit()
     last = max(name for name in cluster.hosts if name.startswith("m"))
@@ -46,8 +46,8 @@ def test_a_user_is_added_signs_in_at_any_manager_and_is_removed(
         f"https://{cluster.hosts[last]['address']}:2385/#/users", viewport=PHONE
     )
     guest.expect_errors("status of 401|WebSocket")
-    guest.page.get_by_label("Name").fill("guest")
-    for password, text in (("wrong", "is wrong"), ("correct horse", "without secrets")):
+    guest.page.get_by_label("Username").fill("guest")
+    for password, text in (("wrong", "is wrong"), ("correct horse", "but not secrets")):
         guest.page.get_by_label("Password").fill(password)
         guest.press("Sign in")
         expect(guest.main).to_contain_text(text)
@@ -58,13 +58,13 @@ def test_a_user_is_added_signs_in_at_any_manager_and_is_removed(
     guest.submit()
     guest.press("Menu")
     guest.press("Sign out")
-    dashboard.row("guest").get_by_role("button", name="Change").click()
+    dashboard.row("guest").get_by_role("button", name="Edit").click()
     dashboard.dialog.get_by_label("Role").select_option("deployer")
     dashboard.submit()
-    guest.page.get_by_label("Name").fill("guest")
+    guest.page.get_by_label("Username").fill("guest")
     guest.page.get_by_label("Password").fill("battery staple")
     guest.press("Sign in")
-    expect(guest.main).to_contain_text("Runs services")
+    expect(guest.main).to_contain_text("Can deploy")
     token = guest.page.evaluate("JSON.parse(localStorage['shoal.session']).token")
     read = "t => fetch('/api/nodes', {headers: {Authorization: `Bearer ${t}`}}).then(r => r.ok)"
     assert dashboard.page.evaluate(read, token)
@@ -98,7 +98,7 @@ def test_a_service_on_a_published_port_gets_nothing(
 
 
 @ONLY_FULL
-def test_single_sign_on_leads_back_to_the_wanted_view(
+def test_single_sign_on_redirects_to_the_requested_view(
     cluster: Cluster,
     dashboard: Dashboard,
     open_dashboard: Callable[..., Dashboard],
@@ -126,7 +126,7 @@ def test_single_sign_on_leads_back_to_the_wanted_view(
             expect(guest.main.get_by_role("alert")).to_contain_text("role")
             provider.claims = {"groups": ["staff"]}
             guest.press("Use single sign-on")
-            expect(guest.main).to_contain_text("Runs services")
+            expect(guest.main).to_contain_text("Can deploy")
         finally:
             shoal(cluster, "access", "oidc", "off")
     expect(guest.page.get_by_role("button", name="Sign in")).to_be_visible()
@@ -141,7 +141,7 @@ def user(cluster: Cluster, tmp_path: Path) -> Iterator[str]:
 
 
 @ONLY_FULL
-def test_a_certificate_signs_in_and_a_wrong_code_keeps_the_session(
+def test_client_certificate_signs_in_and_invalid_code_keeps_the_session(
     user: str, dashboard: Dashboard, open_dashboard: Callable[..., Dashboard], tmp_path: Path
 ) -> None:
     files = {"certPath": tmp_path / "cert.pem", "keyPath": tmp_path / "key.pem"}
@@ -155,16 +155,16 @@ def test_a_certificate_signs_in_and_a_wrong_code_keeps_the_session(
     expect(guest.page.get_by_role("banner")).to_contain_text(user)
     guest.go("/login?code=spent")
     expect(guest.main.get_by_role("alert")).to_contain_text("shoal dashboard")
-    guest.follow(f"Go on as {user}")
+    guest.follow(f"Continue as {user}")
     guest.await_state()
 
 
 @ONLY_FULL
-def test_a_deployer_edits_without_privileges_and_a_viewer_only_looks(
+def test_deployer_cannot_add_privileges_and_viewer_is_read_only(
     cluster: Cluster, workloads: Workloads, user: str, open_dashboard: Callable[..., Dashboard]
 ) -> None:
     workloads.create("theirs", "-e", "WORD=alpha")
-    guest = open_dashboard(one_time_address(cluster, "m1", f"--user={user}"))
+    guest = open_dashboard(sign_in_link(cluster, "m1", f"--user={user}"))
     guest.expect_errors("status of 403")
     guest.await_state()
     guest.go("/services/theirs/spec")
@@ -178,7 +178,7 @@ def test_a_deployer_edits_without_privileges_and_a_viewer_only_looks(
     guest.press("Review changes")
     guest.submit()
     assert workloads.environment("theirs") == "WORD=beta"
-    guest.follow("Time line")
+    guest.follow("Activity")
     expect(guest.main).to_contain_text(f"by {user}")
 
     workloads.update("theirs", "--constraint-add", NOWHERE[1])
@@ -188,7 +188,7 @@ def test_a_deployer_edits_without_privileges_and_a_viewer_only_looks(
     expect(guest.main.get_by_role("article")).to_contain_text("docker service")
     for label in ("Scale", "Restart", "Remove", "Roll back"):
         expect(guest.main.get_by_role("button", name=label)).to_have_count(0)
-    assert guest.unexpected_errors() == []  # from here on, a refusal is one
+    assert guest.unexpected_errors() == []  # from here on, a 403 fails the test
     for view in guest.page.get_by_role("navigation", name="Main").get_by_role("link").all():
         view.click()
         expect(view).to_have_attribute("aria-current", "page")

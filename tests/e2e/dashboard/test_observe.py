@@ -1,4 +1,4 @@
-"""Logs, charts, and the stats, shell and files of a task on another host."""
+"""Logs, charts, and the stats, shell and files of a task on another node."""
 
 import re
 import tarfile
@@ -56,7 +56,7 @@ def task(cluster: Cluster) -> Iterator[str]:
             cluster.docker("m1", kind, "rm", NAME)
 
 
-def test_logs_are_followed_searched_and_read_at_a_time(
+def test_logs_follow_search_and_jump_to_a_time(
     cluster: Cluster, task: str, dashboard: Dashboard
 ) -> None:
     page, lines = dashboard.page, dashboard.page.locator(".log-text")
@@ -103,8 +103,10 @@ def test_charts_stats_shell_and_files(
         dashboard.go(view)
         expect(page.get_by_role("img", name=chart)).to_be_visible()
         expect(
-            page.get_by_role("img", name=re.compile("Memory: .* most [1-9]"))
+            page.get_by_role("img", name=re.compile("Memory: .* peaked at [1-9]"))
         ).to_be_visible()
+        cpu = page.get_by_role("region", name="CPU")
+        expect(cpu).to_contain_text(re.compile(r"Used [\d.]+ of \d+ cores?"))
 
     dashboard.go(f"/tasks/{task}/shell")
     expect(page.locator(".xterm-rows")).to_contain_text("#")
@@ -135,21 +137,21 @@ def test_charts_stats_shell_and_files(
 
 @ONLY_FULL
 @pytest.mark.usefixtures("task")
-def test_logs_and_charts_are_narrowed_and_logs_saved(dashboard: Dashboard) -> None:
+def test_logs_and_charts_are_filtered_and_logs_are_downloaded(dashboard: Dashboard) -> None:
     page, lines = dashboard.page, dashboard.page.locator(".log-text")
     dashboard.go("/logs?q=LINE+299")
     page.get_by_label("Service", exact=True).select_option(NAME)
-    for host, found in (("m1", "No line matches"), ("w1", "line 299")):
-        page.get_by_label("Host", exact=True).select_option(label=host)
+    for host, found in (("m1", "No matching lines"), ("w1", "line 299")):
+        page.get_by_label("Node", exact=True).select_option(label=host)
         expect(page.get_by_role("log")).to_contain_text(found)
     with page.expect_download() as saved:
-        dashboard.press("Save")
+        dashboard.press("Download")
     assert "@w1 line 299" in saved.value.path().read_text()
     for follows in (False, True):
         page.keyboard.press("f")
         expect(page.get_by_role("button", name="Follow", pressed=follows)).to_be_visible()
     dashboard.press("Match case")
-    expect(dashboard.main).to_contain_text("No line matches")
+    expect(dashboard.main).to_contain_text("No matching lines")
 
     dashboard.go(f"/hosts/w1/logs?service={NAME}")
     expect(lines.last).to_be_in_viewport()
@@ -159,13 +161,15 @@ def test_logs_and_charts_are_narrowed_and_logs_saved(dashboard: Dashboard) -> No
     expect(lines.filter(has_text="no database").first).to_be_attached()
     dashboard.follow("Charts")
     with page.expect_response(re.compile("/charts.*minutes=1440")) as day:
-        page.get_by_label("Time", exact=True).select_option(label="Last day")
+        page.get_by_label("Time", exact=True).select_option(label="Last 24 hours")
     assert len(day.value.json()["Series"]["cpu"]) >= 1440
     expect(page.get_by_role("img", name="Ingress")).to_be_visible()
 
 
 @ONLY_FULL
-def test_another_command_runs_and_a_directory_is_saved(task: str, dashboard: Dashboard) -> None:
+def test_shell_runs_a_custom_command_and_a_directory_is_downloaded(
+    task: str, dashboard: Dashboard
+) -> None:
     page = dashboard.page
     dashboard.go(f"/services/{NAME}")
     dashboard.follow("Shell")

@@ -1,4 +1,4 @@
-"""Each way to build the package brings the page, or fails."""
+"""Every way to build the package either includes the dashboard or fails."""
 
 import os
 import shutil
@@ -14,7 +14,7 @@ from playwright.sync_api import expect
 from scripts.dashboard_bundle import ROOT, STATIC, WEB, ensure_bundle, ensure_libraries
 from shoal.cli.sandbox.boot import PROGRAM_VARIABLE
 from tests.e2e.cluster import Cluster
-from tests.e2e.dashboard.browser import Dashboard, one_time_address
+from tests.e2e.dashboard.browser import Dashboard, sign_in_link
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -24,7 +24,7 @@ BUNDLE = STATIC.relative_to(ROOT)
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
-    """As git gives it, but with this checkout's npm libraries, so that nothing is fetched."""
+    """A clean copy of the source that reuses our npm libraries, so that nothing is fetched."""
     ensure_libraries()
     copy = tmp_path / "checkout"
     generated = shutil.ignore_patterns("__pycache__", "node_modules", "static", "static.new")
@@ -55,11 +55,11 @@ def build(project: Path, kind: str) -> Path:
 
 
 def reword(checkout: Path, words: str) -> None:
-    file = checkout / PAGE / "src/views/stacks/Stacks.tsx"
-    file.write_text(file.read_text().replace("No stacks yet", words))
+    file = checkout / PAGE / "src/views/apps/Apps.tsx"
+    file.write_text(file.read_text().replace("No apps yet", words))
 
 
-def test_a_wheel_from_the_source_archive_serves_the_page(
+def test_wheel_built_from_sdist_serves_the_dashboard(
     checkout: Path,
     tmp_path: Path,
     open_dashboard: Callable[..., Dashboard],
@@ -80,7 +80,7 @@ def test_a_wheel_from_the_source_archive_serves_the_page(
     installed = Cluster(f"wh{os.getpid() % 10000}")
     try:
         installed.up(1, 0)
-        dashboard = open_dashboard(one_time_address(installed, "m1"))
+        dashboard = open_dashboard(sign_in_link(installed, "m1"))
         expect(dashboard.main).to_contain_text("No services yet")
         dashboard.go("/stacks")
         expect(dashboard.main).to_contain_text("From the wheel")
@@ -89,12 +89,14 @@ def test_a_wheel_from_the_source_archive_serves_the_page(
         installed.sandbox("down")
 
 
-def test_the_bundle_follows_its_sources_and_no_build_does_without(checkout: Path) -> None:
+def test_bundle_is_rebuilt_after_a_change_and_bundling_errors_fail_the_build(
+    checkout: Path,
+) -> None:
     ensure_bundle()
     shutil.copytree(STATIC, checkout / BUNDLE)
     reword(checkout, "Other words")
     build(checkout, "editable")
-    (bundled,) = (checkout / BUNDLE).glob("assets/Stacks-*.js")
+    (bundled,) = (checkout / BUNDLE).glob("assets/Apps-*.js")
     assert "Other words" in bundled.read_text()
 
     (checkout / PAGE / "src/main.tsx").write_text("import './missing';")

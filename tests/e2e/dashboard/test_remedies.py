@@ -1,4 +1,4 @@
-"""The remedies of the first screen that the ten faults do not bring up."""
+"""The suggested fixes on the overview page that `test_ten_faults.py` does not cover."""
 
 import re
 
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300), ONLY_
 ON_W1 = "--constraint=node.hostname==w1"
 
 
-def test_a_paused_host_and_too_many_replicas(
+def test_fixes_activate_a_paused_node_and_scale_down(
     cluster: Cluster, workloads: Workloads, screen: Screen
 ) -> None:
     most = cluster.call("w1", "/info")["MemTotal"] * 2 // 3
@@ -24,29 +24,29 @@ def test_a_paused_host_and_too_many_replicas(
         workloads.create("bulky", ON_W1, "--replicas=2", f"--reserve-memory={most}")
         screen.press(screen.problems("bulky"), "Activate w1")
         screen.press(screen.problems("bulky"), "Scale to 1")
-        screen.is_well_with("bulky")
+        screen.await_healthy("bulky")
     finally:
         cluster.docker("m1", "node", "update", "--availability=active", "w1")
 
 
-def test_too_little_memory(workloads: Workloads, screen: Screen) -> None:
+def test_fix_raises_the_memory_limit(workloads: Workloads, screen: Screen) -> None:
     script = "dd if=/dev/zero of=/dev/null bs=40M count=1 && sleep 1d"
     workloads.create("hungry", "--limit-memory=16M", script=script)
     screen.press(screen.problems("hungry"), "Raise the limit", LimitMemory="128M")
-    screen.is_well_with("hungry")
+    screen.await_healthy("hungry")
 
 
-def test_a_task_that_is_not_restarted(
+def test_fix_starts_a_task_without_restart_policy(
     cluster: Cluster, workloads: Workloads, screen: Screen
 ) -> None:
     workloads.create("once", ON_W1, "--restart-condition=none")
-    screen.is_well_with("once")
+    screen.await_healthy("once")
     cluster.docker("w1", "kill", *cluster.containers_on("w1", "once"))
     screen.press(screen.problems("once"), "Start again")
-    screen.is_well_with("once")
+    screen.await_healthy("once")
 
 
-def test_an_update_that_was_undone_and_one_that_was_stopped(
+def test_fixes_dismiss_a_rollback_and_resume_a_paused_update(
     workloads: Workloads, dashboard: Dashboard, screen: Screen
 ) -> None:
     flags = (
@@ -55,17 +55,17 @@ def test_an_update_that_was_undone_and_one_that_was_stopped(
         "--rollback-monitor=1ms",
     )
     workloads.create("undone", *flags, script='[ -z "$BAD" ] && sleep 1d')
-    screen.is_well_with("undone")
+    screen.await_healthy("undone")
     workloads.update("undone", "--env-add=BAD=1")
     screen.press(screen.problems("undone"), "Dismiss")
-    screen.is_well_with("undone")
+    screen.await_healthy("undone")
 
     workloads.update("undone", "--env-add=GOOD=1")
     dashboard.go("/services/undone")
-    dashboard.press("Stop")
+    dashboard.press("Pause")
     dashboard.go("/")
     screen.press(screen.problems("undone"), "Resume")
-    screen.is_well_with("undone")
+    screen.await_healthy("undone")
 
 
 @pytest.mark.parametrize(
@@ -75,10 +75,10 @@ def test_an_update_that_was_undone_and_one_that_was_stopped(
         ("=".join(NOWHERE), "Edit the placement", "Compose file.*nowhere"),
         ("--restart-delay=1h", "Read the logs", "Jump to a time.*No such file"),
         ("--restart-delay=1h", "Add the secret", "Compose file"),
-        ("--user=missing", "See the tasks", "Show ended"),
+        ("--user=missing", "See the tasks", "Show stopped"),
     ],
 )
-def test_links_lead_to_their_views(
+def test_fix_links_open_their_views(
     workloads: Workloads,
     dashboard: Dashboard,
     screen: Screen,
@@ -100,7 +100,7 @@ def test_many_problems_are_shown_on_request(
     expect(screen.problems("stray")).to_have_count(21)
 
 
-def test_what_is_typed_outlasts_changes_of_the_list(
+def test_dialog_keeps_its_input_when_the_problem_list_changes(
     workloads: Workloads, dashboard: Dashboard, screen: Screen
 ) -> None:
     workloads.create("passing", "--reserve-memory=64T")
@@ -108,6 +108,6 @@ def test_what_is_typed_outlasts_changes_of_the_list(
     field = dashboard.dialog.get_by_role("textbox")
     field.fill("123M")
     workloads.update("passing", "--reserve-memory=8M")
-    expect(dashboard.dialog).to_contain_text("has ended or changed")
+    expect(dashboard.dialog).to_contain_text("has been resolved or has changed")
     expect(field).to_be_focused()
     expect(field).to_have_value("123M")

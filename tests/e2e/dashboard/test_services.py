@@ -1,4 +1,4 @@
-"""Services and stacks in the browser: each screen, and each action up to its effect."""
+"""The service and app pages: every view, and the effect of every action."""
 
 import re
 import subprocess
@@ -30,13 +30,13 @@ PROJECT = {
 }
 
 
-def test_a_service_is_found_scaled_restarted_and_removed(
+def test_service_is_found_scaled_restarted_and_removed(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
     page, keys = dashboard.page, dashboard.page.keyboard
     workloads.create("keyed")
     keys.press("?")
-    expect(dashboard.dialog).to_contain_text("Use single keys")
+    expect(dashboard.dialog).to_contain_text("Enable single-key shortcuts")
     dashboard.press("Close")
     keys.press(":")
     expect(page.get_by_role("combobox")).to_be_focused()
@@ -54,11 +54,11 @@ def test_a_service_is_found_scaled_restarted_and_removed(
     expect(dashboard.main).to_contain_text("2 of 2")
     cluster.await_running("m1", "keyed", 2)
     for host, _ in cluster.tasks("m1", "keyed"):
-        expect(page.get_by_role("list", name="Tasks by host")).to_contain_text(host)
+        expect(page.get_by_role("list", name="Tasks by node")).to_contain_text(host)
 
     dashboard.press("Restart")
     dashboard.submit()
-    dashboard.press("Show ended")
+    dashboard.press("Show stopped")
     dashboard.row("shutdown").get_by_role("link", name="keyed.2").first.click()
     expect(page.get_by_role("heading", level=1)).to_have_text("keyed.2")
     page.go_back()
@@ -68,7 +68,7 @@ def test_a_service_is_found_scaled_restarted_and_removed(
     expect(dashboard.row("keyed")).to_have_count(0)
 
 
-def test_one_key_stops_continues_or_rolls_back_a_rollout(
+def test_shortcuts_pause_resume_and_roll_back_a_rollout(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
     flags = ("--replicas", "2", "--update-order", "start-first", "--rollback-monitor", "1ms")
@@ -78,9 +78,9 @@ def test_one_key_stops_continues_or_rolls_back_a_rollout(
     workloads.update("rolling", "--env-add", "V=2", "--constraint-add", NOWHERE[1])
     rollout = dashboard.page.get_by_role("region", name="Rollout")
     expect(rollout).to_contain_text("0 new 1 starting 2 old 0 failed")
-    expect(rollout).to_contain_text(re.compile(r"Deadline\s*in \d+ \w+, then it stops"))
+    expect(rollout).to_contain_text(re.compile(r"Deadline\s*in \d+ \w+, then it pauses"))
 
-    for key, button, state in (("p", "Continue", "paused"), ("c", "Stop", "updating")):
+    for key, button, state in (("p", "Resume", "paused"), ("c", "Pause", "updating")):
         dashboard.page.keyboard.press(key)
         expect(rollout.get_by_role("button", name=button)).to_be_visible()
         assert cluster.update_state("m1", "rolling") == state
@@ -89,7 +89,7 @@ def test_one_key_stops_continues_or_rolls_back_a_rollout(
     expect(rollout).to_have_count(0)
 
 
-def test_an_edit_is_reviewed_first_and_any_version_comes_back(
+def test_edit_is_reviewed_before_applying_and_any_version_can_be_restored(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
     dashboard.expect_errors("status of 400.*/preview")
@@ -103,7 +103,7 @@ def test_an_edit_is_reviewed_first_and_any_version_comes_back(
 
     dashboard.edit("alpha", "beta")
     workloads.update("edited", "--label-add", "by=another")
-    dashboard.press("Keep my text")
+    dashboard.press("Keep my changes")
     dashboard.press("Review changes")
     expect(dashboard.dialog).to_contain_text("restarts 1 task")
     expect(dashboard.dialog.locator(".difference .good")).to_contain_text(["beta"])
@@ -114,7 +114,7 @@ def test_an_edit_is_reviewed_first_and_any_version_comes_back(
 
     workloads.update("edited", "--env-add", "WORD=gamma")
     dashboard.go("/services/edited/versions")
-    dashboard.row("v2").get_by_role("button").click()  # no task ever had this one
+    dashboard.row("v2").get_by_role("button").click()  # no task ever ran this version
     dashboard.submit()
     assert workloads.environment("edited") == "WORD=alpha"
 
@@ -129,12 +129,12 @@ def stack(cluster: Cluster, workloads: Workloads) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("stack")
-def test_a_stack_is_edited_whichever_client_made_it(
+def test_apps_from_stack_deploy_and_shoal_deploy_can_be_edited(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard, tmp_path: Path
 ) -> None:
     dashboard.go("/stacks")
     dashboard.row("1/1").get_by_role("link", name="paint", exact=True).click()
-    dashboard.main.get_by_role("link", name="Spec", exact=True).click()
+    dashboard.main.get_by_role("link", name="Compose file", exact=True).click()
     dashboard.edit("COLOUR: red", "COLOUR: blue")
     dashboard.page.keyboard.press("Control+Enter")
     dashboard.submit()
@@ -151,7 +151,7 @@ def test_a_stack_is_edited_whichever_client_made_it(
     deploy = [*cluster.shoal, "-H", cluster.hosts["m1"]["docker_host"], "deploy", "-p", "paint"]
     subprocess.run([*deploy, f"--project-directory={tmp_path}"], check=True)
     dashboard.go("/services/paint_web/spec")
-    editor = dashboard.page.get_by_role("textbox", name="Spec")
+    editor = dashboard.page.get_by_role("textbox", name="Compose file")
     expect(editor).to_have_value(PROJECT["compose.yaml"])
     dashboard.press("compose.override.yaml")
     dashboard.edit("$SHADE", "dark$SHADE")
@@ -160,14 +160,14 @@ def test_a_stack_is_edited_whichever_client_made_it(
     dashboard.submit()
     dashboard.go("/stacks/paint/spec?file=compose.override.yaml")
     expect(editor).to_have_value(re.compile(r"dark\$SHADE  # of \.env"))
-    dashboard.press("Show as it runs")
+    dashboard.press("Show deployed state")
     expect(editor).to_have_value(re.compile("COLOUR: darkred"))
-    dashboard.press("Show as written")
-    dashboard.main.get_by_text("Variables of the last deploy").click()
+    dashboard.press("Show original files")
+    dashboard.main.get_by_text("Variables used in the last deploy").click()
     expect(dashboard.main.get_by_role("term")).to_have_text(["SHADE"])
 
 
-def test_a_thousand_tasks_scroll_with_few_rows_drawn(
+def test_table_of_a_thousand_tasks_renders_only_visible_rows(
     workloads: Workloads, dashboard: Dashboard
 ) -> None:
     workloads.create("many", "--replicas", "1000", *NOWHERE)

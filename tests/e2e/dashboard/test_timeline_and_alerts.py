@@ -1,4 +1,4 @@
-"""The views of alerts, time line and audit log."""
+"""The pages for alerts, activity and the audit log."""
 
 from pathlib import Path
 
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 
 def set_delay(dashboard: Dashboard, delay: str) -> None:
-    dashboard.press("Change settings")
+    dashboard.press("Edit settings")
     dashboard.dialog.get_by_label("Delay").fill(delay)
     dashboard.submit()
 
@@ -29,31 +29,31 @@ def test_alerts_channels_and_silences_on_a_phone(
     dashboard.go("/alerts")
     with http_receiver(cluster.machine_address) as receiver:
         dashboard.press("Add channel")
-        dashboard.dialog.get_by_label("Address").fill(receiver.url)
-        dashboard.dialog.get_by_label("Name").fill("pager")
+        dashboard.dialog.get_by_label("URL").fill(receiver.url)
+        dashboard.dialog.get_by_label("Name", exact=True).fill("pager")
         dashboard.submit()
         dashboard.press("Test")
-        expect(dashboard.page.get_by_text("pager has taken the message")).to_be_visible()
+        expect(dashboard.page.get_by_text("Test message sent to pager")).to_be_visible()
         assert receiver.alerts("test")
         dashboard.press("New silence")
-        dashboard.dialog.get_by_label("What").fill("disk-filling")
+        dashboard.dialog.get_by_label("Match").fill("disk-filling")
         dashboard.dialog.get_by_label("Comment").fill(HOSTILE)
         dashboard.submit()
         expect(dashboard.row("disk-filling")).to_contain_text(HOSTILE)
         assert not dashboard.overflows()
-        dashboard.press("End")
+        dashboard.press("Expire")
         expect(dashboard.row("disk-filling")).to_have_count(0)
         set_delay(dashboard, "0s")
         workloads.create("homeless", *NOWHERE)
         alert = dashboard.main.get_by_role("region", name="homeless")
-        for label, shown in (("What helps", "article"), ("Logs of homeless", "[role=log]")):
+        for label, shown in (("How to fix", "article"), ("homeless logs", "[role=log]")):
             alert.get_by_role("link", name=label).click()
             expect(dashboard.main.locator(shown).first).to_be_visible()
             dashboard.page.go_back()
         alert.get_by_role("button", name="Silence").click()
         dashboard.submit()
         expect(alert).to_contain_text("silenced")
-        dashboard.press("End")
+        dashboard.press("Expire")
         workloads.remove_all()
         expect(alert).to_have_count(0)
         dashboard.row("homeless").get_by_role("link").first.click()
@@ -65,9 +65,9 @@ def test_alerts_channels_and_silences_on_a_phone(
     expect(dashboard.main.get_by_role("listitem").first).to_contain_text("(dashboard, ")
 
 
-def test_the_time_line_follows_changes(cluster: Cluster, dashboard: Dashboard) -> None:
+def test_activity_page_updates_live(cluster: Cluster, dashboard: Dashboard) -> None:
     dashboard.go("/timeline?q=on-the-line")
-    expect(dashboard.main).to_contain_text("Nothing like this has happened")
+    expect(dashboard.main).to_contain_text("No matching entries")
     cluster.docker("m1", "config", "create", "on-the-line", "-", stdin="x")
     cluster.docker("m1", "config", "rm", "on-the-line")
     entries = dashboard.main.get_by_role("listitem")
@@ -76,40 +76,40 @@ def test_the_time_line_follows_changes(cluster: Cluster, dashboard: Dashboard) -
 
 
 @ONLY_FULL
-def test_each_kind_of_channel_gets_its_message(
+def test_each_channel_type_receives_a_test_message(
     cluster: Cluster, dashboard: Dashboard, tmp_path: Path
 ) -> None:
     def try_channel(kind: str, **fields: str) -> None:
         dashboard.press("Add channel")
-        dashboard.dialog.get_by_label("Kind").select_option(kind)
+        dashboard.dialog.get_by_label("Type").select_option(kind)
         for label, text in fields.items():
             dashboard.dialog.get_by_label(label).fill(text)
         dashboard.submit()
         dashboard.press("Test")
-        expect(dashboard.page.get_by_text(f"{kind} has taken the message")).to_be_visible()
+        expect(dashboard.page.get_by_text(f"Test message sent to {kind}")).to_be_visible()
         dashboard.press("Remove")
         dashboard.submit()
         expect(dashboard.row(kind)).to_have_count(0)
 
     dashboard.go("/alerts")
     with http_receiver(cluster.machine_address) as receiver:
-        try_channel("ntfy", Address=f"{receiver.url}/ops", Password="t0ken")
+        try_channel("ntfy", URL=f"{receiver.url}/ops", Password="t0ken")
         assert receiver.requests[0].headers["Authorization"] == "Bearer t0ken"
-        try_channel("heartbeat", Address=f"{receiver.url}/ping")
-        assert "/ping" in [each.path for each in receiver.requests]
+        try_channel("heartbeat", URL=f"{receiver.url}/ping")
+        assert "/ping" in [request.path for request in receiver.requests]
     inbox = Mailbox(tmp_path / "mail")
     server = Controller(inbox, cluster.machine_address, free_port(), ready_timeout=60)
     server.start()
     try:
         address = f"smtp://{server.hostname}:{server.port}"
-        try_channel("mail", Address=address, Recipients="a@ops.test, b@ops.test")
+        try_channel("mail", URL=address, Recipients="a@ops.test, b@ops.test")
     finally:
         server.stop()
-    assert {each["X-RcptTo"] for each in inbox.mailbox} == {"a@ops.test, b@ops.test"}
+    assert {mail["X-RcptTo"] for mail in inbox.mailbox} == {"a@ops.test, b@ops.test"}
 
 
 @ONLY_FULL
-def test_the_time_line_is_narrowed_and_extended(
+def test_activity_is_filtered_by_tab_and_loads_older_entries(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
     workloads.create("mortal", "--restart-condition=none", script="exit 7")
@@ -117,8 +117,8 @@ def test_the_time_line_is_narrowed_and_extended(
     dashboard.go("/timeline")
     for tab, text in (
         ("Deploys", "mortal created"),
-        ("Deaths", "mortal.1 failed"),
-        ("Hosts", "Host w1"),
+        ("Crashes", "mortal.1 failed"),
+        ("Nodes", "Node w1"),
     ):
         dashboard.follow(tab)
         expect(entries.filter(has_text=text).first).to_be_visible()

@@ -1,4 +1,4 @@
-"""Services that a test makes on the shared cluster, and that go with it."""
+"""Creates services on the shared cluster and removes them after the test."""
 
 import json
 from urllib.parse import quote

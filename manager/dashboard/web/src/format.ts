@@ -1,4 +1,4 @@
-// Numbers, times and names as people read them.
+// Formats numbers, times and names for display.
 
 export function bytes(count: number): string {
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
@@ -27,7 +27,7 @@ export function plural(count: number, noun: string): string {
   return `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
 }
 
-/** An image's name without the digest that a service pins it to. */
+/** Strips the pinned digest from an image reference. */
 export function imageName(reference: string): string {
   return reference.replace(/@sha256:\w+$/, "");
 }
@@ -39,7 +39,7 @@ export function messageOf(error: unknown): string {
 /** Orders `web.2` before `web.10`. */
 export const compareNames = new Intl.Collator("en", { numeric: true }).compare;
 
-/** Whether the text has every word of the search, in any letter case. */
+/** Whether the text contains every search word, ignoring case. */
 export function matches(text: string, search: string): boolean {
   const lower = text.toLowerCase();
   return search

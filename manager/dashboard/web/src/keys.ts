@@ -1,4 +1,4 @@
-// Single-key shortcuts. They rest while the user types or a dialog is open.
+// Single-key shortcuts. They are disabled while the user types or a dialog is open.
 import { useLayoutEffect, useRef } from "preact/hooks";
 
 export interface Shortcut {
@@ -7,12 +7,12 @@ export interface Shortcut {
   run: () => void;
 }
 
-/** Those of the components on the page. Of two with one key, the later one wins. */
+/** The shortcuts of the mounted components. If two use the same key, the later one wins. */
 export const shortcuts: Shortcut[] = [];
 
 const OFF = "shoal.keys-off";
 
-/** Speech input presses keys by accident, so users can switch all but `?` off. */
+/** Speech input can trigger shortcuts by accident, so users can disable all except `?`. */
 export const areKeysOn = () => !localStorage.getItem(OFF);
 export const switchKeys = (on: boolean) => localStorage.setItem(OFF, on ? "" : "yes");
 

@@ -1,4 +1,4 @@
-// The view and its filters live in the address's fragment, so every view has a link.
+// The view and its filters are stored in the URL fragment, so every view has a link.
 import { Store, useStore } from "@/store";
 
 export interface Place {
@@ -6,7 +6,7 @@ export interface Place {
   query: URLSearchParams;
 }
 
-/** What a view gets: the parts of its address after its own name. */
+/** The props of a view: the path segments after its name. */
 export interface ViewProps {
   parts: string[];
 }
@@ -15,7 +15,7 @@ function decode(part: string): string {
   try {
     return decodeURIComponent(part);
   } catch {
-    return part; // a lone % in a typed address
+    return part; // a lone % in a typed URL
   }
 }
 
@@ -27,22 +27,22 @@ function current(): Place {
 export const place = new Store(current());
 addEventListener("hashchange", () => place.set(current()));
 
-/** `link("services", name, "logs")` is that view's address; the parts may be any text. */
+/** `link("services", name, "logs")` returns that view's URL, with each part escaped. */
 export function link(...parts: string[]): string {
   return `#/${parts.filter(Boolean).map(encodeURIComponent).join("/")}`;
 }
 
-export function navigate(address: string): void {
-  location.hash = address;
+export function navigate(url: string): void {
+  location.hash = url;
 }
 
-/** Changes the address without a new entry in the browser's history. */
-export function redirect(address: string): void {
-  history.replaceState(null, "", address);
+/** Changes the URL without adding a history entry. */
+export function redirect(url: string): void {
+  history.replaceState(null, "", url);
   place.set(current());
 }
 
-/** Like `useState`, for a value that belongs in the view's link. */
+/** Like `useState`, but stores the value in the URL's query. */
 export function useQuery(name: string, fallback = ""): [string, (value: string) => void] {
   const set = (value: string) => {
     const { parts, query } = current();

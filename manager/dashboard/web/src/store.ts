@@ -1,4 +1,4 @@
-// A value that lives outside the components, which draw again when it changes.
+// State shared between components, which re-render when it changes.
 import { useLayoutEffect, useState } from "preact/hooks";
 
 export class Store<T> {

@@ -2,7 +2,7 @@
 import { endSession, session } from "@/api/session";
 
 export class ApiError extends Error {
-  /** The status is 0 if no answer came. */
+  /** The status is 0 if there was no response. */
   constructor(
     readonly status: number,
     message: string,
@@ -16,7 +16,7 @@ export function path(texts: TemplateStringsArray, ...values: (string | number | 
   return String.raw({ raw: texts }, ...values.map(encodeURIComponent));
 }
 
-/** The successful response. A body that is no Blob is sent as JSON. */
+/** Sends a request and throws `ApiError` if it fails. Any body but a Blob is sent as JSON. */
 export async function request(
   method: string,
   route: string,
@@ -27,14 +27,14 @@ export async function request(
   if (body !== undefined && !(body instanceof Blob)) headers.set("Content-Type", "application/json");
   const sent = body instanceof Blob ? body : JSON.stringify(body);
   const response = await fetch(`/api${route}`, { method, headers, body: sent, signal }).catch((error) => {
-    throw signal?.aborted ? error : new ApiError(0, `The manager at ${location.host} does not answer.`);
+    throw signal?.aborted ? error : new ApiError(0, `The manager at ${location.host} is not responding.`);
   });
   if (response.ok) return response;
   if (response.status === 401) endSession();
-  const refusal: { message?: string } = await response.json().catch(() => ({}));
+  const failure: { message?: string } = await response.json().catch(() => ({}));
   throw new ApiError(
     response.status,
-    refusal.message ?? `The manager answered with status ${response.status}.`,
+    failure.message ?? `The manager responded with status ${response.status}.`,
   );
 }
 
@@ -52,7 +52,7 @@ export const sleep = (ms: number) => new Promise((resume) => setTimeout(resume, 
 
 const ELECTION_MS = [300, 1000];
 
-/** Asks again while the managers elect a leader. Changes are never repeated: they may have happened. */
+/** Retries during a leader election. Writes are never retried, because they may have been applied. */
 export async function get<T>(route: string, signal?: AbortSignal): Promise<T> {
   for (const pause of ELECTION_MS) {
     try {
@@ -68,14 +68,14 @@ export async function get<T>(route: string, signal?: AbortSignal): Promise<T> {
 export const post = <T = unknown>(route: string, body?: unknown) => call<T>("POST", route, body);
 export const remove = (route: string) => call("DELETE", route);
 
-/** Hands over each line of a response of JSON lines. For endless ones, take `follow`. */
+/** Calls `onLine` for each line of a JSON Lines response. Use `follow` for endless streams. */
 export async function readLines<T>(response: Response, onLine: (line: T) => void): Promise<void> {
   const reader = response.body?.getReader();
   const feed = lineParser(onLine);
   for (let chunk = await reader?.read(); chunk?.value; chunk = await reader?.read()) feed(chunk.value);
 }
 
-/** Takes bytes that are cut anywhere, and hands over each whole line of JSON. */
+/** Returns a function that buffers chunks and calls `onLine` for each complete JSON line. */
 export function lineParser<T>(onLine: (line: T) => void): (chunk: Uint8Array) => void {
   const decoder = new TextDecoder();
   let rest = "";

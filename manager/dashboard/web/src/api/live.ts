@@ -1,4 +1,4 @@
-// The cluster as the manager streams it. The last known state stays while the stream is broken.
+// The cluster state, streamed from the manager. The last known state is kept while disconnected.
 import { sleep } from "@/api/client";
 import { follow } from "@/api/socket";
 import type {
@@ -13,16 +13,16 @@ import type {
 import { compareNames, messageOf } from "@/format";
 import { Store, useStore } from "@/store";
 
-/** A list stays the same object until one of its rows changes. Nodes and services go by name. */
+/** A list keeps its identity until one of its rows changes. Nodes and services are sorted by name. */
 export interface Live {
-  /** Missing until the first line has come. */
+  /** Undefined until the first line arrives. */
   cluster?: ClusterRow;
   revisions?: Revisions;
   problems: Problem[];
   nodes: NodeRow[];
   services: ServiceRow[];
   tasks: TaskRow[];
-  /** Whether all tasks have come. */
+  /** Whether all tasks have been received. */
   complete: boolean;
   broken?: { since: number; reason: string };
 }
@@ -61,7 +61,7 @@ function apply(before: Live, change: StateChange): Live {
   };
 }
 
-/** Follows one stream to its end, and returns why it ended. */
+/** Reads one stream until it ends, and returns the reason. */
 async function followOnce(signal: AbortSignal, onLine: () => void): Promise<string> {
   const silence = new AbortController();
   const watch = () => setTimeout(() => silence.abort(), SILENCE_MS);
@@ -73,12 +73,12 @@ async function followOnce(signal: AbortSignal, onLine: () => void): Promise<stri
     onLine();
     if (!Object.keys(change).length) return;
     state = apply(change.Reset ? EMPTY : state, change);
-    // After a reconnect, half a list of tasks would close the shell of a task in the other half.
+    // After a reconnect, wait for all tasks: a partial list would close the shell of a missing task.
     if (state.complete || !live.value.complete) live.set(state);
   };
   try {
     await follow("/shoal/v1/state", take, AbortSignal.any([signal, silence.signal]));
-    return `The manager at ${location.host} does not answer.`;
+    return `The manager at ${location.host} is not responding.`;
   } catch (error) {
     return messageOf(error);
   } finally {
@@ -86,7 +86,7 @@ async function followOnce(signal: AbortSignal, onLine: () => void): Promise<stri
   }
 }
 
-/** Keeps the state up to date until the signal comes, and forgets it then. */
+/** Keeps the state up to date until the signal aborts, then clears it. */
 export async function keepLive(signal: AbortSignal): Promise<void> {
   signal.addEventListener("abort", () => live.set(EMPTY));
   let since = Date.now();

@@ -1,4 +1,4 @@
-// Who is signed in. The token is in the page's own storage, never in a cookie.
+// The user's session. The token is kept in localStorage, never in a cookie.
 import { Store } from "@/store";
 
 const ROLES = ["viewer", "deployer", "admin"] as const;
@@ -23,32 +23,32 @@ export function beginSession(begun: Session): void {
   session.set(begun);
 }
 
-/** Forgets the token in all tabs. */
+/** Clears the token in all tabs. */
 export function endSession(): void {
   localStorage.removeItem(KEY);
   session.set(null);
 }
 
-/** Calls a route below `/auth/`: with a body by POST. */
+/** Calls a route under `/auth/`: POST if there is a body, otherwise GET. */
 export async function auth<T>(route: string, body?: object): Promise<T> {
   const response = await fetch(`/auth/${route}`, {
     method: body ? "POST" : "GET",
     headers: { "Content-Type": "application/json", Authorization: `Bearer ${session.value?.token}` },
     body: JSON.stringify(body),
   }).catch(() => {
-    throw new Error(`The manager at ${location.host} does not answer.`);
+    throw new Error(`The manager at ${location.host} is not responding.`);
   });
   const answer = JSON.parse((await response.text()) || "{}");
   if (!response.ok) throw new Error(answer.message);
   return answer;
 }
 
-/** The browser forgets the token even if the manager cannot end the session. */
+/** Clears the token even if the manager cannot end the session. */
 export function signOut(): Promise<void> {
   return auth("logout", {}).then(endSession, endSession);
 }
 
-/** An admin may have changed it. The live stream reports failures. */
+/** Reloads the role, which an admin may have changed. The live stream reports connection errors. */
 export async function refreshRole(): Promise<void> {
   const known = session.value;
   const now = await auth<Omit<Session, "token">>("session").catch(console.debug);
@@ -57,6 +57,6 @@ export async function refreshRole(): Promise<void> {
 }
 
 /** Whether the user has at least this role. */
-export function may(role: Role): boolean {
+export function hasRole(role: Role): boolean {
   return session.value !== null && ROLES.indexOf(session.value.role) >= ROLES.indexOf(role);
 }

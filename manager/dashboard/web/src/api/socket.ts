@@ -1,4 +1,4 @@
-// Long answers come over WebSockets: a browser has only six HTTP connections for all its tabs.
+// Streams use WebSockets, because a browser shares six HTTP connections between all its tabs.
 import { ApiError, lineParser } from "@/api/client";
 import { endSession, session } from "@/api/session";
 
@@ -6,13 +6,13 @@ export interface StreamRequest {
   method: string;
   path: string;
   body?: unknown;
-  /** For `exec` and `attach`, where bytes go both ways. */
+  /** For `exec` and `attach`, which are bidirectional. */
   upgrade?: boolean;
 }
 
 export interface Stream {
   send: (bytes: Uint8Array<ArrayBuffer>) => void;
-  /** Resolves at the answer's end or the signal; rejects if it is refused or breaks off. */
+  /** Resolves when the response ends or is aborted; rejects on an error status or a lost connection. */
   ended: Promise<void>;
 }
 
@@ -48,7 +48,7 @@ export function openStream(
   return { send: (bytes) => isOpen() && socket.send(bytes), ended };
 }
 
-/** Hands over each JSON line of a GET, until it ends or the signal comes. */
+/** Calls `onLine` for each JSON line of a GET response, until it ends or the signal aborts. */
 export function follow<T>(path: string, onLine: (line: T) => void, signal: AbortSignal): Promise<void> {
   return openStream({ method: "GET", path }, lineParser(onLine), signal).ended;
 }

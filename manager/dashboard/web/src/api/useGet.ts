@@ -8,9 +8,9 @@ export interface Fetched<T> {
   reload: () => void;
 }
 
-const REST_MS = 1000;
+const MIN_INTERVAL_MS = 1000;
 
-/** A tab that nobody sees reads nothing again, and catches up when it is shown. */
+/** Waits until the browser tab is visible, so that hidden tabs do not refetch. */
 async function untilShown(signal: AbortSignal): Promise<void> {
   if (document.hidden)
     await new Promise((shown) =>
@@ -18,7 +18,7 @@ async function untilShown(signal: AbortSignal): Promise<void> {
     );
 }
 
-/** Reads a route, and again whenever `revision` changes; the old answer stays until then. */
+/** Fetches a route, and refetches when `revision` changes. The old data stays until the new arrives. */
 export function useGet<T>(route: string | null, revision?: unknown): Fetched<T> {
   const [answer, setAnswer] = useState<{ route?: string; data?: T; error?: string }>({});
   const reload = useReading(route, revision, () => async (signal) => {
@@ -34,9 +34,9 @@ export function useGet<T>(route: string | null, revision?: unknown): Fetched<T> 
 }
 
 /**
- * Makes a reader for each `subject`, and calls it at once and after changes of `revision`. Those wait
- * for the call before them and a rest, or a busy cluster would get many requests and finish none.
- * Returns a function that begins anew.
+ * Creates a reader for each `subject`, and calls it immediately and whenever `revision` changes. Calls
+ * are sequential and throttled; otherwise a busy cluster would get many requests and finish none.
+ * Returns a function that restarts the reader.
  */
 export function useReading(
   subject: unknown,
@@ -53,7 +53,7 @@ export function useReading(
       while (!abort.signal.aborted) {
         const changed = new Promise<void>((resolve) => (wake.current = resolve));
         await read(abort.signal);
-        await Promise.all([changed, sleep(REST_MS)]);
+        await Promise.all([changed, sleep(MIN_INTERVAL_MS)]);
         await untilShown(abort.signal);
       }
     };

@@ -28,7 +28,7 @@ function Frame({ parts }: ViewProps) {
     keepLive(abort.signal);
     return () => abort.abort();
   }, []);
-  // As after loading a page, a screen reader and the Tab key begin at the new view.
+  // Move the focus to the new view, as a page load would, for screen readers and the Tab key.
   useLayoutEffect(() => {
     main.current?.focus({ preventScroll: true });
     scrollTo(0, 0);
@@ -38,7 +38,7 @@ function Frame({ parts }: ViewProps) {
   return (
     <div class="frame">
       <button class="skip" onClick={() => main.current?.focus()}>
-        Skip the menu
+        Skip to content
       </button>
       <Sidebar current={parts[0] === "tasks" ? "services" : (parts[0] ?? "")} />
       <main ref={main} tabIndex={-1}>
@@ -53,18 +53,18 @@ function Frame({ parts }: ViewProps) {
 function CurrentView({ parts: [name = "", ...parts] }: ViewProps) {
   const [error, retry] = useErrorBoundary((failure) => reportError(failure));
   const { cluster, broken } = useLive();
-  const view = VIEWS.find((each) => each.name === name);
+  const view = VIEWS.find((candidate) => candidate.name === name);
   if (error)
     return (
       <Notice tone="bad">
-        This view has failed: {messageOf(error)} <button onClick={retry}>Try again</button>
+        This page could not be displayed: {messageOf(error)} <button onClick={retry}>Try again</button>
       </Notice>
     );
   if (!view)
     return (
-      <Page title="No such page">
+      <Page title="Page not found">
         <Empty>
-          This address leads nowhere. <a href="#/">Go to the overview</a>
+          There is no page at this URL. <a href="#/">Go to the overview</a>
         </Empty>
       </Page>
     );
@@ -72,14 +72,14 @@ function CurrentView({ parts: [name = "", ...parts] }: ViewProps) {
   return <view.component parts={parts} />;
 }
 
-/** From outside the rows, it begins at the first or the last one on the screen. */
+/** Focuses the next or previous row. If no row has the focus, starts at the first or last visible one. */
 function focusRow(step: number): void {
   const rows = [...document.querySelectorAll<HTMLElement>(`main :is(${ROWS})`)];
   const index = rows.findIndex((row) => row.contains(document.activeElement));
   const inOrder = step > 0 ? rows : rows.toReversed();
   const row = index < 0 ? (inOrder.find(isOnScreen) ?? rows[0]) : rows[index + step];
   if (!row) return;
-  const target = [...row.querySelectorAll<HTMLElement>("a, button")].find((each) => each.offsetParent);
+  const target = [...row.querySelectorAll<HTMLElement>("a, button")].find((control) => control.offsetParent);
   if (!target) row.tabIndex = -1;
   (target ?? row).focus();
 }

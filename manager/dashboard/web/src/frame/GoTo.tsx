@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
 import { type Live, useLive } from "@/api/live";
-import { may } from "@/api/session";
+import { hasRole } from "@/api/session";
 import { matches } from "@/format";
 import { link, navigate } from "@/router";
 import { Dialog, Empty, Icon, type IconName } from "@/ui";
@@ -10,31 +10,31 @@ interface Target {
   name: string;
   kind: string;
   icon: IconName;
-  address: string;
+  url: string;
 }
 
-const MOST_SHOWN = 10;
+const MAX_SHOWN = 10;
 
 function targets({ services, nodes }: Live): Target[] {
-  const stacks = new Set(services.map(({ App }) => App).filter(Boolean));
+  const apps = new Set(services.map(({ App }) => App).filter(Boolean));
   const target = (name: string, kind: string, icon: IconName, ...parts: string[]) => ({
     name,
     kind,
     icon,
-    address: link(...parts),
+    url: link(...parts),
   });
   return [
-    ...VIEWS.filter(({ needs }) => may(needs ?? "viewer")).map(({ name, title, icon }) =>
-      target(title, "view", icon, name),
+    ...VIEWS.filter(({ needs }) => hasRole(needs ?? "viewer")).map(({ name, title, icon }) =>
+      target(title, "page", icon, name),
     ),
-    ...[...stacks].map((name) => target(name, "stack", "stack", "stacks", name)),
+    ...[...apps].map((name) => target(name, "app", "stack", "stacks", name)),
     ...services.map(({ Name }) => target(Name, "service", "service", "services", Name)),
-    ...nodes.map(({ ID, Name }) => target(Name, "host", "host", "hosts", ID)),
+    ...nodes.map(({ ID, Name }) => target(Name, "node", "host", "hosts", ID)),
     ...services.map(({ Name }) => target(Name, "logs", "logs", "services", Name, "logs")),
   ];
 }
 
-/** Leads to anything by a few letters of its name. */
+/** A dialog that finds a page, app, service or node by name and opens it. */
 export function GoTo({ onClose }: { onClose: () => void }) {
   const [text, setText] = useState("");
   const [chosen, setChosen] = useState(0);
@@ -42,11 +42,11 @@ export function GoTo({ onClose }: { onClose: () => void }) {
   const found = targets(useLive())
     .filter(({ name, kind }) => matches(`${name} ${kind}`, text))
     .sort((a, b) => isExact(b) - isExact(a))
-    .slice(0, MOST_SHOWN);
+    .slice(0, MAX_SHOWN);
   const go = (target?: Target) => {
     if (!target) return;
     onClose();
-    navigate(target.address);
+    navigate(target.url);
   };
   const onKeyDown = (event: KeyboardEvent) => {
     if (event.key === "Enter") go(found[chosen]);
@@ -64,7 +64,7 @@ export function GoTo({ onClose }: { onClose: () => void }) {
         aria-expanded
         aria-controls="targets"
         aria-activedescendant={found[chosen] && `target-${chosen}`}
-        placeholder="A view, service, stack or host"
+        placeholder="Page, service, app or node"
         autocapitalize="off"
         value={text}
         onKeyDown={onKeyDown}
@@ -87,7 +87,7 @@ export function GoTo({ onClose }: { onClose: () => void }) {
           </div>
         ))}
       </div>
-      {!found.length && <Empty>Nothing has such a name.</Empty>}
+      {!found.length && <Empty>No matches.</Empty>}
     </Dialog>
   );
 }

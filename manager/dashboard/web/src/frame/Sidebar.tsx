@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
 import { useLive } from "@/api/live";
-import { may, refreshRole, session, signOut } from "@/api/session";
+import { hasRole, refreshRole, session, signOut } from "@/api/session";
 import { useReading } from "@/api/useGet";
 import { areKeysOn, shortcuts, switchKeys, useKey } from "@/keys";
 import { link } from "@/router";
@@ -9,13 +9,13 @@ import { MENU } from "@/views/table";
 import { GoTo } from "./GoTo";
 import { switchTheme } from "./theme";
 
-/** The menu: beside the view, or on a phone folded above it. */
+/** The main menu. On a phone it collapses into a bar above the view. */
 export function Sidebar({ current }: { current: string }) {
   const [open, setOpen] = useState<"menu" | "go" | "keys">();
   const close = () => setOpen(undefined);
-  useKey(":", "Go to a view, service, stack or host", () => setOpen("go"));
+  useKey(":", "Go to a page, service, app or node", () => setOpen("go"));
   useKey("/", "Search", () => setOpen("go"));
-  useKey("?", "These keys", () => setOpen("keys"));
+  useKey("?", "Show keyboard shortcuts", () => setOpen("keys"));
   return (
     <header class={open === "menu" ? "sidebar unfolded" : "sidebar"}>
       <div class="masthead">
@@ -43,7 +43,7 @@ export function Sidebar({ current }: { current: string }) {
           <div role="group" aria-label={heading}>
             <small aria-hidden="true">{heading}</small>
             {views
-              .filter(({ needs }) => may(needs ?? "viewer"))
+              .filter(({ needs }) => hasRole(needs ?? "viewer"))
               .map(({ name, title, icon }) => (
                 <a href={link(name)} aria-current={name === current ? "page" : undefined}>
                   <Icon name={icon} />
@@ -56,10 +56,10 @@ export function Sidebar({ current }: { current: string }) {
       </nav>
       <div class="account">
         <User />
-        <button class="quiet minor" title="Keys" onClick={() => setOpen("keys")}>
+        <button class="quiet minor" title="Keyboard shortcuts" onClick={() => setOpen("keys")}>
           <Icon name="keys" />
         </button>
-        <button class="quiet" title="Dark or light" onClick={switchTheme}>
+        <button class="quiet" title="Switch theme" onClick={switchTheme}>
           <Icon name="theme" />
         </button>
         <button class="quiet" title="Sign out" onClick={signOut}>
@@ -103,7 +103,7 @@ function ProblemCount() {
 function Keys({ onClose }: { onClose: () => void }) {
   const active = new Map(shortcuts.map(({ key, description }) => [key, description]));
   return (
-    <Dialog title="Keys on this page" onClose={onClose}>
+    <Dialog title="Keyboard shortcuts" onClose={onClose}>
       <dl class="keys">
         {[...active].map(([key, description]) => (
           <>
@@ -120,7 +120,7 @@ function Keys({ onClose }: { onClose: () => void }) {
           defaultChecked={areKeysOn()}
           onChange={(event) => switchKeys(event.currentTarget.checked)}
         />
-        Use single keys
+        Enable single-key shortcuts
       </label>
     </Dialog>
   );

@@ -4,22 +4,22 @@ import { place } from "@/router";
 import { useStore } from "@/store";
 import { Notice } from "@/ui";
 
-/** Says on every view that what it shows may be out of date, and why. */
+/** Warns on every view that the data may be out of date, and explains why. */
 export function StaleNotice() {
   const { cluster, broken, nodes } = useLive();
-  useStore(place); // the links follow the view
+  useStore(place); // re-render, so that the links point to the current view
   if (broken) {
     const others = nodes.filter((node) => node.Role === "manager" && node.ID !== cluster?.Manager);
     return (
       <Notice tone="bad">
         <strong>Not connected.</strong> {broken.reason.replace(/\.?$/, ".")}{" "}
-        {cluster && `This is the last known state, of ${dateAndTime(cluster.KnownAt ?? broken.since)}.`} The
-        page keeps trying.
+        {cluster && `Showing the last known state, from ${dateAndTime(cluster.KnownAt ?? broken.since)}.`}{" "}
+        Reconnecting…
         {others.length > 0 && (
           <div class="row">
             Other managers:{" "}
             {others.map((node) => (
-              <a href={addressOn(node.Address)}>{node.Name}</a>
+              <a href={urlOn(node.Address)}>{node.Name}</a>
             ))}
           </div>
         )}
@@ -29,17 +29,17 @@ export function StaleNotice() {
   if (!cluster || cluster.Quorum) return null;
   return (
     <Notice tone="warn">
-      <strong>No quorum.</strong> This is the last known state
-      {cluster.KnownAt && `, of ${dateAndTime(cluster.KnownAt)}`}. Containers keep running, but nothing can be
-      changed.
+      <strong>No quorum.</strong> Showing the last known state
+      {cluster.KnownAt && `, from ${dateAndTime(cluster.KnownAt)}`}. Containers keep running, but you cannot
+      make changes.
     </Notice>
   );
 }
 
-/** This view on another manager. The port of a tunnel says nothing of the managers' port. */
-function addressOn(host: string): string | undefined {
+/** The URL of this view on another manager. Undefined behind a tunnel, where their port is unknown. */
+function urlOn(host: string): string | undefined {
   if (["localhost", "127.0.0.1"].includes(location.hostname)) return undefined;
-  const address = new URL(location.href);
-  address.hostname = host.includes(":") ? `[${host}]` : host;
-  return address.href;
+  const url = new URL(location.href);
+  url.hostname = host.includes(":") ? `[${host}]` : host;
+  return url.href;
 }

@@ -1,4 +1,4 @@
-// The page follows the system's colours until the user chooses the other ones.
+// The page uses the system's light or dark theme unless the user switches it.
 const KEY = "shoal.theme";
 const root = document.documentElement;
 root.dataset.theme = localStorage.getItem(KEY) ?? "";

@@ -4,7 +4,7 @@ import { useKey } from "@/keys";
 import { useQuery } from "@/router";
 import { Icon } from "./Icon";
 
-/** The view's search field. `/` leads to it, and its text is the link's `q`. */
+/** The view's search field. `/` focuses it, and its text is stored in the URL as `q`. */
 export function Search({ label }: { label: string }) {
   const [text, setText] = useQuery("q");
   const input = useRef<HTMLInputElement>(null);
@@ -27,7 +27,7 @@ export function Search({ label }: { label: string }) {
   );
 }
 
-/** The rows that fit the text of the view's `Search`. */
+/** Filters rows by the text of the view's `Search`. */
 export function useSearch<T>(rows: T[], textOf: (row: T) => string): T[] {
   const [search] = useQuery("q");
   return search ? rows.filter((row) => matches(textOf(row), search)) : rows;

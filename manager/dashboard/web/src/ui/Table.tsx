@@ -1,4 +1,4 @@
-// A sortable table. Of a long one only the rows near the screen are drawn, each one line high.
+// A sortable table. A long table renders only the rows near the viewport, each one line high.
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { compareNames } from "@/format";
@@ -8,9 +8,9 @@ export interface Column<T> {
   title: string;
   cell: (row: T) => ComponentChildren;
   sort?: (row: T) => string | number;
-  /** Left out on a phone. */
+  /** Hidden on phones. */
   minor?: boolean;
-  /** Aligned to the right: numbers and buttons. */
+  /** Right-aligned, for numbers and buttons. */
   right?: boolean;
   width?: string;
 }
@@ -23,10 +23,10 @@ interface TableProps<T> {
   empty?: ComponentChildren;
 }
 
-const MOST_DRAWN_WHOLE = 150;
+const MAX_UNVIRTUALIZED_ROWS = 150;
 const ROW_PIXELS = 42; // as in table.css
 const SPARE_ROWS = 12;
-const STEP_ROWS = 6; // most frames of a scroll then draw nothing
+const STEP_ROWS = 6; // so that most scroll frames need no re-render
 
 export function Table<T>({ label, rows, columns, rowKey, empty }: TableProps<T>) {
   const [order, setOrder] = useState({ title: "", sign: 1 });
@@ -34,9 +34,9 @@ export function Table<T>({ label, rows, columns, rowKey, empty }: TableProps<T>)
     () => sortRows(rows, columns.find(({ title }) => title === order.title)?.sort, order.sign),
     [rows, order],
   );
-  const long = rows.length > MOST_DRAWN_WHOLE;
+  const long = rows.length > MAX_UNVIRTUALIZED_ROWS;
   const { body, first, end } = useVisibleRows(long, rows.length);
-  if (!rows.length) return <Empty>{empty ?? "Nothing here."}</Empty>;
+  if (!rows.length) return <Empty>{empty ?? "No entries."}</Empty>;
   const classOf = ({ minor, right }: Column<T>) => `${minor ? "minor" : ""} ${right ? "right" : ""}`;
   const gap = (count: number) =>
     count > 0 && <tr aria-hidden="true" style={{ height: `${count * ROW_PIXELS}px` }} />;
@@ -102,7 +102,7 @@ function useVisibleRows(long: boolean, count: number) {
       setFitting(Math.ceil(innerHeight / ROW_PIXELS));
     };
     const abort = new AbortController();
-    // Capturing also catches the scrolling of a dialog.
+    // The capture phase also sees scroll events inside dialogs.
     for (const event of ["scroll", "resize"])
       addEventListener(event, measure, { capture: true, signal: abort.signal });
     measure();

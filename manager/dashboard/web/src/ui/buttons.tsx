@@ -1,6 +1,6 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { may, type Role } from "@/api/session";
+import { hasRole, type Role } from "@/api/session";
 import { messageOf } from "@/format";
 import { useKey } from "@/keys";
 import { FormDialog } from "./dialogs";
@@ -8,21 +8,21 @@ import { toast } from "./toasts";
 
 interface ActionProps {
   label: string;
-  /** Users below this role do not see the button. The manager checks for itself. */
+  /** Users below this role do not see the button. The manager enforces the role too. */
   needs: Role;
-  /** Gets the named fields of `confirm`. */
+  /** Receives the form fields of `confirm`. */
   run: (fields: FormData) => unknown;
-  /** What a dialog shows first: a sentence, a forecast, fields. */
+  /** The content of a confirmation dialog: text, a forecast or form fields. */
   confirm?: ComponentChildren;
-  /** The dialog's heading, if the label is too little. */
+  /** The dialog's heading. Defaults to the label. */
   title?: string;
-  /** What a toast says after success. */
+  /** The toast to show on success. */
   done?: string;
   kind?: "primary" | "danger";
   shortcut?: string;
 }
 
-/** A button that changes something, and tells how that ended. */
+/** A button that runs an action and reports the result. */
 export function ActionButton({ label, needs, run, confirm, title, done, kind, shortcut }: ActionProps) {
   const [phase, setPhase] = useState<"idle" | "asking" | "running">("idle");
   const act = async (fields: FormData) => {
@@ -36,8 +36,8 @@ export function ActionButton({ label, needs, run, confirm, title, done, kind, sh
     await act(new FormData()).catch((error) => toast(messageOf(error), "bad"));
     setPhase("idle");
   };
-  useKey(may(needs) ? shortcut : undefined, label, press);
-  if (!may(needs)) return null;
+  useKey(hasRole(needs) ? shortcut : undefined, label, press);
+  if (!hasRole(needs)) return null;
   return (
     <>
       <button

@@ -1,4 +1,4 @@
-// Modal dialogs. The browser's own element keeps the focus inside, and closes on Escape.
+// Modal dialogs. The native element traps the focus and closes on Escape.
 import { cloneElement, type ComponentChildren, type VNode } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { messageOf } from "@/format";
@@ -13,10 +13,10 @@ interface DialogProps {
   children?: ComponentChildren;
 }
 
-/** What gets the focus. A second Enter must not destroy anything, so there it is Cancel. */
+/** Candidates for the initial focus. Destructive dialogs focus Cancel, so a second Enter is harmless. */
 const FOCUS_ORDER = ["input, textarea, select", "[type=submit]:not(.danger, :disabled)", "footer button"];
 
-/** Open for as long as it is drawn. */
+/** A modal dialog that is open while it is mounted. */
 export function Dialog({ title, wide, onClose, children }: DialogProps) {
   const ref = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => {
@@ -49,7 +49,7 @@ interface FormDialogProps extends DialogProps {
   submit: string;
   danger?: boolean;
   disabled?: boolean;
-  /** Gets the named fields. The dialog closes if it succeeds, and shows the error if not. */
+  /** Receives the form fields. The dialog closes on success and shows the error on failure. */
   onSubmit: (fields: FormData) => Promise<unknown>;
 }
 
@@ -67,7 +67,7 @@ export function FormDialog({ submit, danger, disabled, onSubmit, children, ...di
       if (form.current) dialog.onClose();
     } catch (failure) {
       if (form.current) setError(messageOf(failure));
-      else toast(messageOf(failure), "bad"); // the dialog was hidden meanwhile
+      else toast(messageOf(failure), "bad"); // the user has closed the dialog
     } finally {
       setBusy(false);
     }

@@ -1,4 +1,4 @@
-// The components that views are made of.
+// Shared UI components.
 export { ActionButton, Copy } from "./buttons";
 export { Dialog, Field, FormDialog } from "./dialogs";
 export { Icon, type IconName } from "./Icon";

@@ -1,4 +1,4 @@
-// The parts that give each view the same shape.
+// Layout components shared by all views.
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import type { Fetched } from "@/api/useGet";
@@ -8,7 +8,7 @@ import type { Tone } from "./status";
 
 interface PageProps {
   title: string;
-  /** The pages above this one, as label and address. */
+  /** Breadcrumbs, as label and URL. */
   parents?: [string, string][];
   status?: ComponentChildren;
   subtitle?: ComponentChildren;
@@ -24,8 +24,8 @@ export function Page({ title, parents, status, subtitle, actions, children }: Pa
         <div>
           {parents && (
             <nav class="parents" aria-label="Breadcrumb">
-              {parents.map(([label, address]) => (
-                <a href={address}>{label}</a>
+              {parents.map(([label, url]) => (
+                <a href={url}>{label}</a>
               ))}
             </nav>
           )}
@@ -79,7 +79,7 @@ export function Tabs({
       {Object.entries(tabs).map(([id, label], index) => (
         <Tab
           key={id}
-          address={id ? `${base}/${id}` : base}
+          url={id ? `${base}/${id}` : base}
           label={label}
           shortcut={`${index + 1}`}
           open={id === current}
@@ -90,25 +90,25 @@ export function Tabs({
 }
 
 function Tab({
-  address,
+  url,
   label,
   shortcut,
   open,
 }: {
-  address: string;
+  url: string;
   label: string;
   shortcut: string;
   open: boolean;
 }) {
-  useKey(shortcut, label, () => navigate(address));
+  useKey(shortcut, label, () => navigate(url));
   return (
-    <a href={address} aria-current={open ? "page" : undefined} aria-keyshortcuts={shortcut}>
+    <a href={url} aria-current={open ? "page" : undefined} aria-keyshortcuts={shortcut}>
       {label}
     </a>
   );
 }
 
-/** Names with their values; those without a value are left out. */
+/** A list of names and values. Entries without a value are omitted. */
 export function Facts({ facts }: { facts: Record<string, ComponentChildren> }) {
   return (
     <dl class="facts">
@@ -136,7 +136,7 @@ export function Empty({ children }: { children: ComponentChildren }) {
   return <div class="empty">{children}</div>;
 }
 
-/** Draws what `useGet` has read, or why it could not. */
+/** Renders the data from `useGet`, its error, or a loading indicator. */
 export function Loaded<T>({
   from,
   children,

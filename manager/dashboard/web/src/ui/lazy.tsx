@@ -2,7 +2,7 @@ import type { ComponentType } from "preact";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { Notice } from "./layout";
 
-/** A component whose code is fetched when it is first drawn. */
+/** A component whose code is loaded on first render. */
 export function lazy<P extends object>(load: () => Promise<{ default: ComponentType<P> }>): ComponentType<P> {
   let View: ComponentType<P> | undefined;
   return (props: P) => {
@@ -21,7 +21,7 @@ export function lazy<P extends object>(load: () => Promise<{ default: ComponentT
     if (outcome !== "failed") return <div class="empty loading">Loading…</div>;
     return (
       <Notice tone="bad">
-        This view could not be fetched: the manager is down, or was upgraded.{" "}
+        This page could not be loaded. The manager is down or has been upgraded.{" "}
         <button onClick={() => location.reload()}>Reload</button>
       </Notice>
     );

@@ -1,4 +1,4 @@
-// Small signs of state. Each has words, so that none depends on colour.
+// Status indicators. Each has text, so that none relies on colour alone.
 import type { ComponentChildren } from "preact";
 import { duration } from "@/format";
 import { Store, useStore } from "@/store";
@@ -9,7 +9,7 @@ export function Badge({ tone = "plain", children }: { tone?: Tone; children: Com
   return <span class={`badge ${tone}`}>{children}</span>;
 }
 
-/** How full something is; `text` replaces the percentage. */
+/** A usage bar; `text` replaces the percentage. */
 export function Meter({
   label,
   value,
@@ -37,7 +37,7 @@ export function Meter({
 const ticks = new Store(0);
 setInterval(() => document.hidden || ticks.set(ticks.value + 1), 1000);
 
-/** The time in milliseconds; draws the component again each second. */
+/** Returns the current time in milliseconds, and re-renders the component every second. */
 export function useNow(): number {
   useStore(ticks);
   return Date.now();

@@ -1,4 +1,5 @@
-// All views, in the order of the menu. `#/NAME/A/B` draws the view NAME with the parts A and B.
+// All views, in menu order. `#/NAME/A/B` renders the view NAME with the parts A and B.
+// Names are part of URLs in bookmarks and alert messages, so they stay when a title changes.
 import type { ComponentType } from "preact";
 import type { Role } from "@/api/session";
 import type { ViewProps } from "@/router";
@@ -10,7 +11,7 @@ export interface View {
   title: string;
   icon: IconName;
   component: ComponentType<ViewProps>;
-  /** The lowest role that has it in its menu. */
+  /** The lowest role that sees it in the menu. */
   needs?: Role;
 }
 
@@ -29,18 +30,18 @@ function resource(title: keyof typeof import("./resources/Resources"), icon: Ico
   return view(title.toLowerCase(), title, icon, load);
 }
 
-/** By the heading that they stand under. */
+/** The views, grouped by menu heading. */
 export const MENU: Record<string, View[]> = {
   Cluster: [
     { name: "", title: "Overview", icon: "pulse", component: Overview },
     view("services", "Services", "service", () => import("./services/Services")),
-    view("stacks", "Stacks", "stack", () => import("./stacks/Stacks")),
-    view("hosts", "Hosts", "host", () => import("./hosts/Hosts")),
+    view("stacks", "Apps", "stack", () => import("./apps/Apps")),
+    view("hosts", "Nodes", "host", () => import("./nodes/Nodes")),
   ],
-  Activity: [
+  Monitoring: [
     view("logs", "Logs", "logs", () => import("./observe/LogsPage")),
     view("charts", "Charts", "chart", () => import("./observe/ChartsPage")),
-    view("timeline", "Time line", "clock", () => import("./timeline/TimelinePage")),
+    view("timeline", "Activity", "clock", () => import("./timeline/TimelinePage")),
     view("alerts", "Alerts", "bell", () => import("./alerts/Alerts")),
   ],
   Resources: [

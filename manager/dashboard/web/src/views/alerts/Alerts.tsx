@@ -19,7 +19,7 @@ export default function Alerts() {
   const [linked] = useQuery("id");
   const { reload } = status;
   useEffect(() => {
-    // A silence ends without a change in the store.
+    // A silence expires without a change in the store, so reload when it does.
     const ends = (status.data?.Silences ?? []).map(({ Until }) =>
       Math.max(Date.parse(Until) - Date.now(), 1000),
     );
@@ -43,9 +43,7 @@ export default function Alerts() {
         {(data) => (
           <>
             {!data.Channels.some(({ Kind }) => Kind !== "heartbeat") ? (
-              <Notice tone="warn">
-                Nobody is told when something breaks, until an admin adds a channel.
-              </Notice>
+              <Notice tone="warn">Alerts are not sent anywhere. An admin must add a channel.</Notice>
             ) : (
               cluster?.Quorum &&
               resolved.length === alerts.length &&
@@ -71,31 +69,37 @@ export default function Alerts() {
 }
 
 function AlertCard({ alert, reload }: { alert: AlertStatus; reload: () => void }) {
-  const fires = alert.State === "firing";
-  const tone = alert.ResolvedAt ? "good" : !fires ? "plain" : alert.Severity === "warning" ? "warn" : "bad";
+  const isFiring = alert.State === "firing";
+  const tone = alert.ResolvedAt
+    ? "good"
+    : !isFiring
+      ? "plain"
+      : alert.Severity === "warning"
+        ? "warn"
+        : "bad";
   return (
-    <Card title={alert.Title} actions={<Badge tone={tone}>{fires ? alert.Severity : alert.State}</Badge>}>
+    <Card title={alert.Title} actions={<Badge tone={tone}>{isFiring ? alert.Severity : alert.State}</Badge>}>
       <div class="column">
         <p>{alert.Reason}</p>
         <Facts
           facts={{
-            Began: <Ago time={alert.Since} />,
-            Ended: alert.ResolvedAt && <Ago time={alert.ResolvedAt} />,
-            Hosts: alert.Hosts.join(", "),
-            "Sent to": alert.SentTo.join(", ") || "nobody",
+            Started: <Ago time={alert.Since} />,
+            Resolved: alert.ResolvedAt && <Ago time={alert.ResolvedAt} />,
+            Nodes: alert.Hosts.join(", "),
+            "Sent to": alert.SentTo.join(", ") || "no channel",
             ID: <span class="mono">{alert.ID}</span>,
           }}
         />
         <div class="row">
-          {fires && <SilenceButton label="Silence" alert={alert} reload={reload} />}
+          {isFiring && <SilenceButton label="Silence" alert={alert} reload={reload} />}
           {!alert.ResolvedAt && (
             <a class="button" href={link()}>
-              What helps
+              How to fix
             </a>
           )}
           {alert.Services.slice(0, 3).map((name) => (
             <a class="button" href={link("services", name, "logs")}>
-              Logs of {name}
+              {name} logs
             </a>
           ))}
         </div>
@@ -116,11 +120,11 @@ function SilenceButton({ label, alert, reload }: { label: string; alert?: AlertS
           {alert ? (
             <p class="muted">{alert.Title}</p>
           ) : (
-            <Field label="What" hint="A service, a host, a kind such as disk-filling, or all">
+            <Field label="Match" hint="A service, a node, an alert type such as disk-filling, or all">
               <input name="Match" required />
             </Field>
           )}
-          <Field label="For">
+          <Field label="Duration">
             <select name="Duration">
               {Object.entries(DURATIONS).map(([value, words]) => (
                 <option value={value}>{words}</option>
@@ -143,16 +147,18 @@ function Silences({ silences, reload }: { silences: SilenceStatus[]; reload: () 
       <Table
         label="Silences"
         rows={silences}
-        rowKey={(each) => each.Match}
+        rowKey={(silence) => silence.Match}
         columns={[
-          { title: "What", cell: (each) => each.Match },
-          { title: "Ends", cell: (each) => <Ago time={each.Until} /> },
-          { title: "By", cell: (each) => each.By, minor: true },
-          { title: "Comment", cell: (each) => each.Comment, minor: true },
+          { title: "Match", cell: (silence) => silence.Match },
+          { title: "Expires", cell: (silence) => <Ago time={silence.Until} /> },
+          { title: "Created by", cell: (silence) => silence.By, minor: true },
+          { title: "Comment", cell: (silence) => silence.Comment, minor: true },
           {
             title: "",
             right: true,
-            cell: (each) => <ActionButton label="End" needs="deployer" run={() => end(each.Match)} />,
+            cell: (silence) => (
+              <ActionButton label="Expire" needs="deployer" run={() => end(silence.Match)} />
+            ),
           },
         ]}
       />
@@ -166,19 +172,19 @@ function Resolved({ alerts }: { alerts: AlertStatus[] }) {
       <Table
         label="Resolved alerts"
         rows={alerts}
-        rowKey={(each) => each.ID}
+        rowKey={(alert) => alert.ID}
         columns={[
           {
             title: "Alert",
-            cell: (each) => (
-              <a href={link("alerts") + path`?id=${each.ID}`} onClick={() => scrollTo(0, 0)}>
-                {each.Title}
+            cell: (alert) => (
+              <a href={link("alerts") + path`?id=${alert.ID}`} onClick={() => scrollTo(0, 0)}>
+                {alert.Title}
               </a>
             ),
           },
-          { title: "Severity", cell: (each) => each.Severity, minor: true },
-          { title: "Began", cell: (each) => <Ago time={each.Since} />, minor: true },
-          { title: "Ended", cell: (each) => <Ago time={each.ResolvedAt} /> },
+          { title: "Severity", cell: (alert) => alert.Severity, minor: true },
+          { title: "Started", cell: (alert) => <Ago time={alert.Since} />, minor: true },
+          { title: "Resolved", cell: (alert) => <Ago time={alert.ResolvedAt} /> },
         ]}
       />
     </Card>

@@ -5,7 +5,7 @@ import { ActionButton, Card, Field, Notice, Table } from "@/ui";
 
 const CHANNELS = "/shoal/v1/alerts/channels";
 const KINDS: Record<string, [example: string, hint: string]> = {
-  webhook: ["https://hooks.example.com/…", "Gets each alert as JSON"],
+  webhook: ["https://hooks.example.com/…", "Receives each alert as JSON"],
   slack: ["https://hooks.slack.com/services/…", "The URL of an incoming webhook"],
   discord: ["https://discord.com/api/webhooks/…", "The URL of a channel's webhook"],
   teams: [
@@ -15,14 +15,17 @@ const KINDS: Record<string, [example: string, hint: string]> = {
   "google-chat": ["https://chat.googleapis.com/v1/spaces/…", "The URL of a space's webhook"],
   telegram: ["https://api.telegram.org", "The Bot API server. Enter the bot's token below"],
   ntfy: ["https://ntfy.example.com/ops", "The server and the topic"],
-  mail: ["smtp://mail.example.com:587", "smtp:// uses STARTTLS, smtps:// begins with TLS"],
-  heartbeat: ["https://checks.example.com/ping/…", "Is called regularly, and should alarm when that stops"],
+  mail: ["smtp://mail.example.com:587", "smtp:// uses STARTTLS, smtps:// uses implicit TLS"],
+  heartbeat: [
+    "https://checks.example.com/ping/…",
+    "Shoal pings this URL regularly. Set the service to alert when pings stop",
+  ],
 };
 const SETTINGS: [keyof SettingsSpec, string][] = [
-  ["Delay", "How long a problem must last to be told, and be gone to be resolved"],
-  ["Repeat", "Between reminders; 0 for none"],
-  ["Heartbeat", "Between calls of a heartbeat address"],
-  ["Link", "The dashboard's address in messages; empty for that of the manager"],
+  ["Delay", "How long a problem must last before an alert is sent, and be gone before it is resolved"],
+  ["Repeat", "The interval between reminders; 0 disables them"],
+  ["Heartbeat", "The interval between heartbeat pings"],
+  ["Link", "The dashboard URL used in notifications; leave empty to use the manager's URL"],
 ];
 
 export function Channels({ status, reload }: { status: AlertsStatus; reload: () => void }) {
@@ -40,7 +43,7 @@ export function Channels({ status, reload }: { status: AlertsStatus; reload: () 
       <ActionButton
         label="Test"
         needs="admin"
-        done={`${Name} has taken the message`}
+        done={`Test message sent to ${Name}`}
         run={() => post(CHANNELS + path`/${Name}/test`)}
       />{" "}
       <ActionButton
@@ -48,7 +51,7 @@ export function Channels({ status, reload }: { status: AlertsStatus; reload: () 
         title={`Remove ${Name}`}
         needs="admin"
         kind="danger"
-        confirm={<p>{Name} will get no more messages.</p>}
+        confirm={<p>{Name} will no longer receive alerts.</p>}
         run={() => remove(CHANNELS + path`/${Name}`).then(reload)}
       />
     </>
@@ -56,10 +59,10 @@ export function Channels({ status, reload }: { status: AlertsStatus; reload: () 
   return (
     <>
       {status.Channels.map(
-        (each) =>
-          each.Error && (
+        (channel) =>
+          channel.Error && (
             <Notice tone="bad">
-              The last message to {each.Name} did not arrive: {each.Error}
+              The last message to {channel.Name} could not be delivered: {channel.Error}
             </Notice>
           ),
       )}
@@ -68,7 +71,7 @@ export function Channels({ status, reload }: { status: AlertsStatus; reload: () 
         title="Channels"
         actions={
           <>
-            <ActionButton label="Change settings" needs="admin" confirm={settings} run={configure} />
+            <ActionButton label="Edit settings" needs="admin" confirm={settings} run={configure} />
             <ActionButton
               label="Add channel"
               needs="admin"
@@ -82,15 +85,15 @@ export function Channels({ status, reload }: { status: AlertsStatus; reload: () 
         <Table
           label="Channels"
           rows={status.Channels}
-          rowKey={(each) => each.Name}
-          empty="Alerts can go to Slack, Discord, Teams, Google Chat, Telegram, ntfy, a webhook or by mail."
+          rowKey={(channel) => channel.Name}
+          empty="No channels yet. Shoal can send alerts to Slack, Discord, Teams, Google Chat, Telegram, ntfy, a webhook or email."
           columns={[
-            { title: "Name", cell: (each) => each.Name },
-            { title: "Kind", cell: (each) => each.Kind, minor: true },
-            { title: "To", cell: (each) => each.Destination, minor: true },
+            { title: "Name", cell: (channel) => channel.Name },
+            { title: "Type", cell: (channel) => channel.Kind, minor: true },
+            { title: "Destination", cell: (channel) => channel.Destination, minor: true },
             {
-              title: "Least severity",
-              cell: (each) => each.Kind !== "heartbeat" && each.Severity,
+              title: "Minimum severity",
+              cell: (channel) => channel.Kind !== "heartbeat" && channel.Severity,
               minor: true,
             },
             { title: "", cell: buttons, right: true },
@@ -106,14 +109,14 @@ function ChannelFields() {
   const [example, hint] = KINDS[kind] ?? [];
   return (
     <>
-      <Field label="Kind">
+      <Field label="Type">
         <select name="Kind" onChange={(event) => setKind(event.currentTarget.value)}>
-          {Object.keys(KINDS).map((each) => (
-            <option>{each}</option>
+          {Object.keys(KINDS).map((name) => (
+            <option>{name}</option>
           ))}
         </select>
       </Field>
-      <Field label="Address" hint={hint}>
+      <Field label="URL" hint={hint}>
         <input name="URL" placeholder={example} autocomplete="off" required />
       </Field>
       <Field label="Name">
@@ -135,7 +138,7 @@ function ChannelFields() {
         </>
       )}
       {kind !== "heartbeat" && (
-        <Field label="Least severity">
+        <Field label="Minimum severity">
           <select name="Severity">
             <option>warning</option>
             <option>error</option>
@@ -143,10 +146,10 @@ function ChannelFields() {
           </select>
         </Field>
       )}
-      <Field label="User">
+      <Field label="Username">
         <input name="User" autocomplete="off" />
       </Field>
-      <Field label="Password or token" hint="Stored encrypted, like the address, and never shown again">
+      <Field label="Password or token" hint="Stored encrypted, like the URL, and never shown again">
         <input name="Secret" type="password" autocomplete="new-password" />
       </Field>
     </>

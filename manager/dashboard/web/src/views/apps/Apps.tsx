@@ -1,4 +1,4 @@
-// A stack is the services with one stack label, whichever client made them.
+// The list and pages of apps. An app is all services with the same namespace label, from any client.
 import { useMemo } from "preact/hooks";
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
@@ -9,24 +9,24 @@ import { Ago, type Column, Page, Search, Table, Tabs, useSearch } from "@/ui";
 import { ProblemList } from "@/views/overview/ProblemList";
 import { Charts, Logs, tabsAfter, Timeline } from "@/views/services/embedded";
 import { isRollingOut, Rollout } from "@/views/services/Rollout";
-import { Addresses, ServiceTable } from "@/views/services/ServiceTable";
+import { Endpoints, ServiceTable } from "@/views/services/ServiceTable";
 import { ServiceState, worstFirst } from "@/views/services/states";
 import { TaskMap } from "@/views/services/TaskMap";
 import { TaskTable } from "@/views/services/TaskTable";
 import { SpecEditor } from "@/views/spec/SpecEditor";
-import { StackVersions } from "@/views/spec/Versions";
-import { RemovedStack, RemovedStacks } from "./RemovedStacks";
+import { AppVersions } from "@/views/spec/Versions";
+import { RemovedApp, RemovedApps } from "./RemovedApps";
 
-interface Stack {
+interface App {
   name: string;
   services: ServiceRow[];
 }
 
-const changed = ({ services }: Stack) => Math.max(...services.map(({ UpdatedAt }) => Date.parse(UpdatedAt)));
+const changed = ({ services }: App) => Math.max(...services.map(({ UpdatedAt }) => Date.parse(UpdatedAt)));
 
-const COLUMNS: Column<Stack>[] = [
-  { title: "Stack", sort: ({ name }) => name, cell: ({ name }) => <a href={link("stacks", name)}>{name}</a> },
-  { title: "State", cell: (stack) => <StackState {...stack} /> },
+const COLUMNS: Column<App>[] = [
+  { title: "App", sort: ({ name }) => name, cell: ({ name }) => <a href={link("stacks", name)}>{name}</a> },
+  { title: "State", cell: (app) => <AppState {...app} /> },
   {
     title: "Services",
     minor: true,
@@ -36,29 +36,29 @@ const COLUMNS: Column<Stack>[] = [
   {
     title: "Tasks",
     cell: ({ services }) =>
-      `${sum(services, (each) => each.Running)}/${sum(services, (each) => each.Desired)}`,
+      `${sum(services, (service) => service.Running)}/${sum(services, (service) => service.Desired)}`,
   },
   {
-    title: "Addresses",
+    title: "Endpoints",
     minor: true,
     cell: ({ services }) => (
-      <Addresses addresses={services.flatMap(({ Urls, Ports }) => [...Urls, ...Ports]).slice(0, 2)} />
+      <Endpoints endpoints={services.flatMap(({ Urls, Ports }) => [...Urls, ...Ports]).slice(0, 2)} />
     ),
   },
   {
-    title: "Changed",
+    title: "Updated",
     minor: true,
     right: true,
     sort: changed,
-    cell: (stack) => (
+    cell: (app) => (
       <span class="muted">
-        <Ago time={changed(stack)} />
+        <Ago time={changed(app)} />
       </span>
     ),
   },
 ];
 
-export default function Stacks({ parts: [name, tab = ""] }: ViewProps) {
+export default function Apps({ parts: [name, tab = ""] }: ViewProps) {
   const { services } = useLive();
   const byName = useMemo(
     () =>
@@ -68,63 +68,63 @@ export default function Stacks({ parts: [name, tab = ""] }: ViewProps) {
       ),
     [services],
   );
-  if (name) return <StackPage name={name} services={byName.get(name) ?? []} tab={tab} />;
-  return <StackList stacks={[...byName].map(([name, services]) => ({ name, services }))} />;
+  if (name) return <AppPage name={name} services={byName.get(name) ?? []} tab={tab} />;
+  return <AppList apps={[...byName].map(([name, services]) => ({ name, services }))} />;
 }
 
-function StackList({ stacks }: { stacks: Stack[] }) {
-  const empty = stacks.length ? (
-    "No stack fits the search."
+function AppList({ apps }: { apps: App[] }) {
+  const empty = apps.length ? (
+    "No matching apps."
   ) : (
     <>
-      No stacks yet. <code>shoal deploy</code> and <code>docker stack deploy</code> make them.
+      No apps yet. Create one with <code>shoal deploy</code> or <code>docker stack deploy</code>.
     </>
   );
   return (
-    <Page title="Stacks" actions={<Search label="Search stacks" />}>
+    <Page title="Apps" actions={<Search label="Search apps" />}>
       <Table
-        label="Stacks"
-        rows={useSearch(stacks, ({ name }) => name)}
+        label="Apps"
+        rows={useSearch(apps, ({ name }) => name)}
         columns={COLUMNS}
         rowKey={({ name }) => name}
         empty={empty}
       />
-      <RemovedStacks />
+      <RemovedApps />
     </Page>
   );
 }
 
-function StackState({ services }: Stack) {
+function AppState({ services }: App) {
   const [worst] = worstFirst(services);
   return worst ? <ServiceState service={worst} /> : null;
 }
 
-function StackPage({ tab, ...stack }: Stack & { tab: string }) {
-  const { name, services } = stack;
-  const parents: [string, string][] = [["Stacks", link("stacks")]];
+function AppPage({ tab, ...app }: App & { tab: string }) {
+  const { name, services } = app;
+  const parents: [string, string][] = [["Apps", link("stacks")]];
   if (!services.length)
     return (
       <Page title={name} parents={parents}>
-        <RemovedStack name={name} />
+        <RemovedApp name={name} />
       </Page>
     );
   const home = link("stacks", name);
 
   return (
-    <Page title={name} parents={parents} status={<StackState {...stack} />}>
+    <Page title={name} parents={parents} status={<AppState {...app} />}>
       <Tabs base={home} tabs={tabsAfter("Services")} current={tab} />
 
-      {tab === "" && <Standing {...stack} />}
+      {tab === "" && <Summary {...app} />}
       {tab === "logs" && <Logs app={name} />}
       {tab === "charts" && <Charts app={name} />}
       {tab === "spec" && <SpecEditor route={path`/shoal/v1/apps/${name}`} home={home} />}
       {tab === "timeline" && <Timeline app={name} />}
-      {tab === "versions" && <StackVersions stack={name} />}
+      {tab === "versions" && <AppVersions app={name} />}
     </Page>
   );
 }
 
-function Standing({ services }: Stack) {
+function Summary({ services }: App) {
   const { tasks, problems } = useLive();
   const rolling = services.filter(isRollingOut);
   const own = useMemo(() => {

@@ -1,24 +1,24 @@
 // Apps without services. They keep their history until `shoal app rm`.
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
-import { may } from "@/api/session";
+import { hasRole } from "@/api/session";
 import { useGet } from "@/api/useGet";
 import type { AppStatus } from "@/api/wire/app_api";
 import type { Source } from "@/api/wire/service_api";
 import { link } from "@/router";
 import { Card, Empty, Loaded, Notice } from "@/ui";
-import { StackVersions } from "@/views/spec/Versions";
+import { AppVersions } from "@/views/spec/Versions";
 
 function useApps() {
   return useGet<AppStatus[]>("/shoal/v1/apps?all=1", new Set(useLive().services.map(({ App }) => App)).size);
 }
 
-export function RemovedStacks() {
+export function RemovedApps() {
   const removed = (useApps().data ?? []).filter(({ Services }) => !Services?.length);
   if (!removed.length) return null;
   return (
     <p class="row muted">
-      Without services:
+      Apps without services:
       {removed.map(({ Name }) => (
         <a key={Name} href={link("stacks", Name)}>
           {Name}
@@ -28,7 +28,7 @@ export function RemovedStacks() {
   );
 }
 
-export function RemovedStack({ name }: { name: string }) {
+export function RemovedApp({ name }: { name: string }) {
   return (
     <Loaded from={useApps()}>
       {(apps) =>
@@ -40,11 +40,11 @@ export function RemovedStack({ name }: { name: string }) {
                 <code>shoal app rm {name}</code> deletes its history.
               </span>
             </Notice>
-            <StackVersions stack={name} />
-            {may("deployer") && <Files name={name} />}
+            <AppVersions app={name} />
+            {hasRole("deployer") && <Files name={name} />}
           </>
         ) : (
-          <Empty>There is no such stack. It may have been removed.</Empty>
+          <Empty>App not found. It may have been removed.</Empty>
         )
       }
     </Loaded>

@@ -11,7 +11,7 @@ interface Methods {
   certificate?: boolean;
 }
 
-/** What this tab needs when it is back from the provider. */
+/** The state that this tab needs when the OIDC provider redirects back. */
 interface Pending {
   ticket: string;
   next: string;
@@ -19,7 +19,7 @@ interface Pending {
 
 const PENDING = "shoal.oidc";
 
-/** The view that the user came for. */
+/** The view to open after signing in. */
 const wanted = () => (place.value.parts[0] === "login" ? "#/" : location.hash || "#/");
 
 async function signIn(proof: object, next = wanted()): Promise<void> {
@@ -33,12 +33,12 @@ async function goToProvider(): Promise<void> {
   location.assign(url);
 }
 
-/** Signs in with the code in the address: that of `shoal dashboard`, or the provider's. */
+/** Signs in with the code in the URL, which comes from `shoal dashboard` or the OIDC provider. */
 async function redeem(query: URLSearchParams, pending: Pending | null): Promise<void> {
   const { code, state, error } = Object.fromEntries(query);
   if (state === undefined) return signIn({ code });
-  if (!pending) throw new Error("This sign-in did not begin in this tab. Try again.");
-  if (error) throw new Error(`The provider has refused: ${error}`);
+  if (!pending) throw new Error("This sign-in was not started in this tab. Try again.");
+  if (error) throw new Error(`The identity provider denied the sign-in: ${error}`);
   return signIn({ code, state, ticket: pending.ticket }, pending.next);
 }
 
@@ -64,16 +64,16 @@ export default function Login() {
       </h1>
       <Card title="Sign in">
         {error && <Notice tone="bad">{error}</Notice>}
-        {session.value && <a href="#/">Go on as {session.value.name}</a>}
-        <Ways onError={setError} />
+        {session.value && <a href="#/">Continue as {session.value.name}</a>}
+        <SignInForm onError={setError} />
       </Card>
-      <p class="muted">No account? On a manager, this prints an address that signs you in:</p>
+      <p class="muted">No account? Run this command on a manager to get a sign-in link:</p>
       <Copy text="shoal dashboard" />
     </main>
   );
 }
 
-function Ways({ onError }: { onError: (message: string) => void }) {
+function SignInForm({ onError }: { onError: (message: string) => void }) {
   const [methods, setMethods] = useState<Methods>({});
   const [busy, setBusy] = useState(false);
   const show = (failure: unknown) => onError(messageOf(failure));
@@ -81,11 +81,11 @@ function Ways({ onError }: { onError: (message: string) => void }) {
     document.title = "Sign in · Shoal";
     auth<Methods>("methods").then(setMethods, show);
   }, []);
-  const attempt = async (way: () => Promise<void>) => {
+  const attempt = async (method: () => Promise<void>) => {
     if (busy) return;
     onError("");
     setBusy(true);
-    await way().catch(show);
+    await method().catch(show);
     setBusy(false);
   };
   const submit = (event: Event) => {
@@ -94,7 +94,7 @@ function Ways({ onError }: { onError: (message: string) => void }) {
   };
   return (
     <form class="column" onSubmit={submit}>
-      <Field label="Name">
+      <Field label="Username">
         <input name="name" autocomplete="username" autocapitalize="none" autofocus required />
       </Field>
       <Field label="Password">

@@ -1,26 +1,26 @@
-// The command with which the next host joins.
+// A dialog that shows the join command for a new node.
 import { useState } from "preact/hooks";
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
-import { may } from "@/api/session";
+import { hasRole } from "@/api/session";
 import { useGet } from "@/api/useGet";
 import { plural } from "@/format";
 import { useQuery } from "@/router";
 import { Copy, Dialog, Loaded } from "@/ui";
 
 const ROLES = ["Worker", "Manager"] as const;
-type HostRole = (typeof ROLES)[number];
+type NodeRole = (typeof ROLES)[number];
 
-export function AddHost() {
+export function AddNode() {
   const [open, setOpen] = useQuery("add");
-  if (!may("admin")) return null;
+  if (!hasRole("admin")) return null;
   return (
     <>
       <button class="primary" onClick={() => setOpen("1")}>
-        Add a host
+        Add a node
       </button>
       {open && (
-        <Dialog title="Add a host" onClose={() => setOpen("")}>
+        <Dialog title="Add a node" onClose={() => setOpen("")}>
           <JoinCommand />
         </Dialog>
       )}
@@ -30,8 +30,8 @@ export function AddHost() {
 
 function JoinCommand() {
   const { cluster, nodes } = useLive();
-  const [role, setRole] = useState<HostRole>("Worker");
-  const swarm = useGet<{ JoinTokens: Record<HostRole, string> }>("/swarm");
+  const [role, setRole] = useState<NodeRole>("Worker");
+  const swarm = useGet<{ JoinTokens: Record<NodeRole, string> }>("/swarm");
   const manager = useGet<{ ManagerStatus: { Addr: string } }>(
     cluster ? path`/nodes/${cluster.Manager}` : null,
   );
@@ -39,13 +39,13 @@ function JoinCommand() {
   return (
     <div class="column">
       <div class="row" role="group" aria-label="Role">
-        {ROLES.map((each) => (
-          <button aria-pressed={each === role} onClick={() => setRole(each)}>
-            {each}
+        {ROLES.map((option) => (
+          <button aria-pressed={option === role} onClick={() => setRole(option)}>
+            {option}
           </button>
         ))}
       </div>
-      <p>Install Shoal on the new host, and run this there:</p>
+      <p>Install Shoal on the new host, then run this command on it:</p>
       <Loaded from={swarm}>
         {({ JoinTokens }) => (
           <Loaded from={manager}>
@@ -56,8 +56,9 @@ function JoinCommand() {
         )}
       </Loaded>
       <p class="muted">
-        {role === "Manager" && `The cluster has ${plural(managers, "manager")}; keep their number odd. `}
-        Whoever has this token can join.
+        {role === "Manager" &&
+          `The cluster has ${plural(managers, "manager")}. Keep an odd number of managers. `}
+        Anyone with this token can join the cluster.
       </p>
     </div>
   );

@@ -1,4 +1,4 @@
-// What the scheduler would do if a host were drained or lost.
+// Shows how tasks would be rescheduled if a node were drained or failed.
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
@@ -43,33 +43,33 @@ function verdictOf({ Services, LosesQuorum }: HostForecast): [Tone, string] {
   const down = Services.filter(({ Left }) => !Left).length;
   const short = Services.filter(({ Unplaced }) => Unplaced).length;
   const interrupted = Services.filter(({ Gap }) => Gap).length;
-  if (LosesQuorum) return ["bad", "The managers would lose their quorum."];
+  if (LosesQuorum) return ["bad", "The managers would lose quorum."];
   if (down) return ["bad", `${plural(down, "service")} would be down.`];
-  if (short) return ["warn", `${plural(short, "service")} could not move all tasks.`];
+  if (short) return ["warn", `${plural(short, "service")} would run fewer tasks than desired.`];
   if (interrupted) return ["warn", `${plural(interrupted, "service")} would be interrupted briefly.`];
-  return ["good", Services.length ? "Every service would keep running." : "No service has a task here."];
+  return ["good", Services.length ? "All services would keep running." : "No tasks run on this node."];
 }
 
 function effectOf({ Left, Unplaced, Gap }: ServiceForecast): [Tone, string] {
   if (!Left) return ["bad", "down"];
   if (Unplaced) return ["warn", `${plural(Left, "task")} left`];
-  return Gap ? ["warn", "short gap"] : ["good", "keeps running"];
+  return Gap ? ["warn", "brief downtime"] : ["good", "keeps running"];
 }
 
 function Outcome({ service }: { service: ServiceForecast }) {
   const { Name, Tasks, Moves, Unplaced, Reason } = service;
   const [tone, effect] = effectOf(service);
   const steps = Object.entries(Moves).map(
-    ([host, count]) => `${plural(count, "task")} would move to ${host}`,
+    ([node, count]) => `${plural(count, "task")} would move to ${node}`,
   );
-  if (Unplaced) steps.push(`${plural(Unplaced, "task")} could not move: ${Reason}`);
+  if (Unplaced) steps.push(`${plural(Unplaced, "task")} could not be rescheduled: ${Reason}`);
   return (
     <div role="group" aria-label={Name}>
       <div class="row">
         <a href={link("services", Name)}>{Name}</a>
         <Badge tone={tone}>{effect}</Badge>
       </div>
-      <p class="muted">{steps.join("; ") || `${plural(Tasks, "task")} would end and not be replaced`}</p>
+      <p class="muted">{steps.join("; ") || `${plural(Tasks, "task")} would stop and not be replaced`}</p>
     </div>
   );
 }

@@ -1,11 +1,11 @@
-// What an admin can do with a host.
+// Admin actions on a node: change its availability, role or labels, or remove it.
 import { get, path, post } from "@/api/client";
 import type { NodeRow } from "@/api/wire/live_state";
 import { link, navigate } from "@/router";
 import { ActionButton, Field } from "@/ui";
 import { Forecast } from "./Forecast";
 
-export function HostActions({ node }: { node: NodeRow }) {
+export function NodeActions({ node }: { node: NodeRow }) {
   const { ID, Name, State, Availability } = node;
   const set = (wanted: string) => () =>
     post(path`/shoal/v1/nodes/${ID}/availability`, { Availability: wanted });
@@ -18,7 +18,7 @@ export function HostActions({ node }: { node: NodeRow }) {
           needs="admin"
           kind="primary"
           run={set("active")}
-          done={`${Name} takes tasks again`}
+          done={`${Name} accepts new tasks again`}
         />
       )}
       {Availability === "active" && (
@@ -26,7 +26,7 @@ export function HostActions({ node }: { node: NodeRow }) {
           label="Pause"
           needs="admin"
           run={set("pause")}
-          done={`${Name} keeps its tasks, but gets no new ones`}
+          done={`${Name} keeps its tasks but accepts no new ones`}
         />
       )}
       {Availability !== "drain" && (
@@ -46,7 +46,7 @@ export function HostActions({ node }: { node: NodeRow }) {
           title={`Remove ${Name}`}
           needs="admin"
           kind="danger"
-          confirm={<p>It can come back only by joining again. Its volumes stay on its disk.</p>}
+          confirm={<p>To return, the node must join the cluster again. Its volumes remain on its disk.</p>}
           run={remove}
           done={`Removed ${Name}`}
         />
@@ -67,7 +67,7 @@ function parseLabels(text: string): Record<string, string> {
   return Object.fromEntries(lines.map(([key = "", ...value]) => [key.trim(), value.join("=").trim()]));
 }
 
-export function HostSettings({ node }: { node: NodeRow }) {
+export function NodeSettings({ node }: { node: NodeRow }) {
   const shown = labelLines(node).join("\n");
   const save = async (fields: FormData) => {
     const { Spec, Version } = await get<{ Spec: object; Version: { Index: number } }>(
@@ -85,19 +85,22 @@ export function HostSettings({ node }: { node: NodeRow }) {
           <option>{node.Role === "manager" ? "worker" : "manager"}</option>
         </select>
       </Field>
-      <Field label="Labels" hint="One KEY=VALUE a line. Tasks whose constraints no longer hold move away.">
+      <Field
+        label="Labels"
+        hint="One KEY=VALUE per line. Tasks whose constraints no longer match are rescheduled."
+      >
         <textarea name="labels" class="mono" rows={5} spellcheck={false} defaultValue={shown} />
       </Field>
     </>
   );
   return (
     <ActionButton
-      label="Change"
-      title={`Change ${node.Name}`}
+      label="Edit"
+      title={`Edit ${node.Name}`}
       needs="admin"
       confirm={form}
       run={save}
-      done={`Changed ${node.Name}`}
+      done={`Updated ${node.Name}`}
     />
   );
 }

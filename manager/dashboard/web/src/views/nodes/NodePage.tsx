@@ -1,4 +1,4 @@
-// The page of one host.
+// The details page of a node.
 import { useMemo } from "preact/hooks";
 import { useLive } from "@/api/live";
 import type { NodeRow } from "@/api/wire/live_state";
@@ -9,31 +9,31 @@ import { ProblemList } from "@/views/overview/ProblemList";
 import { TaskTable } from "@/views/services/TaskTable";
 import { CpuUsed } from "./CpuUsed";
 import { Forecast } from "./Forecast";
-import { HostActions, HostSettings, labelLines } from "./HostActions";
-import { HostState } from "./HostState";
+import { NodeActions, NodeSettings, labelLines } from "./NodeActions";
+import { NodeState } from "./NodeState";
 
 const Charts = lazy(() => import("@/views/observe/Charts"));
 const Logs = lazy(() => import("@/views/observe/Logs"));
 const TABS = { "": "Overview", "what-if": "What if", charts: "Charts", logs: "Logs" };
 
-export function Host({ node, tab }: { node: NodeRow; tab: string }) {
+export function NodePage({ node, tab }: { node: NodeRow; tab: string }) {
   const current = Object.hasOwn(TABS, tab) ? tab : "";
   return (
     <Page
       title={node.Name}
-      parents={[["Hosts", link("hosts")]]}
-      status={<HostState node={node} />}
+      parents={[["Nodes", link("hosts")]]}
+      status={<NodeState node={node} />}
       subtitle={node.Message}
-      actions={<HostActions node={node} />}
+      actions={<NodeActions node={node} />}
     >
       <Tabs base={link("hosts", node.ID)} tabs={TABS} current={current} />
       {current === "" && <Summary node={node} />}
       {current === "what-if" && (
         <div class="grid">
-          <Card title="If this host dies">
+          <Card title="If this node fails">
             <Forecast node={node} event="loss" />
           </Card>
-          <Card title="If it is drained">
+          <Card title="If this node is drained">
             <Forecast node={node} event="drain" />
           </Card>
         </div>
@@ -71,13 +71,13 @@ function Summary({ node }: { node: NodeRow }) {
           {size("Memory used", node.UsedMemoryBytes, node.DiskBytes && node.MemoryBytes)}
           {size("Disk used", node.UsedDiskBytes, node.DiskBytes)}
         </Card>
-        <Card title="Details" actions={<HostSettings node={node} />}>
+        <Card title="Details" actions={<NodeSettings node={node} />}>
           <Facts
             facts={{
               Role: node.ID === cluster?.Leader ? "manager, leader" : node.Role,
-              Address: node.Address,
+              "IP address": node.Address,
               Platform: node.Platform,
-              Shoal: node.Release,
+              "Shoal version": node.Release,
               ID: <span class="mono">{node.ID}</span>,
               Labels: labels.length ? labels.map((line) => <div class="mono">{line}</div>) : "none",
             }}

@@ -3,23 +3,23 @@ import type { NodeRow } from "@/api/wire/live_state";
 import { bytes, cpus } from "@/format";
 import { link, type ViewProps } from "@/router";
 import { type Column, Empty, Meter, Page, Search, Table, useSearch } from "@/ui";
-import { AddHost } from "./AddHost";
-import { Host } from "./Host";
-import { HostState } from "./HostState";
+import { AddNode } from "./AddNode";
+import { NodePage } from "./NodePage";
+import { NodeState } from "./NodeState";
 
-export default function Hosts({ parts: [wanted, tab = ""] }: ViewProps) {
+export default function Nodes({ parts: [wanted, tab = ""] }: ViewProps) {
   const { nodes } = useLive();
-  if (!wanted) return <HostList />;
+  if (!wanted) return <NodeList />;
   const node = nodes.find(({ ID, Name }) => wanted === ID || wanted === Name);
-  if (node) return <Host key={node.ID} node={node} tab={tab} />;
+  if (node) return <NodePage key={node.ID} node={node} tab={tab} />;
   return (
-    <Page title="No such host" parents={[["Hosts", link("hosts")]]}>
-      <Empty>The cluster has no host {wanted}.</Empty>
+    <Page title="Node not found" parents={[["Nodes", link("hosts")]]}>
+      <Empty>The cluster has no node {wanted}.</Empty>
     </Page>
   );
 }
 
-function fullness(
+function usageColumn(
   title: string,
   amounts: (node: NodeRow) => [number, number],
   unit = bytes,
@@ -44,7 +44,7 @@ function fullness(
   };
 }
 
-function HostList() {
+function NodeList() {
   const { nodes, cluster } = useLive();
   const found = useSearch(nodes, (node) =>
     [
@@ -59,40 +59,40 @@ function HostList() {
   const role = (node: NodeRow) => (node.ID === cluster?.Leader ? "leader" : node.Role);
   const columns: Column<NodeRow>[] = [
     {
-      title: "Host",
+      title: "Node",
       cell: (node) => <a href={link("hosts", node.ID)}>{node.Name}</a>,
       sort: (node) => node.Name,
     },
     {
       title: "State",
-      cell: (node) => <HostState node={node} />,
+      cell: (node) => <NodeState node={node} />,
       sort: (node) => node.State + node.Availability,
     },
     { title: "Role", cell: role, sort: role },
-    { title: "Address", cell: (node) => <span class="mono">{node.Address}</span>, minor: true },
+    { title: "IP address", cell: (node) => <span class="mono">{node.Address}</span>, minor: true },
     { title: "Tasks", cell: (node) => node.Tasks, sort: (node) => node.Tasks, right: true },
-    fullness(
+    usageColumn(
       "CPU",
       ({ UsedCpuPercent: used, NanoCPUs }) => (used === null ? [0, 0] : [(used * NanoCPUs) / 100, NanoCPUs]),
       cpus,
     ),
-    fullness("Memory", (node) => [node.UsedMemoryBytes, node.DiskBytes && node.MemoryBytes]),
-    fullness("Disk", (node) => [node.UsedDiskBytes, node.DiskBytes]),
+    usageColumn("Memory", (node) => [node.UsedMemoryBytes, node.DiskBytes && node.MemoryBytes]),
+    usageColumn("Disk", (node) => [node.UsedDiskBytes, node.DiskBytes]),
   ];
   const actions = (
     <>
-      <Search label="Search hosts" />
-      <AddHost />
+      <Search label="Search nodes" />
+      <AddNode />
     </>
   );
   return (
-    <Page title="Hosts" actions={actions}>
+    <Page title="Nodes" actions={actions}>
       <Table
-        label="Hosts"
+        label="Nodes"
         rows={found}
         columns={columns}
         rowKey={(node) => node.ID}
-        empty="No host matches."
+        empty="No matching nodes."
       />
     </Page>
   );

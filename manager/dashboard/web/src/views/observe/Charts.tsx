@@ -1,7 +1,9 @@
-// What a service, a stack, a host or the cluster has used in the last day.
+// Resource usage charts for a service, an app, a node or the cluster, over up to 24 hours.
 import { useMemo } from "preact/hooks";
+import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
-import type { Charts as Figures } from "@/api/wire/charts";
+import type { Charts as Metrics } from "@/api/wire/charts";
+import { sum } from "@/format";
 import { useQuery } from "@/router";
 import { Loaded, Notice, useNow } from "@/ui";
 import { Plot } from "./Plot";
@@ -11,28 +13,33 @@ const RANGES: Option[] = [
   ["15", "Last 15 minutes"],
   ["", "Last hour"],
   ["360", "Last 6 hours"],
-  ["1440", "Last day"],
+  ["1440", "Last 24 hours"],
 ];
 const REFRESH_MS = 60_000;
-// Rates of a minute's first seconds say little.
+// Refresh in mid-minute: rates over the first seconds of a minute are noisy.
 const INTO_MINUTE_MS = 30_000;
 
 export default function Charts(page: Scope) {
   const [minutes] = useQuery("minutes", "60");
+  const scope = useScope(page);
+  const nodes = useLive().nodes.filter(({ ID, Name, State }) =>
+    scope.node ? [ID, Name].includes(scope.node) : State === "ready",
+  );
+  const cores = sum(nodes, (node) => node.NanoCPUs) / 1e9;
   const round = Math.floor((useNow() - INTO_MINUTE_MS) / REFRESH_MS);
-  const figures = useGet<Figures>(`/shoal/v1/charts?${queryOf({ ...useScope(page), minutes })}`, round);
+  const metrics = useGet<Metrics>(`/shoal/v1/charts?${queryOf({ ...scope, minutes })}`, round);
   return (
     <div class="column">
       <div class="row">
         <Choice name="minutes" label="Time" options={RANGES} />
         <ScopeChoice page={page} />
       </div>
-      <Loaded from={figures}>{(data) => <Plots {...data} />}</Loaded>
+      <Loaded from={metrics}>{(data) => <Plots {...data} cores={cores} />}</Loaded>
     </div>
   );
 }
 
-function Plots({ Start, Step, Series, Warnings }: Figures) {
+function Plots({ Start, Step, Series, Warnings, cores }: Metrics & { cores: number }) {
   const { cpu = [], memory, received, sent, requests, errors, restarts } = Series;
   const times = useMemo(() => cpu.map((_, index) => Start + index * Step), [Series]);
   return (
@@ -43,7 +50,7 @@ function Plots({ Start, Step, Series, Warnings }: Figures) {
         </Notice>
       ))}
       <div class="grid">
-        <Plot title="CPU" unit="cores" times={times} lines={[["Of one core", "busy", cpu]]} />
+        <Plot title="CPU" unit="cores" capacity={cores} times={times} lines={[["Used", "busy", cpu]]} />
         <Plot title="Memory" unit="bytes" times={times} lines={[["Used", "busy", memory]]} />
         <Plot
           title="Network"

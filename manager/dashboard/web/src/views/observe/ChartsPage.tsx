@@ -3,7 +3,7 @@ import Charts from "./Charts";
 
 export default function ChartsPage() {
   return (
-    <Page title="Charts" subtitle="What services and hosts have used, minute by minute.">
+    <Page title="Charts" subtitle="Resource usage of services and nodes, per minute.">
       <Charts />
     </Page>
   );

@@ -1,4 +1,4 @@
-// The files of a container, whether it runs or has ended. The image needs no shell for it.
+// A file browser for a running or stopped container. It works without a shell in the image.
 import { useEffect, useState } from "preact/hooks";
 import { bytes, messageOf, plural } from "@/format";
 import { link, place, useQuery } from "@/router";
@@ -9,7 +9,7 @@ import {
   isDirectory,
   isFile,
   type Listing,
-  MOST_SHOWN_BYTES,
+  MAX_SHOWN_BYTES,
   open,
   type Opened,
   readArchive,
@@ -50,7 +50,7 @@ export default function Files({ container }: { container: string }) {
           ))}
         </nav>
         <div class="row">
-          {data?.listing && <Search label="Search names" />}
+          {data?.listing && <Search label="Search files" />}
           {data && <ActionButton label="Download" needs="deployer" run={() => save(data)} />}
         </div>
       </div>
@@ -64,11 +64,11 @@ export default function Files({ container }: { container: string }) {
 function Content({ at, entry, listing, text }: Opened) {
   if (listing) return <Directory at={at} listing={listing} />;
   if (text) return <pre>{text}</pre>;
-  if (!isFile(entry)) return <Empty>This is no regular file.</Empty>;
+  if (!isFile(entry)) return <Empty>This is not a regular file.</Empty>;
   if (text === "") return <Empty>This file is empty.</Empty>;
   return (
     <Empty>
-      This file of {bytes(entry.size)} is {entry.size > MOST_SHOWN_BYTES ? "too long to show" : "no text"}.
+      This file ({bytes(entry.size)}) is {entry.size > MAX_SHOWN_BYTES ? "too large to display" : "binary"}.
       You can download it.
     </Empty>
   );
@@ -101,19 +101,21 @@ function Directory({ at, listing: { Entries, Truncated } }: { at: string; listin
         <code>{[..."rwxrwxrwx"].map((letter, bit) => (mode & (256 >> bit) ? letter : "-")).join("")}</code>
       ),
     },
-    { title: "Changed", minor: true, sort: ({ mtime }) => mtime, cell: ({ mtime }) => <Ago time={mtime} /> },
+    { title: "Modified", minor: true, sort: ({ mtime }) => mtime, cell: ({ mtime }) => <Ago time={mtime} /> },
   ];
   return (
     <>
       {Truncated && (
-        <Notice tone="warn">Only {plural(Entries.length, "name")} of this directory are listed.</Notice>
+        <Notice tone="warn">
+          This directory is too large to list completely. Showing {plural(Entries.length, "file")}.
+        </Notice>
       )}
       <Table
         label="Files"
         rows={rows}
         columns={columns}
         rowKey={({ name }) => name}
-        empty="No files. Secrets and other mounts in memory show only in a shell."
+        empty="No files. Secrets and other in-memory mounts are visible only from a shell."
       />
     </>
   );

@@ -23,7 +23,7 @@ interface Props {
   log: LogWindow;
   at: string;
   empty: string;
-  /** The text of the line to mark, among those of the time `at`. */
+  /** The text of the line to highlight, if several have the timestamp `at`. */
   clicked: string;
   onJump: (line: LogEntry) => void;
 }
@@ -32,7 +32,7 @@ export function LogLines({ log, at, clicked, empty, onJump }: Props) {
   const { lines, busy, error, live } = log.value;
   const box = useRef<HTMLDivElement>(null);
   useTopOffset(box);
-  // Browsers do not keep the reader's place at the very top, where earlier lines come in.
+  // Scroll anchoring does not work at the very top, where earlier lines are inserted.
   const anchor = useRef<{ row: HTMLElement; top: number } | undefined>(undefined);
   const marked = at
     ? (lines.find(({ Time, Text }) => Time === at && Text === clicked) ??
@@ -109,7 +109,7 @@ class Line extends Component<LineProps> {
         class={`log-line mono ${TONES[line.Level] ?? "plain"} ${line.Stream}`}
         aria-current={marked || undefined}
       >
-        <button title="Show all lines around this one" onClick={() => onJump(line)}>
+        <button title="Show this line in context" onClick={() => onJump(line)}>
           <time dateTime={line.Time}>{clock.format(new Date(line.Time)).replace(",", "")}</time>
         </button>
         <a

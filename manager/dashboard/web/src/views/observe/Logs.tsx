@@ -1,4 +1,4 @@
-// The logs of many tasks in one stream. The search, the level and the time are part of the link.
+// The merged logs of many tasks. The search, the level and the time are stored in the URL.
 import { useEffect, useMemo, useState } from "preact/hooks";
 import type { LogEntry } from "@/api/wire/log_search";
 import { useKey } from "@/keys";
@@ -12,9 +12,9 @@ import { Choice, type Option, queryOf, type Scope, ScopeChoice, useScope } from 
 import "./logs.css";
 
 const LEVELS: Option[] = [
-  ["", "All lines"],
-  ["info", "Info and worse"],
-  ["warn", "Warnings and worse"],
+  ["", "All levels"],
+  ["info", "Info and above"],
+  ["warn", "Warning and above"],
   ["error", "Errors"],
 ];
 const TYPING_MS = 400;
@@ -46,7 +46,7 @@ export default function Logs(page: Scope) {
       "logs.txt",
       new Blob(lines.map(({ Time, Task, Host, Text }) => `${Time} ${Task}@${Host} ${Text}\n`)),
     );
-  useKey("f", "Follow the log, or stop that", switchLive);
+  useKey("f", "Start or stop following the logs", switchLive);
   useKey("@", "Jump to a time", () => setAsking(true));
   return (
     <div class="column logs">
@@ -75,7 +75,7 @@ export default function Logs(page: Scope) {
           Follow
         </button>
         <button disabled={!lines.length} onClick={save}>
-          Save
+          Download
         </button>
       </div>
       {error && <Notice tone="bad">{error}</Notice>}
@@ -90,7 +90,7 @@ export default function Logs(page: Scope) {
         at={at}
         clicked={clicked}
         onJump={showAround}
-        empty={search || level ? "No line matches." : "Nothing was logged yet."}
+        empty={search || level ? "No matching lines." : "No logs yet."}
       />
       {asking && <JumpDialog at={at} onJump={setAt} onClose={() => setAsking(false)} />}
     </div>

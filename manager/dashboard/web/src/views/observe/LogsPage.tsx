@@ -3,7 +3,7 @@ import Logs from "./Logs";
 
 export default function LogsPage() {
   return (
-    <Page title="Logs" subtitle="Of all replicas and hosts, also of tasks that have ended.">
+    <Page title="Logs" subtitle="Logs from all replicas and nodes, including stopped tasks.">
       <Logs />
     </Page>
   );

@@ -1,14 +1,14 @@
-// One chart. Its heading has the values under the pointer, or else the latest.
+// A chart. Its legend shows the values under the pointer, or the latest ones.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import "uplot/dist/uPlot.min.css";
-import { bytes, sum } from "@/format";
+import { bytes, plural, sum } from "@/format";
 import { Card, type Tone } from "@/ui";
 import "./plot.css";
 
 interface Unit {
   format: (value: number) => string;
-  /** The axis reaches at least so far, so that noise looks small. */
+  /** The lowest maximum of the y axis, so that noise looks small. */
   least: number;
   steps?: number[];
 }
@@ -17,7 +17,7 @@ const rounded = (value: number) => Number(value.toFixed(value < 1 ? 2 : value < 
 const BINARY = Array.from({ length: 50 }, (_, power) => 2 ** power);
 const WHOLE = [1, 10, 100, 1000, 10_000].flatMap((step) => [step, 2 * step, 5 * step]);
 const UNITS = {
-  cores: { format: (value) => `${rounded(100 * value)} %`, least: 0.01 },
+  cores: { format: (value) => `${value < 1 ? Number(value.toFixed(3)) : rounded(value)}`, least: 0.04 },
   bytes: { format: bytes, least: 2 ** 20, steps: BINARY },
   traffic: { format: (value) => `${bytes(value)}/s`, least: 1024, steps: BINARY },
   rate: { format: (value) => `${rounded(value)}/s`, least: 0.2 },
@@ -30,13 +30,15 @@ export type Line = [label: string, tone: Tone, values: (number | null)[] | undef
 interface Props {
   title: string;
   unit: keyof typeof UNITS;
-  /** Unix times. */
+  /** The number of cores available, for the unit `cores`. */
+  capacity?: number;
+  /** Unix timestamps. */
   times: number[];
   lines: Line[];
 }
 
 export function Plot(props: Props) {
-  const { title, unit, times, lines } = props;
+  const { title, unit, capacity, times, lines } = props;
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | undefined>(undefined);
   const [pointed, setPointed] = useState<number | null>(null);
@@ -49,7 +51,8 @@ export function Plot(props: Props) {
     };
   }, []);
   useLayoutEffect(() => plot.current?.setData([times, ...lines.map(([, , values = []]) => values)]), [times]);
-  const text = (value?: number | null) => (value == null ? "–" : UNITS[unit].format(value));
+  const suffix = unit !== "cores" ? "" : capacity ? ` of ${plural(capacity, "core")}` : " cores";
+  const text = (value?: number | null) => (value == null ? "–" : UNITS[unit].format(value) + suffix);
   const legend = lines.map(([label, tone, values = []]) => {
     const usual = unit === "events" ? sum(values, Number) : values.at(-1);
     return (
@@ -60,7 +63,7 @@ export function Plot(props: Props) {
     );
   });
   const peaks = lines.map(
-    ([label, , values = []]) => `${label} at most ${text(Math.max(0, ...values.map(Number)))}`,
+    ([label, , values = []]) => `${label} peaked at ${text(Math.max(0, ...values.map(Number)))}`,
   );
   return (
     <Card title={title} actions={legend}>
@@ -84,7 +87,7 @@ function options(
   onPoint: (index: number | null) => void,
 ): uPlot.Options {
   const { format, least, steps }: Unit = UNITS[unit];
-  // A canvas knows no style sheet, so it borrows the colours of the legend.
+  // CSS does not apply to a canvas, so copy the colours from the legend.
   const colour = (index: number) =>
     getComputedStyle(box.closest(".card")?.querySelectorAll(".plot-key i")[index] ?? box).color;
   const axis: uPlot.Axis = {
@@ -127,7 +130,7 @@ function options(
   };
 }
 
-/** Values between two gaps, which no line would show. */
+/** Returns the indexes of values between two gaps, which a line alone would not show. */
 function lonePoints(plot: uPlot, series: number): number[] {
   const values = [...(plot.data[series] ?? [])];
   return values.flatMap((value, at) =>
@@ -135,7 +138,7 @@ function lonePoints(plot: uPlot, series: number): number[] {
   );
 }
 
-/** Draws again for another width or theme, until the returned function is called. */
+/** Redraws when the width or theme changes. Returns a function that stops this. */
 function keepFitting(plot: uPlot, box: HTMLElement): () => void {
   const draw = () => plot.setSize({ width: box.clientWidth, height: HEIGHT });
   const [size, theme, system] = [

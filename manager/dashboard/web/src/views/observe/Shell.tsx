@@ -1,4 +1,4 @@
-// A terminal in a container of any host: `docker exec -it`.
+// A terminal in a container on any node, like `docker exec -it`.
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 import "@xterm/xterm/css/xterm.css";
@@ -59,7 +59,7 @@ export default function Shell({ container }: { container: string }) {
 function openTerminal(box: HTMLElement, leave: () => void, signal: AbortSignal): Terminal {
   const { fontFamily, color, backgroundColor } = getComputedStyle(box);
   const theme = { foreground: color, background: backgroundColor };
-  // In its mode for screen readers, the terminal ignores what the keyboards of phones insert.
+  // In screen reader mode, xterm.js ignores input from phone keyboards.
   const screenReaderMode = !matchMedia("(pointer: coarse)").matches;
   const terminal = new Terminal({ fontFamily, fontSize: 13, theme, scrollback: 5000, screenReaderMode });
   const fitter = new FitAddon();
@@ -82,14 +82,14 @@ function openTerminal(box: HTMLElement, leave: () => void, signal: AbortSignal):
   return terminal;
 }
 
-/** Splits at spaces, except within quotes: there may be no shell that could. */
+/** Splits a command at unquoted spaces, because the image may have no shell to do it. */
 function wordsOf(command: string): string[] | undefined {
   return command
     .match(/(?:"[^"]*"|'[^']*'|\S)+/g)
     ?.map((word) => word.replace(/"([^"]*)"|'([^']*)'/g, "$1$2"));
 }
 
-/** Runs the command in the terminal, and says how it has ended. */
+/** Runs the command in the terminal, and returns a message about how it exited. */
 async function execute(
   container: string,
   { command, user }: Wanted,
@@ -113,7 +113,7 @@ async function execute(
     const bytes = new TextEncoder().encode(text);
     for (let at = 0; at < bytes.length; at += INPUT_BYTES) stream.send(bytes.subarray(at, at + INPUT_BYTES));
   });
-  // A resize fails only around the command's start and end, which the stream reports.
+  // A resize fails only while the command starts or exits, and the stream reports that.
   const resizing = terminal.onResize(({ rows, cols }) =>
     post(path`/exec/${Id}/resize?h=${rows}&w=${cols}`).catch(console.debug),
   );
@@ -122,7 +122,7 @@ async function execute(
   if (ExitCode === null) return "The connection to the command was lost.";
   const hint =
     ExitCode === 126 || ExitCode === 127
-      ? " If the image has no shell, name another command, or look at its files."
+      ? " If the image has no shell, enter another command or use the Files tab."
       : "";
-  return `The command has ended with exit code ${ExitCode}.${hint}`;
+  return `The command finished with exit code ${ExitCode}.${hint}`;
 }

@@ -1,4 +1,4 @@
-// `docker stats` of one container, second by second.
+// Live charts of `docker stats` for one container, updated every second.
 import { useEffect, useState } from "preact/hooks";
 import { path } from "@/api/client";
 import { follow } from "@/api/socket";
@@ -8,7 +8,7 @@ import { Plot } from "./Plot";
 
 interface Reading {
   read: string;
-  cpu_stats: { cpu_usage: { total_usage: number } };
+  cpu_stats: { cpu_usage: { total_usage: number }; online_cpus?: number };
   memory_stats: { usage?: number; limit?: number; stats?: Record<string, number> };
   pids_stats: { current?: number };
   networks?: Record<string, { rx_bytes: number; tx_bytes: number }>;
@@ -32,7 +32,7 @@ export default function Stats({ container }: { container: string }) {
     setReadings([]);
     setEnd("");
     follow(path`/containers/${container}/stats`, add, abort.signal).then(
-      () => abort.signal.aborted || setEnd("The container does not run."),
+      () => abort.signal.aborted || setEnd("The container is not running."),
       (error) => setEnd(messageOf(error)),
     );
     return () => abort.abort();
@@ -64,7 +64,7 @@ function Plots({ readings, last }: { readings: Reading[]; last: Reading }) {
   const cpu = rate(({ cpu_stats }) => cpu_stats.cpu_usage.total_usage / 1e9);
   const memory = slots.map((reading) => (reading ? memoryOf(reading) : null));
   const network = (key: "rx_bytes" | "tx_bytes") =>
-    rate(({ networks = {} }) => sum(Object.values(networks), (each) => each[key]));
+    rate(({ networks = {} }) => sum(Object.values(networks), (counters) => counters[key]));
   const disk = (wanted: string) =>
     rate(({ blkio_stats }) =>
       sum(blkio_stats.io_service_bytes_recursive ?? [], ({ op, value }) => (op === wanted ? value : 0)),
@@ -72,11 +72,16 @@ function Plots({ readings, last }: { readings: Reading[]; last: Reading }) {
   return (
     <>
       <p class="muted">
-        It has {plural(last.pids_stats.current ?? 0, "thread")} and may use{" "}
-        {bytes(last.memory_stats.limit ?? 0)} of memory.
+        {plural(last.pids_stats.current ?? 0, "thread")}. Memory limit: {bytes(last.memory_stats.limit ?? 0)}.
       </p>
       <div class="grid">
-        <Plot title="CPU" unit="cores" times={times} lines={[["Of one core", "busy", cpu]]} />
+        <Plot
+          title="CPU"
+          unit="cores"
+          capacity={last.cpu_stats.online_cpus}
+          times={times}
+          lines={[["Used", "busy", cpu]]}
+        />
         <Plot title="Memory" unit="bytes" times={times} lines={[["Used", "busy", memory]]} />
         <Plot
           title="Network"

@@ -1,7 +1,7 @@
 // Reads the files of a container through the routes of `docker cp`.
 import { get, path, request } from "@/api/client";
 
-/** `mode` has the bits of Go's `os.FileMode`; `linkTarget` is where all links lead in the end. */
+/** `mode` has the bits of Go's `os.FileMode`; `linkTarget` is the fully resolved target of a symlink. */
 export interface Entry {
   name: string;
   size: number;
@@ -15,7 +15,7 @@ export interface Listing {
   Truncated: boolean;
 }
 
-/** What is at a path: a directory's listing, or the text of a file if it has one. */
+/** An opened path, with the listing of a directory or the content of a text file. */
 export interface Opened {
   at: string;
   entry: Entry;
@@ -23,8 +23,8 @@ export interface Opened {
   text?: string;
 }
 
-export const MOST_SHOWN_BYTES = 2 ** 20;
-const MOST_SAVED_BYTES = 2 ** 29;
+export const MAX_SHOWN_BYTES = 2 ** 20;
+const MAX_SAVED_BYTES = 2 ** 29;
 const TYPE_BITS = 0x8f200000;
 const BLOCK = 512;
 
@@ -43,39 +43,39 @@ export async function open(container: string, wanted: string, signal: AbortSigna
       entry,
       listing: await get<Listing>(path`/containers/${container}/files?path=${at}`, signal),
     };
-  if (!isFile(entry) || entry.size > MOST_SHOWN_BYTES) return { at, entry };
+  if (!isFile(entry) || entry.size > MAX_SHOWN_BYTES) return { at, entry };
   const content = await firstFile(await readArchive(container, at, signal));
   return { at, entry, text: textOf(new Uint8Array(await content.arrayBuffer())) };
 }
 
 async function describe(container: string, at: string, signal: AbortSignal): Promise<Entry> {
   const ask = (method: string) => request(method, archive(container, at), undefined, signal);
-  const response = await ask("HEAD").catch(() => ask("GET")); // only that refusal has a reason
+  const response = await ask("HEAD").catch(() => ask("GET")); // a HEAD error has no message
   const encoded = atob(response.headers.get("X-Docker-Container-Path-Stat") ?? "");
-  return JSON.parse(new TextDecoder().decode(Uint8Array.from(encoded, (each) => each.charCodeAt(0))));
+  return JSON.parse(new TextDecoder().decode(Uint8Array.from(encoded, (byte) => byte.charCodeAt(0))));
 }
 
 export async function readArchive(container: string, at: string, signal?: AbortSignal): Promise<Blob> {
   const reader = (await request("GET", archive(container, at), undefined, signal)).body!.getReader();
   const parts: BlobPart[] = [];
-  for (let size = 0; size <= MOST_SAVED_BYTES;) {
+  for (let size = 0; size <= MAX_SAVED_BYTES;) {
     const { value } = await reader.read();
     if (!value) return new Blob(parts);
     parts.push(value);
     size += value.length;
   }
   await reader.cancel();
-  throw new Error(`${at} has more than 512 MiB: fetch it with docker cp.`);
+  throw new Error(`${at} is larger than 512 MiB. Use docker cp to download it.`);
 }
 
-/** The content of a tar archive's first file; entries with long names and times may precede it. */
+/** Returns the content of the first regular file in a tar archive, skipping extended headers. */
 export async function firstFile(tar: Blob): Promise<Blob> {
   for (let at = 0; at < tar.size;) {
     const size = parseInt(await tar.slice(at + 124, at + 136).text(), 8);
     if ((await tar.slice(at + 156, at + 157).text()) === "0") return tar.slice(at + BLOCK, at + BLOCK + size);
     at += BLOCK * (1 + Math.ceil(size / BLOCK));
   }
-  throw new Error("This is no regular file.");
+  throw new Error("This is not a regular file.");
 }
 
 function textOf(content: Uint8Array): string | undefined {

@@ -1,4 +1,4 @@
-// The lines of one search that the page holds: an unbroken stretch, which grows at either end.
+// The loaded lines of one log search: a contiguous window that can be extended at either end.
 import { ApiError, get, sleep } from "@/api/client";
 import { follow } from "@/api/socket";
 import type { LogEntry, LogPage } from "@/api/wire/log_search";
@@ -9,7 +9,7 @@ export type Direction = "before" | "after";
 
 export interface LogState {
   lines: LogEntry[];
-  /** The times at which the stretch ends; empty where there is no more. */
+  /** The timestamps at both ends of the window; empty if there are no more lines in that direction. */
   before: string;
   after: string;
   live: boolean;
@@ -18,13 +18,13 @@ export interface LogState {
   error: string;
 }
 
-const MOST_LINES = 2000;
+const MAX_LINES = 2000;
 const RETRY_MS = 2000;
 const DRAW_MS = 200;
 const FLOOD_LINES = 200;
 const FLOOD_DRAW_MS = 1500;
 
-/** A time as lines have it, moved by some nanoseconds. */
+/** Formats a time like a log line's timestamp, offset by `moved` nanoseconds. */
 export function lineTime(time: string, moved = 0): string {
   const nanos = Number((/\.\d{3}(\d{1,6})/.exec(time)?.[1] ?? "").padEnd(6, "0")) + moved;
   const carried = Math.floor(nanos / 1e6);
@@ -33,7 +33,7 @@ export function lineTime(time: string, moved = 0): string {
 }
 
 export class LogWindow extends Store<LogState> {
-  /** Whether the user looks at the newest lines, so that the oldest may go. */
+  /** Whether the user has scrolled to the newest lines, so that the oldest can be dropped. */
   atEnd = true;
   private abort = new AbortController();
   private waiting: LogPage[] = [];
@@ -63,7 +63,7 @@ export class LogWindow extends Store<LogState> {
     }
   }
 
-  /** Ends all requests; the lines stay. */
+  /** Aborts all requests and keeps the loaded lines. */
   pause(): void {
     this.restart();
     const { after, lines } = this.value;
@@ -79,7 +79,7 @@ export class LogWindow extends Store<LogState> {
     if (!signal.aborted && !this.value.error) await this.extend("before");
   }
 
-  /** Searches on until there are more lines, or the logs end. */
+  /** Fetches pages until it finds more lines or reaches the end of the logs. */
   async extend(direction: Direction): Promise<void> {
     const { signal } = this.abort;
     this.change({ busy: true, error: "" });
@@ -87,7 +87,7 @@ export class LogWindow extends Store<LogState> {
       for (let found = 0; !found && this.value[direction];) {
         const from = this.value[direction];
         const page = await get<LogPage>(`${this.route}&${direction}=${from}`, signal);
-        if (from !== this.value[direction]) break; // new lines have pushed that end out
+        if (from !== this.value[direction]) break; // new lines have moved this end of the window
         this.change({ [direction]: page.Next });
         this.add(page, direction);
         found = page.Lines.length;
@@ -111,7 +111,7 @@ export class LogWindow extends Store<LogState> {
     if (!Lines.length) void this.extend("before");
   }
 
-  /** Pages are drawn together: a flood of them would come faster than a browser draws. */
+  /** Batches incoming pages, which can arrive faster than the browser renders them. */
   private collect(page: LogPage, signal: AbortSignal): void {
     if (signal.aborted || this.waiting.push(page) > 1) return;
     setTimeout(
@@ -126,17 +126,17 @@ export class LogWindow extends Store<LogState> {
 
   private addLive(page: LogPage): void {
     this.change({ warnings: page.Warnings });
-    if (!this.atEnd && this.value.lines.length + page.Lines.length > MOST_LINES) this.pause();
+    if (!this.atEnd && this.value.lines.length + page.Lines.length > MAX_LINES) this.pause();
     else this.add(page, "after");
   }
 
-  /** Adds lines at one end, and drops the surplus at the other, never among lines of one time. */
+  /** Adds lines at one end, and trims the other. Lines with the same timestamp are kept together. */
   private add(page: LogPage, direction: Direction): void {
     const warnings = [...new Set([...this.value.warnings, ...page.Warnings])];
     const lines = [...this.value.lines, ...page.Lines].sort(
       (a, b) => +(a.Time > b.Time) - +(a.Time < b.Time),
     );
-    const edge = lines.at(direction === "after" ? -MOST_LINES - 1 : MOST_LINES)?.Time;
+    const edge = lines.at(direction === "after" ? -MAX_LINES - 1 : MAX_LINES)?.Time;
     if (!edge) return this.change({ lines, warnings });
     if (direction === "after")
       return this.change({ lines: lines.filter(({ Time }) => Time >= edge), before: edge, warnings });

@@ -1,4 +1,4 @@
-// Whose logs or charts are shown: what the page is about, narrowed by the user's choice.
+// The scope of logs and charts: the page's service, app, task or node, plus the user's filters.
 import { useLive } from "@/api/live";
 import { useQuery } from "@/router";
 
@@ -9,7 +9,7 @@ export interface Scope {
   node?: string;
 }
 
-/** A query without its empty values. */
+/** Builds a query string, omitting empty values. */
 export function queryOf(values: object): string {
   return new URLSearchParams(Object.entries(values).filter(([, value]) => value)).toString();
 }
@@ -41,8 +41,8 @@ export function ScopeChoice({ page }: { page: Scope }) {
       {!page.node && (
         <Choice
           name="node"
-          label="Host"
-          options={[["", "All hosts"], ...nodes.map(({ ID, Name }): Option => [ID, Name])]}
+          label="Node"
+          options={[["", "All nodes"], ...nodes.map(({ ID, Name }): Option => [ID, Name])]}
         />
       )}
     </>
@@ -51,7 +51,7 @@ export function ScopeChoice({ page }: { page: Scope }) {
 
 export type Option = [value: string, text: string];
 
-/** Sets one value of the link. A link may have one that is not offered, such as a removed service. */
+/** A dropdown for one URL parameter. It also shows an unlisted value, such as a removed service. */
 export function Choice({ name, label, options }: { name: string; label: string; options: Option[] }) {
   const [chosen, choose] = useQuery(name);
   return (

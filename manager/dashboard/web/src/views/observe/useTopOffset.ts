@@ -1,6 +1,6 @@
 import { useLayoutEffect } from "preact/hooks";
 
-/** Gives an element its distance from the page's top as `--top`, so that it can end with the window. */
+/** Sets `--top` to the element's offset from the top of the page, so CSS can make it fill the window. */
 export function useTopOffset(box: { current: HTMLElement | null }): void {
   useLayoutEffect(() => {
     const element = box.current;

@@ -1,4 +1,4 @@
-// The first screen: what is wrong, then the cluster at a glance.
+// The overview page: current problems, then a summary of the cluster.
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import { type Live, useLive } from "@/api/live";
@@ -6,23 +6,23 @@ import type { NodeRow, ServiceRow } from "@/api/wire/live_state";
 import { bytes, plural, sum } from "@/format";
 import { link } from "@/router";
 import { Card, Copy, Icon, Meter } from "@/ui";
-import { CpuUsed } from "@/views/hosts/CpuUsed";
-import { HostState } from "@/views/hosts/HostState";
+import { CpuUsed } from "@/views/nodes/CpuUsed";
+import { NodeState } from "@/views/nodes/NodeState";
 import { ServiceTable } from "@/views/services/ServiceTable";
 import { serviceTone, worstFirst } from "@/views/services/states";
 import { ProblemList } from "./ProblemList";
 
 const FIRST_SERVICES = 12;
-const FIRST_HOSTS = 20;
+const FIRST_NODES = 20;
 const isReady = (node: NodeRow) => node.State === "ready";
 
 export default function Overview() {
   const live = useLive();
   const { problems, nodes, services, cluster } = live;
-  const hosts = nodes.toSorted((a, b) => Number(isReady(a)) - Number(isReady(b))).slice(0, FIRST_HOSTS);
+  const shownNodes = nodes.toSorted((a, b) => Number(isReady(a)) - Number(isReady(b))).slice(0, FIRST_NODES);
   const firstSteps = (
     <div class="column first-steps">
-      No services yet. Run this beside a Compose file:
+      No services yet. Run this command in a directory with a Compose file:
       <Copy text="shoal deploy" />
     </div>
   );
@@ -31,12 +31,12 @@ export default function Overview() {
       <Verdict {...live} />
       <ProblemList problems={problems} />
       <Totals {...live} />
-      <section class="host-tiles" aria-label="Hosts">
-        {hosts.map((node) => (
-          <HostTile key={node.ID} node={node} leads={node.ID === cluster?.Leader} />
+      <section class="node-tiles" aria-label="Nodes">
+        {shownNodes.map((node) => (
+          <NodeTile key={node.ID} node={node} isLeader={node.ID === cluster?.Leader} />
         ))}
       </section>
-      {nodes.length > FIRST_HOSTS && <a href={link("hosts")}>All {nodes.length} hosts</a>}
+      {nodes.length > FIRST_NODES && <a href={link("hosts")}>All {nodes.length} nodes</a>}
       <Card
         title="Services"
         actions={
@@ -50,21 +50,22 @@ export default function Overview() {
 }
 
 function verdictOf({ problems, services, broken }: Live): ["good" | "warn" | "bad", string, string] {
-  const risks = problems.filter(({ Severity }) => Severity === "warning").length;
-  const faults = problems.length - risks;
-  if (faults)
+  const warnings = problems.filter(({ Severity }) => Severity === "warning").length;
+  const errors = problems.length - warnings;
+  if (errors)
     return [
       "bad",
       plural(problems.length, "problem"),
-      `${faults} broken now${risks ? `, ${risks} at risk` : ""}.${problems.length > 1 ? " The worst comes first." : ""}`,
+      `${plural(errors, "error")}${warnings ? `, ${plural(warnings, "warning")}` : ""}.${problems.length > 1 ? " The most severe is listed first." : ""}`,
     ];
-  if (risks) return ["warn", plural(risks, "warning"), "Nothing is broken, but this needs a look."];
-  if (broken) return ["warn", "State unknown", "Nothing was wrong when the manager last answered."];
+  if (warnings)
+    return ["warn", plural(warnings, "warning"), "No errors, but something needs your attention."];
+  if (broken) return ["warn", "State unknown", "There were no problems when the manager last responded."];
   const changing = services.filter((service) => serviceTone(service) === "busy").length;
   return [
     "good",
-    "All is well",
-    `Nothing is broken or at risk.${changing ? ` ${plural(changing, "service")} starting or updating.` : ""}`,
+    "No problems",
+    `No errors or warnings.${changing ? ` ${plural(changing, "service")} starting or updating.` : ""}`,
   ];
 }
 
@@ -83,10 +84,11 @@ function Verdict(live: Live) {
 }
 
 function Totals({ nodes, services }: Live) {
-  const isWhole = (each: ServiceRow) =>
-    serviceTone(each) === "plain" || (each.Running >= each.Desired && serviceTone(each) !== "bad");
+  const isHealthy = (service: ServiceRow) =>
+    serviceTone(service) === "plain" ||
+    (service.Running >= service.Desired && serviceTone(service) !== "bad");
   const ready = nodes.filter(isReady);
-  const lasting = services.filter(({ Mode }) => !Mode.includes("job"));
+  const longRunning = services.filter(({ Mode }) => !Mode.includes("job"));
   const total = (label: string, view: string, part: ComponentChildren, whole: ComponentChildren) => (
     <a href={link(view)}>
       <small>{label}</small>
@@ -96,14 +98,14 @@ function Totals({ nodes, services }: Live) {
     </a>
   );
   return (
-    <section class="totals" aria-label="At a glance">
-      {total("Hosts ready", "hosts", ready.length, nodes.length)}
-      {total("Services healthy", "services", services.filter(isWhole).length, services.length)}
+    <section class="totals" aria-label="Summary">
+      {total("Nodes ready", "hosts", ready.length, nodes.length)}
+      {total("Services healthy", "services", services.filter(isHealthy).length, services.length)}
       {total(
         "Tasks running",
         "tasks",
-        sum(lasting, (each) => each.Running),
-        sum(lasting, (each) => each.Desired),
+        sum(longRunning, (service) => service.Running),
+        sum(longRunning, (service) => service.Desired),
       )}
       {total(
         "Memory used",
@@ -115,22 +117,22 @@ function Totals({ nodes, services }: Live) {
   );
 }
 
-function HostTile({ node, leads }: { node: NodeRow; leads: boolean }) {
+function NodeTile({ node, isLeader }: { node: NodeRow; isLeader: boolean }) {
   const unknown = (used: number) => (isReady(node) && used ? undefined : "unknown");
   return (
     <div class="card">
       <div>
         <div class="row spread">
           <a href={link("hosts", node.ID)}>{node.Name}</a>
-          <HostState node={node} />
+          <NodeState node={node} />
         </div>
         <small class="muted">
-          {leads ? "leader" : node.Role} · {plural(node.Tasks, "task")}
+          {isLeader ? "leader" : node.Role} · {plural(node.Tasks, "task")}
         </small>
       </div>
       <CpuUsed node={node} />
       <Meter
-        label="RAM used"
+        label="Memory used"
         value={node.UsedMemoryBytes}
         max={node.MemoryBytes}
         text={unknown(node.UsedMemoryBytes)}
@@ -142,7 +144,7 @@ function HostTile({ node, leads }: { node: NodeRow; leads: boolean }) {
         text={unknown(node.UsedDiskBytes)}
       />
       <Meter label="CPU reserved" value={node.ReservedNanoCPUs} max={node.NanoCPUs} />
-      <Meter label="RAM reserved" value={node.ReservedMemoryBytes} max={node.MemoryBytes} />
+      <Meter label="Memory reserved" value={node.ReservedMemoryBytes} max={node.MemoryBytes} />
     </div>
   );
 }

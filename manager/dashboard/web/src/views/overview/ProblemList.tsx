@@ -1,8 +1,8 @@
-// Problems with their reasons, their evidence and what helps.
+// Lists problems with their causes, details and suggested fixes.
 import { useState } from "preact/hooks";
 import { call } from "@/api/client";
 import { useLive } from "@/api/live";
-import { may, type Role } from "@/api/session";
+import { hasRole, type Role } from "@/api/session";
 import type { Action, Problem, Request } from "@/api/wire/live_state";
 import { link } from "@/router";
 import { Ago, Badge, Copy, Field, FormDialog, Notice, toast } from "@/ui";
@@ -84,12 +84,12 @@ function ProblemCard({ problem, onChoose }: { problem: Problem; onChoose: (choic
 
 function Evidence({ problem: { Services, Hosts, ExitCode, TaskID } }: { problem: Problem }) {
   const { nodes } = useLive();
-  const names = (noun: string, all: string[], address: (name: string) => string) =>
+  const names = (noun: string, all: string[], url: (name: string) => string) =>
     all.length > 0 && (
       <span class="row">
         {all.length > 1 ? `${noun}s` : noun}{" "}
         {all.slice(0, FIRST_NAMES).map((name) => (
-          <a href={address(name)}>{name}</a>
+          <a href={url(name)}>{name}</a>
         ))}
         {all.length > FIRST_NAMES && `and ${all.length - FIRST_NAMES} more`}
       </span>
@@ -102,7 +102,7 @@ function Evidence({ problem: { Services, Hosts, ExitCode, TaskID } }: { problem:
         </span>
       )}
       {names("Service", Services, (name) => link("services", name))}
-      {names("Host", Hosts, (name) => link("hosts", nodes.find(({ Name }) => Name === name)?.ID ?? ""))}
+      {names("Node", Hosts, (name) => link("hosts", nodes.find(({ Name }) => Name === name)?.ID ?? ""))}
       {TaskID && names("Task", [TaskID.slice(0, 8)], () => link("tasks", TaskID))}
     </div>
   );
@@ -112,10 +112,10 @@ function roleFor({ Path }: Request): Role {
   return /\/(services|apps)\//.test(Path) && !Path.endsWith("/secret") ? "deployer" : "admin";
 }
 
-/** Otherwise the user gets the command, to run it or to pass it on. */
+/** Whether the user's role allows the action. If not, the page shows the command instead of a button. */
 function hasButton({ Request: request, Link }: Action): boolean {
-  if (request) return may(roleFor(request));
-  return Link.endsWith("/spec") ? may("deployer") : Link !== "";
+  if (request) return hasRole(roleFor(request));
+  return Link.endsWith("/spec") ? hasRole("deployer") : Link !== "";
 }
 
 function Remedy({ action, first, onChoose }: { action: Action; first: boolean; onChoose: () => void }) {
@@ -132,11 +132,11 @@ function Remedy({ action, first, onChoose }: { action: Action; first: boolean; o
   );
 }
 
-/** The list moves as problems come and go, so a remedy asks first, and its dialog is outside the list. */
+/** Confirms a fix. It is rendered outside the list, which shifts as problems appear and resolve. */
 function RemedyDialog({ action, problem, onClose }: Choice & { onClose: () => void }) {
   const { Label, Request: request, Inputs, Confirm, Command } = action;
   const isOffered = useLive().problems.some(({ Actions }) =>
-    Actions.some((each) => each.Label === Label && each.Request?.Path === request?.Path),
+    Actions.some((other) => other.Label === Label && other.Request?.Path === request?.Path),
   );
   if (!request) return null;
   const run = async (fields: FormData) => {
@@ -157,7 +157,7 @@ function RemedyDialog({ action, problem, onClose }: Choice & { onClose: () => vo
           )}
         </Field>
       ))}
-      {!isOffered && <Notice tone="warn">This problem has ended or changed meanwhile.</Notice>}
+      {!isOffered && <Notice tone="warn">This problem has been resolved or has changed.</Notice>}
     </FormDialog>
   );
 }

@@ -1,4 +1,4 @@
-// The objects of one kind on all hosts, with who uses them.
+// Lists the resources of one type on all nodes, with the services and containers that use them.
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import { path, remove } from "@/api/client";
@@ -9,12 +9,12 @@ import { bytes, compareNames } from "@/format";
 import { link, useQuery } from "@/router";
 import { ActionButton, Ago, type Column, Loaded, Notice, Page, Search, Table, useSearch } from "@/ui";
 
-export type Row = InventoryItem & { hosts: string[] };
+export type Row = InventoryItem & { nodeNames: string[] };
 
 interface InventoryProps {
   title: string;
   columns: Column<Row>[];
-  /** What the user has to know before a removal. */
+  /** The warning shown before a removal. */
   loss: string;
   name?: (row: Row) => ComponentChildren;
   actions?: (reload: () => void) => ComponentChildren;
@@ -26,13 +26,13 @@ const userCount = (row: Row) => row.Services.length + row.Containers.length;
 const isUnused = (row: Row) => !userCount(row) && !row.BuiltIn;
 const shortened = (name: string) => name.replace(/\b([0-9a-f]{12})[0-9a-f]{52}$/, "$1");
 
-function Names({ all, address }: { all: string[]; address: (name: string) => string | undefined }) {
+function Names({ all, url }: { all: string[]; url: (name: string) => string | undefined }) {
   return (
     <span title={all.join(", ")}>
       {all.slice(0, FIRST_NAMES).map((name, index) => (
         <>
           {index > 0 && ", "}
-          {address(name) ? <a href={address(name)}>{name}</a> : name}
+          {url(name) ? <a href={url(name)}>{name}</a> : name}
         </>
       ))}
       {all.length > FIRST_NAMES && ` and ${all.length - FIRST_NAMES} more`}
@@ -40,11 +40,11 @@ function Names({ all, address }: { all: string[]; address: (name: string) => str
   );
 }
 
-export const HOSTS: Column<Row> = {
-  title: "Hosts",
-  sort: (row) => row.hosts.join(),
-  cell: ({ hosts }) =>
-    hosts.length ? <Names all={hosts} address={(name) => link("hosts", name)} /> : "cluster",
+export const NODES: Column<Row> = {
+  title: "Nodes",
+  sort: (row) => row.nodeNames.join(),
+  cell: ({ nodeNames }) =>
+    nodeNames.length ? <Names all={nodeNames} url={(name) => link("hosts", name)} /> : "cluster",
 };
 export const DRIVER: Column<Row> = { title: "Driver", minor: true, cell: (row) => row.Detail };
 export const SIZE: Column<Row> = {
@@ -67,7 +67,7 @@ const USERS: Column<Row> = {
     userCount(row) ? (
       <Names
         all={[...row.Services, ...row.Containers]}
-        address={(name) => (row.Services.includes(name) ? link("services", name) : undefined)}
+        url={(name) => (row.Services.includes(name) ? link("services", name) : undefined)}
       />
     ) : (
       <span class="muted">{row.BuiltIn ? "built in" : "unused"}</span>
@@ -83,17 +83,17 @@ async function removeEverywhere(kind: string, { ID, Name, Nodes }: Row): Promise
 export function InventoryPage({ title, columns, loss, name, actions }: InventoryProps) {
   const kind = title.toLowerCase();
   const { nodes, revisions } = useLive();
-  const ofHosts = !["secrets", "configs"].includes(kind);
+  const isNodeLocal = !["secrets", "configs"].includes(kind);
   const inventory = useGet<Inventory>(
     `/shoal/v1/inventory/${kind}`,
     [
       revisions?.Objects,
-      ofHosts ? revisions?.Inventory : revisions?.Timeline,
+      isNodeLocal ? revisions?.Inventory : revisions?.Timeline,
       ...nodes.map(({ State }) => State),
     ].join(),
   );
   useEffect(() => {
-    // A host that was only slow has no change to report when it answers again.
+    // Retry on a timer: a node that was only slow sends no change when it responds again.
     const down = nodes.filter(({ State }) => State !== "ready").length;
     if ((inventory.data?.Notices.length ?? 0) <= down) return;
     const timer = setTimeout(inventory.reload, RETRY_MS);
@@ -103,10 +103,10 @@ export function InventoryPage({ title, columns, loss, name, actions }: Inventory
   const names = new Map(nodes.map(({ ID, Name }) => [ID, Name]));
   const rows = (inventory.data?.Items ?? []).map((item) => ({
     ...item,
-    hosts: item.Nodes.map((id) => names.get(id) ?? id).sort(compareNames),
+    nodeNames: item.Nodes.map((id) => names.get(id) ?? id).sort(compareNames),
   }));
   const found = useSearch(unused ? rows.filter(isUnused) : rows, (row) =>
-    [row.Name, row.Detail, row.Tags, row.hosts, row.Services, row.Containers].join(" "),
+    [row.Name, row.Detail, row.Tags, row.nodeNames, row.Services, row.Containers].join(" "),
   );
   const removal = (row: Row) =>
     isUnused(row) && (
@@ -117,7 +117,7 @@ export function InventoryPage({ title, columns, loss, name, actions }: Inventory
         kind="danger"
         confirm={
           <p>
-            This removes it from {row.hosts.join(", ") || "the cluster"}. {loss}
+            This removes it from {row.nodeNames.join(", ") || "the cluster"}. {loss}
           </p>
         }
         run={() => removeEverywhere(kind, row).finally(inventory.reload)}
@@ -158,7 +158,7 @@ export function InventoryPage({ title, columns, loss, name, actions }: Inventory
             rows={found}
             columns={all}
             rowKey={(row) => row.ID}
-            empty={rows.length ? "Nothing matches." : `There are no ${kind}.`}
+            empty={rows.length ? `No matching ${kind}.` : `There are no ${kind}.`}
           />
         )}
       </Loaded>

@@ -1,30 +1,37 @@
 // The views of images, volumes, networks, secrets and configs.
 import { path, post } from "@/api/client";
-import { may } from "@/api/session";
+import { hasRole } from "@/api/session";
 import { useGet } from "@/api/useGet";
 import { link, navigate, type ViewProps } from "@/router";
 import { ActionButton, Badge, Dialog, Field, Loaded } from "@/ui";
-import { DRIVER, HOSTS, InventoryPage, type Row, SIZE } from "./InventoryPage";
+import { DRIVER, NODES, InventoryPage, type Row, SIZE } from "./InventoryPage";
 
-const NO_WAY_BACK = "Its content is lost, and no version that has used it can be restored.";
-const MINOR_HOSTS = { ...HOSTS, minor: true };
+const CONTENT_LOSS =
+  "Its content will be lost, and you will not be able to roll back to a version that used it.";
+const MINOR_NODES = { ...NODES, minor: true };
 
 export function Images() {
   return (
     <InventoryPage
       title="Images"
-      columns={[MINOR_HOSTS, SIZE]}
-      loss="Unless a registry has it, it has to be built again."
+      columns={[MINOR_NODES, SIZE]}
+      loss="If it is not in a registry, you will have to build it again."
     />
   );
 }
 
 export function Volumes() {
-  return <InventoryPage title="Volumes" columns={[HOSTS, DRIVER]} loss="Its data is lost." />;
+  return <InventoryPage title="Volumes" columns={[NODES, DRIVER]} loss="Its data will be lost." />;
 }
 
 export function Networks() {
-  return <InventoryPage title="Networks" columns={[MINOR_HOSTS, DRIVER]} loss="Its addresses become free." />;
+  return (
+    <InventoryPage
+      title="Networks"
+      columns={[MINOR_NODES, DRIVER]}
+      loss="Its IP addresses will be released."
+    />
+  );
 }
 
 export function Secrets() {
@@ -32,8 +39,8 @@ export function Secrets() {
     <InventoryPage
       title="Secrets"
       columns={[]}
-      loss={NO_WAY_BACK}
-      name={payloadName}
+      loss={CONTENT_LOSS}
+      name={nameWithDetail}
       actions={(reload) => <Create kind="secret" reload={reload} />}
     />
   );
@@ -41,22 +48,22 @@ export function Secrets() {
 
 export function Configs({ parts: [open] }: ViewProps) {
   const name = (row: Row) =>
-    may("deployer") ? <a href={link("configs", row.ID)}>{payloadName(row)}</a> : payloadName(row);
+    hasRole("deployer") ? <a href={link("configs", row.ID)}>{nameWithDetail(row)}</a> : nameWithDetail(row);
   return (
     <>
       <InventoryPage
         title="Configs"
         columns={[SIZE]}
-        loss={NO_WAY_BACK}
+        loss={CONTENT_LOSS}
         name={name}
         actions={(reload) => <Create kind="config" reload={reload} />}
       />
-      {open && may("deployer") && <Content id={open} />}
+      {open && hasRole("deployer") && <Content id={open} />}
     </>
   );
 }
 
-function payloadName({ Name, Detail }: Row) {
+function nameWithDetail({ Name, Detail }: Row) {
   return (
     <>
       {Name} {Detail && <Badge>{Detail}</Badge>}
@@ -86,7 +93,10 @@ function Create({ kind, reload }: { kind: "secret" | "config"; reload: () => voi
       <Field label="Name">
         <input name="name" autocapitalize="off" required />
       </Field>
-      <Field label="Content" hint={kind === "secret" ? "It is never shown again." : undefined}>
+      <Field
+        label="Content"
+        hint={kind === "secret" ? "You cannot view the content after you create the secret." : undefined}
+      >
         <textarea name="content" class="mono" rows={8} spellcheck={false} autocomplete="off" required />
       </Field>
     </>

@@ -3,9 +3,9 @@ import type { ServiceRow } from "@/api/wire/live_state";
 import { Notice } from "@/ui";
 
 const INGRESS = "shoal-ingress";
-const MOST_NAMED = 12;
+const MAX_NAMED = 12;
 
-/** Names the URLs that go down with a service. The ingress serves those of all services. */
+/** Lists the URLs that stop working if the service is removed: all of them if it is the ingress. */
 export function LostDomains({ service }: { service: ServiceRow }) {
   const { services } = useLive();
   const isIngress = service.Name === INGRESS;
@@ -15,9 +15,9 @@ export function LostDomains({ service }: { service: ServiceRow }) {
   if (!lost.length) return null;
   return (
     <Notice tone="bad">
-      {isIngress && "This turns the ingress off. "}Visitors can no longer reach{" "}
-      {lost.slice(0, MOST_NAMED).join(", ")}
-      {lost.length > MOST_NAMED && ` and ${lost.length - MOST_NAMED} more`}.
+      {isIngress && "This turns the ingress off. "}Visitors will no longer be able to reach{" "}
+      {lost.slice(0, MAX_NAMED).join(", ")}
+      {lost.length > MAX_NAMED && ` and ${lost.length - MAX_NAMED} more`}.
     </Notice>
   );
 }

@@ -2,12 +2,16 @@ import { path, post } from "@/api/client";
 import type { ServiceRow } from "@/api/wire/live_state";
 import { ActionButton, Ago, Card, Facts, type Tone } from "@/ui";
 
-const AT_DEADLINE: Record<string, string> = { pause: "stops", rollback: "rolls back", continue: "goes on" };
+const AT_DEADLINE: Record<string, string> = {
+  pause: "pauses",
+  rollback: "rolls back",
+  continue: "continues",
+};
 
 export const isRollingOut = ({ Rollout }: ServiceRow) =>
   Rollout !== null && !Rollout.State.endsWith("completed");
 
-/** An unfinished update or rollback. `keys` gives its buttons their shortcuts. */
+/** An unfinished update or rollback. `keys` enables the keyboard shortcuts of its buttons. */
 export function Rollout({ service, title, keys }: { service: ServiceRow; title: string; keys: boolean }) {
   if (!service.Rollout || !isRollingOut(service)) return null;
   const { State, Message, Old, New, Starting, Failed, StartedAt, Deadline, FailureAction } = service.Rollout;
@@ -24,8 +28,8 @@ export function Rollout({ service, title, keys }: { service: ServiceRow; title: 
   );
   const actions = [
     paused
-      ? action("Continue", "resume", "c", "Continuing the rollout of")
-      : action("Stop", "pause", "p", "Stopped the rollout of"),
+      ? action("Resume", "resume", "c", "Resumed the rollout of")
+      : action("Pause", "pause", "p", "Paused the rollout of"),
     service.CanRollBack &&
       !State.startsWith("rollback") &&
       action("Roll back", "rollback", "b", "Rolling back"),

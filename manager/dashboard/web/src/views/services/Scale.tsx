@@ -13,7 +13,7 @@ export function Scale({ service }: { service: ServiceRow }) {
   const { ID, Name } = service;
   const scale = async (fields: FormData) => {
     const Replicas = Number(fields.get("replicas"));
-    // Enter can come before the warning does.
+    // The user can press Enter before the warning has loaded.
     if (!fields.get("warned") && (await get<RiskyChange[]>(risksPath(ID, Replicas))).length)
       throw new Error("Nothing was changed. Read the warning, then press Scale again.");
     await post(path`/shoal/v1/services/${ID}/change`, { Replicas });
@@ -36,7 +36,7 @@ function Fields({ service: { ID, Desired } }: { service: ServiceRow }) {
   const risks = useGet<RiskyChange[]>(replicas > Desired ? risksPath(ID, replicas) : null).data ?? [];
   return (
     <>
-      <Field label="Replicas" hint="With 0 the service stops and keeps its spec.">
+      <Field label="Replicas" hint="Set to 0 to stop the service without removing it.">
         <input
           name="replicas"
           type="number"

@@ -12,7 +12,7 @@ import { Charts, Logs, tabsAfter, Timeline } from "./embedded";
 import { LostDomains } from "./LostDomains";
 import { Rollout } from "./Rollout";
 import { Scale } from "./Scale";
-import { Addresses } from "./ServiceTable";
+import { Endpoints } from "./ServiceTable";
 import { ServiceState } from "./states";
 import { TaskMap } from "./TaskMap";
 import { TaskTable } from "./TaskTable";
@@ -24,8 +24,8 @@ export function ServicePage({ name, tab }: { name: string; tab: string }) {
     return (
       <Page title={name} parents={parents}>
         <Notice>
-          There is no such service. If it was removed, its hosts keep{" "}
-          <a href={link("services", name, "logs")}>its logs</a> for some days.
+          Service not found. If it was removed, the nodes keep{" "}
+          <a href={link("services", name, "logs")}>its logs</a> for a few days.
         </Notice>
         {tab === "logs" && <Logs service={name} />}
       </Page>
@@ -42,7 +42,7 @@ export function ServicePage({ name, tab }: { name: string; tab: string }) {
     >
       <Tabs base={home} tabs={tabsAfter("Tasks")} current={tab} />
 
-      {tab === "" && <Standing service={service} />}
+      {tab === "" && <Summary service={service} />}
       {tab === "logs" && <Logs service={service.Name} />}
       {tab === "charts" && <Charts service={service.Name} />}
       {tab === "spec" && (
@@ -58,22 +58,22 @@ export function ServicePage({ name, tab }: { name: string; tab: string }) {
   );
 }
 
-function Standing({ service }: { service: ServiceRow }) {
+function Summary({ service }: { service: ServiceRow }) {
   const { tasks, problems } = useLive();
   const own = useMemo(() => tasks.filter(({ ServiceID }) => ServiceID === service.ID), [tasks, service.ID]);
-  const troubles = problems.filter(({ Services }) => Services.includes(service.Name));
-  const addresses = [...service.Urls, ...service.Ports];
+  const ownProblems = problems.filter(({ Services }) => Services.includes(service.Name));
+  const endpoints = [...service.Urls, ...service.Ports];
   const facts = {
     Replicas: `${service.Running} of ${service.Desired}`,
     Mode: service.Mode,
     Image: <code title={service.Image}>{imageName(service.Image)}</code>,
-    Addresses: addresses.length > 0 && <Addresses addresses={addresses} />,
-    Changed: <Ago time={service.UpdatedAt} />,
+    Endpoints: endpoints.length > 0 && <Endpoints endpoints={endpoints} />,
+    Updated: <Ago time={service.UpdatedAt} />,
     Schedule: service.State === "scheduled" && <code>{service.Message}</code>,
   };
   return (
     <>
-      <ProblemList problems={troubles} />
+      <ProblemList problems={ownProblems} />
       <Rollout service={service} title="Rollout" keys />
       <Card>
         <Facts facts={facts} />
@@ -95,9 +95,7 @@ function Actions({ service }: { service: ServiceRow }) {
         title={`Restart ${Name}`}
         needs="deployer"
         done={`Restarting ${Name}`}
-        confirm={
-          <p>This replaces {plural(Desired, "task")}, at the pace of the service's update settings.</p>
-        }
+        confirm={<p>This replaces {plural(Desired, "task")}, using the service's rolling update settings.</p>}
         run={() => post(`${route}/restart`)}
       />
       <ActionButton
@@ -108,7 +106,7 @@ function Actions({ service }: { service: ServiceRow }) {
         done={`Removed ${Name}`}
         confirm={
           <>
-            <p>This stops {plural(Desired, "task")} and deletes the service. Its volumes stay.</p>
+            <p>This stops {plural(Desired, "task")} and deletes the service. Its volumes are kept.</p>
             <LostDomains service={service} />
           </>
         }

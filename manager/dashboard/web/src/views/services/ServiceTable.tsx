@@ -21,12 +21,12 @@ const COLUMNS: Column<ServiceRow>[] = [
     cell: ({ Image }) => <code title={Image}>{imageName(Image)}</code>,
   },
   {
-    title: "Address",
+    title: "Endpoint",
     minor: true,
-    cell: ({ Urls, Ports }) => <Addresses addresses={[...Urls, ...Ports].slice(0, 1)} />,
+    cell: ({ Urls, Ports }) => <Endpoints endpoints={[...Urls, ...Ports].slice(0, 1)} />,
   },
   {
-    title: "Changed",
+    title: "Updated",
     minor: true,
     right: true,
     sort: ({ UpdatedAt }) => Date.parse(UpdatedAt),
@@ -56,17 +56,17 @@ function Replicas({ service }: { service: ServiceRow }) {
   );
 }
 
-/** They come from users' labels, so only web addresses become links. */
-export function Addresses({ addresses }: { addresses: string[] }) {
+/** URLs and published ports. They come from user labels, so only HTTP and HTTPS URLs become links. */
+export function Endpoints({ endpoints }: { endpoints: string[] }) {
   return (
     <div class="row">
-      {addresses.map((address) =>
-        /^https?:\/\//.test(address) ? (
-          <a href={address} target="_blank" rel="noreferrer">
-            {address}
+      {endpoints.map((endpoint) =>
+        /^https?:\/\//.test(endpoint) ? (
+          <a href={endpoint} target="_blank" rel="noreferrer">
+            {endpoint}
           </a>
         ) : (
-          <code>{address}</code>
+          <code>{endpoint}</code>
         ),
       )}
     </div>

@@ -11,8 +11,8 @@ export default function Services({ parts: [name, tab = ""] }: ViewProps) {
 
 function ServiceList() {
   const { services } = useLive();
-  const found = useSearch(services, (each) =>
-    [each.Name, each.State, imageName(each.Image), ...each.Urls, ...each.Ports].join(" "),
+  const found = useSearch(services, (service) =>
+    [service.Name, service.State, imageName(service.Image), ...service.Urls, ...service.Ports].join(" "),
   );
   const actions = (
     <>
@@ -24,10 +24,7 @@ function ServiceList() {
   );
   return (
     <Page title="Services" actions={actions}>
-      <ServiceTable
-        services={found}
-        empty={services.length ? "No service fits the search." : "No services yet."}
-      />
+      <ServiceTable services={found} empty={services.length ? "No matching services." : "No services yet."} />
     </Page>
   );
 }

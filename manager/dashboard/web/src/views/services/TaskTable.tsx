@@ -1,16 +1,16 @@
 import { useMemo } from "preact/hooks";
 import { useLive } from "@/api/live";
-import { may } from "@/api/session";
+import { hasRole } from "@/api/session";
 import type { TaskRow } from "@/api/wire/live_state";
 import { compareNames } from "@/format";
 import { link, useQuery } from "@/router";
 import { Ago, Card, type Column, Search, Table, useSearch } from "@/ui";
 import { hasEnded, TaskState, taskName } from "./states";
 
-type Row = TaskRow & { name: string; host: string };
+type Row = TaskRow & { name: string; node: string };
 
 function note({ Error: error, ExitCode, State }: TaskRow): string {
-  if (State === "ready" && !error) return "waits for its turn to start";
+  if (State === "ready" && !error) return "waiting to start";
   return error || (ExitCode === null ? "" : `exit code ${ExitCode}`);
 }
 
@@ -21,16 +21,16 @@ const COLUMNS: Column<Row>[] = [
     cell: (task) => (
       <>
         <a href={link("tasks", task.ID)}>{task.name}</a>
-        {task.Old && <small class="muted"> old spec</small>}
+        {task.Old && <small class="muted"> outdated</small>}
       </>
     ),
   },
   {
-    title: "Host",
+    title: "Node",
     width: "16%",
-    sort: (task) => task.host,
+    sort: (task) => task.node,
     cell: (task) =>
-      task.host ? <a href={link("hosts", task.NodeID)}>{task.host}</a> : <span class="muted">none</span>,
+      task.node ? <a href={link("hosts", task.NodeID)}>{task.node}</a> : <span class="muted">none</span>,
   },
   { title: "State", width: "124px", sort: (task) => task.State, cell: (task) => <TaskState task={task} /> },
   {
@@ -60,30 +60,30 @@ const COLUMNS: Column<Row>[] = [
     minor: true,
     right: true,
     cell: (task) =>
-      task.State === "running" && may("deployer") && <a href={link("tasks", task.ID, "shell")}>Shell</a>,
+      task.State === "running" && hasRole("deployer") && <a href={link("tasks", task.ID, "shell")}>Shell</a>,
   },
 ];
 
-/** Tasks with a search. Those that have been replaced show on request. */
+/** A searchable task table. Replaced tasks are hidden by default. */
 export function TaskTable({ tasks }: { tasks: TaskRow[] }) {
   const { nodes, services, complete, tasks: all } = useLive();
   const [ended, setEnded] = useQuery("ended");
   const rows = useMemo(() => {
     const names = new Map([...nodes, ...services].map(({ ID, Name }) => [ID, Name]));
-    const standing = standingTasks(all);
+    const current = currentTasks(all);
     const named = tasks
-      .filter((task) => ended || standing.has(task))
+      .filter((task) => ended || current.has(task))
       .map((task) => {
-        const host = names.get(task.NodeID) ?? "";
-        return { ...task, host, name: taskName(task, names.get(task.ServiceID), host) };
+        const node = names.get(task.NodeID) ?? "";
+        return { ...task, node, name: taskName(task, names.get(task.ServiceID), node) };
       });
     return named.sort((a, b) => compareNames(a.name, b.name) || newestFirst(a, b));
   }, [tasks, all, nodes, services, ended]);
-  const found = useSearch(rows, (task) => `${task.name} ${task.host} ${task.State} ${task.Error}`);
+  const found = useSearch(rows, (task) => `${task.name} ${task.node} ${task.State} ${task.Error}`);
   const actions = (
     <>
       <button aria-pressed={Boolean(ended)} onClick={() => setEnded(ended ? "" : "yes")}>
-        Show ended
+        Show stopped
       </button>
       <Search label="Search tasks" />
     </>
@@ -101,14 +101,14 @@ export function TaskTable({ tasks }: { tasks: TaskRow[] }) {
   );
 }
 
-/** Live tasks, and the last of each slot that has none: it tells how that slot has ended. */
-function standingTasks(tasks: TaskRow[]): Set<TaskRow> {
+/** Returns the active tasks, plus the last task of each slot that has none, to show why it stopped. */
+function currentTasks(tasks: TaskRow[]): Set<TaskRow> {
   const slots = Map.groupBy(tasks, (task) => `${task.ServiceID} ${task.Slot || task.NodeID}`);
   return new Set(
     [...slots.values()].flatMap((slot) => {
-      const living = slot.filter((task) => !hasEnded(task));
-      return living.length
-        ? living
+      const active = slot.filter((task) => !hasEnded(task));
+      return active.length
+        ? active
         : slot
             .sort(newestFirst)
             .slice(0, 1)

@@ -1,5 +1,5 @@
 import { useLive } from "@/api/live";
-import { may } from "@/api/session";
+import { hasRole } from "@/api/session";
 import { link, type ViewProps } from "@/router";
 import { Ago, Empty, Facts, Notice, Page, Tabs } from "@/ui";
 import { Files, Logs, Shell, Stats } from "./embedded";
@@ -23,7 +23,7 @@ function TaskPage({ id, tab }: { id: string; tab: string }) {
   const task = tasks.find(({ ID }) => ID === id);
   const parents: [string, string][] = [["Services", link("services")]];
   if (!task) {
-    const subtitle = "The cluster no longer has this task. Its host keeps the log for some days.";
+    const subtitle = "This task no longer exists. Its node keeps the logs for a few days.";
     return (
       <Page title={`Task ${id}`} parents={parents} subtitle={complete && subtitle}>
         {complete && <Logs task={id} />}
@@ -31,12 +31,12 @@ function TaskPage({ id, tab }: { id: string; tab: string }) {
     );
   }
   const service = services.find(({ ID }) => ID === task.ServiceID)?.Name;
-  const host = nodes.find(({ ID }) => ID === task.NodeID)?.Name;
+  const node = nodes.find(({ ID }) => ID === task.NodeID)?.Name;
   if (service) parents.push([service, link("services", service)]);
   const container = task.ContainerID;
-  const runs = container && ["starting", "running"].includes(task.State);
+  const isRunning = container && ["starting", "running"].includes(task.State);
   const facts = {
-    Host: host && <a href={link("hosts", task.NodeID)}>{host}</a>,
+    Node: node && <a href={link("hosts", task.NodeID)}>{node}</a>,
     Since: <Ago time={task.Since} />,
     "Desired state": task.DesiredState !== task.State && task.DesiredState,
     "Exit code": task.ExitCode,
@@ -46,7 +46,7 @@ function TaskPage({ id, tab }: { id: string; tab: string }) {
   const idle = <Empty>This task has no running container.</Empty>;
   return (
     <Page
-      title={taskName(task, service, host)}
+      title={taskName(task, service, node)}
       parents={parents}
       status={<TaskState task={task} />}
       actions={<Facts facts={facts} />}
@@ -56,11 +56,11 @@ function TaskPage({ id, tab }: { id: string; tab: string }) {
       <Tabs
         base={link("tasks", id)}
         current={tab}
-        tabs={{ "": "Logs", stats: "Stats", ...(may("deployer") && { shell: "Shell", files: "Files" }) }}
+        tabs={{ "": "Logs", stats: "Stats", ...(hasRole("deployer") && { shell: "Shell", files: "Files" }) }}
       />
       {tab === "" && <Logs task={id} />}
-      {tab === "stats" && (runs ? <Stats container={container} /> : idle)}
-      {tab === "shell" && (runs ? <Shell container={container} /> : idle)}
+      {tab === "stats" && (isRunning ? <Stats container={container} /> : idle)}
+      {tab === "shell" && (isRunning ? <Shell container={container} /> : idle)}
       {tab === "files" && (container ? <Files container={container} /> : idle)}
     </Page>
   );

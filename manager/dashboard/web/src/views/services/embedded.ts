@@ -1,5 +1,5 @@
-// Views that the pages of services, stacks and tasks have as tabs.
-import { may } from "@/api/session";
+// Views used as tabs on the service, app and task pages.
+import { hasRole } from "@/api/session";
 import { lazy } from "@/ui";
 
 export const Logs = lazy(() => import("@/views/observe/Logs"));
@@ -9,8 +9,8 @@ export const Shell = lazy(() => import("@/views/observe/Shell"));
 export const Files = lazy(() => import("@/views/observe/Files"));
 export const Timeline = lazy(() => import("@/views/timeline/Timeline"));
 
-/** Services and stacks have the same tabs, but for the name of the first. */
+/** The tabs of a service or app page. Only the name of the first differs. */
 export function tabsAfter(first: string): Record<string, string> {
-  const spec = may("deployer") && { spec: "Spec" };
-  return { "": first, logs: "Logs", charts: "Charts", ...spec, versions: "Versions", timeline: "Time line" };
+  const spec = hasRole("deployer") && { spec: "Compose file" };
+  return { "": first, logs: "Logs", charts: "Charts", ...spec, versions: "Versions", timeline: "Activity" };
 }

@@ -1,4 +1,4 @@
-// How the states of services and tasks look.
+// Labels and colours for service and task states.
 import type { ServiceRow, TaskRow } from "@/api/wire/live_state";
 import { Badge, type Tone } from "@/ui";
 
@@ -37,7 +37,7 @@ export function ServiceState({ service }: { service: ServiceRow }) {
 
 export const hasEnded = (task: TaskRow) => task.State in ENDED_TONES;
 
-/** A task on a lost host stays `running` in the store, though it is no longer wanted. */
+/** The state to display. A task on a failed node is still stored as `running`, but shown as `stopping`. */
 export function taskState(task: TaskRow): string {
   return !hasEnded(task) && ["shutdown", "remove"].includes(task.DesiredState) ? "stopping" : task.State;
 }
@@ -51,7 +51,7 @@ export function TaskState({ task }: { task: TaskRow }) {
   return <Badge tone={taskTone(task)}>{taskState(task)}</Badge>;
 }
 
-/** `web.2`; a global service's tasks have their hosts' names instead of slots. */
-export function taskName(task: TaskRow, service: string | undefined, host: string | undefined): string {
-  return `${service ?? "removed"}.${task.Slot || host || 0}`;
+/** Returns a name like `web.2`. Tasks of a global service use the node name instead of a slot. */
+export function taskName(task: TaskRow, service: string | undefined, node: string | undefined): string {
+  return `${service ?? "removed"}.${task.Slot || node || 0}`;
 }

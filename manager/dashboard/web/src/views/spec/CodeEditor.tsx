@@ -1,4 +1,4 @@
-// A plain text area over a coloured copy of its text, so undo and screen readers work as always.
+// A plain text area over a highlighted copy of its text, so undo and screen readers work natively.
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { useKey } from "@/keys";
 import "./spec.css";
@@ -66,6 +66,6 @@ function coloured(line: string) {
 function breakLine({ value, selectionStart }: HTMLTextAreaElement): void {
   const line = value.slice(0, selectionStart).split("\n").at(-1) ?? "";
   const indent = line.length - line.trimStart().length + (line.endsWith(":") ? 2 : 0);
-  // It is deprecated, but the only way to insert text that the browser can undo.
+  // execCommand is deprecated, but the only way to insert text that the browser can undo.
   document.execCommand("insertText", false, `\n${" ".repeat(indent)}`);
 }

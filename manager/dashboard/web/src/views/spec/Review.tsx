@@ -1,4 +1,4 @@
-// What a change would do, and then how it goes.
+// A dialog that previews a change, applies it and shows its progress.
 import { useRef, useState } from "preact/hooks";
 import { call, readLines, request } from "@/api/client";
 import type { DeployEvent, Progress, Verdict } from "@/api/wire/app_api";
@@ -22,7 +22,7 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
   const { Changes, Notices, Difference, Requests, Risks: risks = [] } = preview;
   const [steps, setSteps] = useState<Record<string, Progress>>({});
   const [notes, setNotes] = useState<string[]>([]);
-  const sent = useRef(0); // another try continues with the request that failed
+  const sent = useRef(0); // a retry continues with the request that failed
   const shown = useRef<HTMLUListElement>(null);
   const apply = async () => {
     let summary = "";
@@ -31,14 +31,14 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
       if (note && !Notices.includes(note)) setNotes((all) => [...new Set([...all, note])]);
     };
     try {
-      for (const each of Requests.slice(sent.current)) {
-        summary = await send(each, show);
+      for (const change of Requests.slice(sent.current)) {
+        summary = await send(change, show);
         sent.current++;
       }
     } catch (error) {
       if (!sent.current) throw error;
       throw new Error(
-        `${messageOf(error)}\n${sent.current} of ${Requests.length} changes were made before that.`,
+        `${messageOf(error)}\n${sent.current} of ${Requests.length} changes were applied before the error.`,
       );
     }
     if (preview.Verify) summary = await send(preview.Verify, show);
@@ -55,8 +55,10 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
       onSubmit={apply}
       onClose={onClose}
     >
-      {!Requests.length && <Notice>Nothing would change.</Notice>}
-      {Requests.length > 0 && !Changes.length && <Notice>Only the text changes. Nothing restarts.</Notice>}
+      {!Requests.length && <Notice>No changes.</Notice>}
+      {Requests.length > 0 && !Changes.length && (
+        <Notice>Only the file's text changes. No tasks restart.</Notice>
+      )}
       <Risks risks={risks} />
       <ul ref={shown} class="effects" aria-label="Effects">
         {Changes.filter(({ Action }) => Action !== "keep").map((change) => (
@@ -67,7 +69,7 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
         <Notice tone="warn">{notice}</Notice>
       ))}
       {Difference.length > 0 && (
-        <figure class="difference mono" aria-label="Difference" tabIndex={0}>
+        <figure class="difference mono" aria-label="Diff" tabIndex={0}>
           {Difference.map((line) => (
             <div class={LINE_TONES[line.charAt(0)]}>{line}</div>
           ))}
@@ -98,27 +100,27 @@ function Effect({ Kind, Name, Action, Fields, Restarts, Unplaced, Reason, Obstac
       {Restarts ? (
         <Badge tone="warn">restarts {plural(Restarts, "task")}</Badge>
       ) : (
-        Kind === "service" && Action === "update" && <Badge>restarts nothing</Badge>
+        Kind === "service" && Action === "update" && <Badge>no restart</Badge>
       )}
       {Unplaced ? (
         <Notice tone="bad">
-          {plural(Unplaced, "task")} would find no host: {Reason}
+          {plural(Unplaced, "task")} could not be scheduled: {Reason}
         </Notice>
       ) : null}
       {Obstacles?.map((obstacle) => (
         <Notice key={obstacle} tone="bad">
-          It would not start: {obstacle}
+          The service would fail to start: {obstacle}
         </Notice>
       ))}
     </li>
   );
 }
 
-/** Returns what to tell the user. A change has succeeded only if its verdict says so. */
+/** Sends one change and returns its summary. A streamed change fails unless its verdict reports success. */
 async function send({ Method, Path, Body }: Request, onEvent: (event: DeployEvent) => void): Promise<string> {
   if (!/^\/shoal\/v1\/(apps|services)\/[^/]+\/(edit|rollback|verify)$/.test(Path)) {
     await call(Method, Path, Body);
-    return "The change was sent";
+    return "Change submitted";
   }
   let verdict: Verdict | undefined;
   await readLines<DeployEvent>(await request(Method, Path, Body), (event) => {
@@ -126,7 +128,9 @@ async function send({ Method, Path, Body }: Request, onEvent: (event: DeployEven
     verdict ??= event.Verdict ?? undefined;
   });
   if (!verdict)
-    throw new Error("The manager was lost before the end. Another try continues where it stopped.");
+    throw new Error(
+      "The connection to the manager was lost. Try again to continue where the change stopped.",
+    );
   if (verdict.Succeeded) return verdict.Summary;
   const failures = (verdict.Failures ?? []).map(
     ({ Service, Message, Outcome }) => `${Service}: ${Message}${Outcome ? `\n${Outcome}` : ""}`,

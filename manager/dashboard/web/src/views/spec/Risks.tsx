@@ -1,4 +1,4 @@
-// The risky changes that the manager has found in a preview or forecast.
+// Shows the risky changes that the manager found in a preview or forecast.
 import type { RiskyChange } from "@/api/wire/service_api";
 import { Notice } from "@/ui";
 

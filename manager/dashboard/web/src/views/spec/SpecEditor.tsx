@@ -10,17 +10,17 @@ import { Card, Facts, Loaded, Notice } from "@/ui";
 import { CodeEditor } from "./CodeEditor";
 import { Review } from "./Review";
 
-/** By address. An edit outlasts a look at the logs, but is never stored: it may hold passwords. */
+/** Unsaved edits by URL. They survive navigation but stay in memory, because they may contain passwords. */
 const drafts = new Map<string, Source>();
 session.subscribe(() => session.value || drafts.clear());
 addEventListener("beforeunload", (event) => drafts.size > 0 && event.preventDefault());
 
 interface Props {
-  /** Of the service or the stack. */
+  /** The API path of the service or app. */
   route: string;
-  /** Where the rollout can be watched. */
+  /** The page that shows the rollout. */
   home: string;
-  /** The service to show first, in the file of a stack. */
+  /** The service to scroll to in an app's Compose file. */
   service?: string;
 }
 
@@ -29,20 +29,20 @@ const isSame = (a: Source, b: Source) => JSON.stringify(filesOf(a)) === JSON.str
 const withText = (source: Source, file: string, Text: string): Source =>
   file === source.Name ? { ...source, Text } : { ...source, Others: { ...source.Others, [file]: Text } };
 
-/** The spec as Compose files. An edit is sent only from its review. */
+/** Edits a service or app as Compose files. Changes are applied only from the review dialog. */
 export function SpecEditor(props: Props) {
   const [generated] = useQuery("generated");
-  const address = `${props.route}/source${generated && "?generated=1"}`;
-  return <Editor key={address} address={address} {...props} />;
+  const url = `${props.route}/source${generated && "?generated=1"}`;
+  return <Editor key={url} url={url} {...props} />;
 }
 
-function Editor({ address, route, home, service }: Props & { address: string }) {
-  const source = useGet<Source>(address, useLive().revisions?.Objects);
-  const [draft, setDraft] = useState(drafts.get(address));
+function Editor({ url, route, home, service }: Props & { url: string }) {
+  const source = useGet<Source>(url, useLive().revisions?.Objects);
+  const [draft, setDraft] = useState(drafts.get(url));
   const [check, setCheck] = useState<{ busy?: boolean; preview?: Preview; error?: string }>({});
   const keep = (edited?: Source) => {
-    if (edited) drafts.set(address, edited);
-    else drafts.delete(address);
+    if (edited) drafts.set(url, edited);
+    else drafts.delete(url);
     setDraft(edited);
   };
   const discard = () => {
@@ -82,8 +82,9 @@ function Editor({ address, route, home, service }: Props & { address: string }) 
         <Card title="Compose file" actions={actions}>
           {draft && draft.Base !== stored.Base && !check.preview && (
             <Notice tone="warn">
-              The spec has changed since you began. Your text would undo that, as its review will show.{" "}
-              <button onClick={() => keep({ ...draft, Base: stored.Base })}>Keep my text</button>
+              The configuration has changed since you started editing. Applying your version would undo those
+              changes; the review shows which.{" "}
+              <button onClick={() => keep({ ...draft, Base: stored.Base })}>Keep my changes</button>
             </Notice>
           )}
           {check.error && <Notice tone="bad">{check.error}</Notice>}
@@ -138,17 +139,17 @@ function Files({ source, service, onEdit, onSubmit }: FilesProps) {
             ))}
           </div>
         ) : (
-          <span class="muted">Generated from what runs</span>
+          <span class="muted">Generated from the deployed state</span>
         )}
         {(source.Name || generated) && (
           <button class="quiet" onClick={() => setGenerated(generated ? "" : "1")}>
-            {generated ? "Show as written" : "Show as it runs"}
+            {generated ? "Show original files" : "Show deployed state"}
           </button>
         )}
       </div>
       <CodeEditor
         key={file}
-        label="Spec"
+        label="Compose file"
         text={files[file] ?? ""}
         startAt={service}
         onSubmit={onSubmit}
@@ -156,7 +157,7 @@ function Files({ source, service, onEdit, onSubmit }: FilesProps) {
       />
       {Object.keys(source.Variables).length > 0 && (
         <details class="variables">
-          <summary>Variables of the last deploy</summary>
+          <summary>Variables used in the last deploy</summary>
           <Facts facts={source.Variables} />
         </details>
       )}

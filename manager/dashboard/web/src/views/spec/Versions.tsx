@@ -1,4 +1,4 @@
-// Earlier versions, and the way back to each.
+// The version history of an app or service, with a rollback button for each version.
 import { useState } from "preact/hooks";
 import { get, path } from "@/api/client";
 import { useLive } from "@/api/live";
@@ -11,16 +11,14 @@ import { link, navigate } from "@/router";
 import { ActionButton, Ago, Badge, type Column, Loaded, Table } from "@/ui";
 import { Review } from "./Review";
 
-export function StackVersions({ stack }: { stack: string }) {
-  const route = path`/shoal/v1/apps/${stack}`;
+export function AppVersions({ app }: { app: string }) {
+  const route = path`/shoal/v1/apps/${app}`;
   const columns: Column<HistoryEntry>[] = [
-    { title: "Made by", minor: true, cell: ({ Source }) => <code>{Source}</code> },
-    { title: "When", minor: true, cell: ({ CreatedAt }) => <Ago time={CreatedAt} /> },
+    { title: "Source", minor: true, cell: ({ Source }) => <code>{Source}</code> },
+    { title: "Created", minor: true, cell: ({ CreatedAt }) => <Ago time={CreatedAt} /> },
   ];
   const history = useGet<HistoryEntry[]>(`${route}/history`, useLive().revisions?.Objects);
-  return (
-    <Versions name={stack} route={route} home={link("stacks", stack)} history={history} columns={columns} />
-  );
+  return <Versions name={app} route={route} home={link("stacks", app)} history={history} columns={columns} />;
 }
 
 export function ServiceVersions({ service: { ID, Name, App, Version } }: { service: ServiceRow }) {
@@ -34,8 +32,8 @@ export function ServiceVersions({ service: { ID, Name, App, Version } }: { servi
       <Versions name={Name} route={route} home={link("services", Name)} history={history} columns={columns} />
       {App && (
         <p class="muted">
-          These take back this service alone.{" "}
-          <a href={link("stacks", App, "versions")}>Versions of the whole stack</a>
+          A rollback here affects only this service.{" "}
+          <a href={link("stacks", App, "versions")}>See the versions of the whole app</a>
         </p>
       )}
     </>
@@ -68,7 +66,7 @@ function Versions<T extends Entry>({ name, route, home, history, columns }: Prop
       title: "",
       right: true,
       cell: ({ Version, Current }) =>
-        !Current && <ActionButton label="Go back…" needs="deployer" run={() => compare(Version)} />,
+        !Current && <ActionButton label="Roll back…" needs="deployer" run={() => compare(Version)} />,
     },
   ];
   return (
@@ -85,7 +83,7 @@ function Versions<T extends Entry>({ name, route, home, history, columns }: Prop
       </Loaded>
       {chosen && (
         <Review
-          title={`Take ${name} back to version ${chosen.version}`}
+          title={`Roll back ${name} to version ${chosen.version}`}
           submit="Roll back"
           preview={chosen.preview}
           onClose={close}

@@ -5,11 +5,11 @@ import { Icon, type IconName, type Tone } from "@/ui";
 
 const ACTIONS: Record<string, [words: string, tone?: Tone]> = {
   create: ["created", "busy"],
-  update: ["changed", "busy"],
+  update: ["updated", "busy"],
   replace: ["replaced", "busy"],
-  deploy: ["began a deploy", "busy"],
-  login: ["logged in"],
-  logout: ["logged out"],
+  deploy: ["started deploying", "busy"],
+  login: ["signed in"],
+  logout: ["signed out"],
   remove: ["removed"],
   start: ["started"],
   stop: ["stopped"],
@@ -27,7 +27,7 @@ const ACTIONS: Record<string, [words: string, tone?: Tone]> = {
   ready: ["is ready", "good"],
   resolve: ["resolved", "good"],
   lead: ["became the leader"],
-  rollback: ["began a rollback", "warn"],
+  rollback: ["started rolling back", "warn"],
   pause: ["paused", "warn"],
   exit: ["exited", "warn"],
   fail: ["failed", "bad"],
@@ -36,12 +36,12 @@ const ACTIONS: Record<string, [words: string, tone?: Tone]> = {
   fire: ["fired", "bad"],
 };
 const KINDS: Record<string, [noun: string, icon: IconName]> = {
-  app: ["Stack", "stack"],
+  app: ["App", "stack"],
   service: ["Service", "service"],
   rollout: ["Rollout of", "service"],
   task: ["Task", "pulse"],
   container: ["Container", "service"],
-  node: ["Host", "host"],
+  node: ["Node", "host"],
   swarm: ["Cluster", "shoal"],
   alert: ["Alert", "bell"],
   image: ["Image", "image"],
@@ -53,7 +53,7 @@ const KINDS: Record<string, [noun: string, icon: IconName]> = {
 
 const clock = ({ Time }: Entry) => new Date(Time).toLocaleTimeString("en-GB");
 
-/** `earlier` are entries like it that get no row of their own. */
+/** One entry. `earlier` holds similar entries that are collapsed into this row. */
 export function EntryRow({ entry, earlier }: { entry: Entry; earlier: Entry[] }) {
   const first = earlier.at(-1);
   const { Kind, Action, Name = "", Detail, Host, Error: failure } = entry;
@@ -61,7 +61,7 @@ export function EntryRow({ entry, earlier }: { entry: Entry; earlier: Entry[] })
     ? [`${Action} failed: ${failure}`, "bad"]
     : (ACTIONS[`${Kind} ${Action}`] ?? ACTIONS[Action] ?? [`(${Action})`]);
   const [noun, icon] = KINDS[Kind] ?? [Kind.replaceAll("-", " "), "file"];
-  const address = addressOf(entry, useLive());
+  const url = urlOf(entry, useLive());
   const name = ["task", "container"].includes(Kind) ? Name.replace(/(\.\w{25})+$/, "") : Name;
   return (
     <li class={tone}>
@@ -71,7 +71,7 @@ export function EntryRow({ entry, earlier }: { entry: Entry; earlier: Entry[] })
       <Icon name={icon} />
       <div>
         <p class="what">
-          {noun} {address ? <a href={address}>{name}</a> : <b title={Name}>{name}</b>} {words}
+          {noun} {url ? <a href={url}>{name}</a> : <b title={Name}>{name}</b>} {words}
           {Host && Kind !== "node" && ` on ${Host}`}
           {first && `, and ${earlier.length} more since ${clock(first)}`}
         </p>
@@ -91,10 +91,10 @@ function Who({ caller: { Kind, Name, Via, Origin } }: { caller: Caller }) {
   );
 }
 
-/** The page of the entry's object, if that still exists. A task leads to its service's logs. */
-function addressOf({ Kind, Name = "" }: Entry, { services, nodes }: Live): string | undefined {
-  const service = services.find((each) => each.Name === Name.split(".")[0]);
-  const node = nodes.find((each) => each.Name === Name);
+/** The URL of the entry's object, if it still exists. A task links to its service's logs. */
+function urlOf({ Kind, Name = "" }: Entry, { services, nodes }: Live): string | undefined {
+  const service = services.find((row) => row.Name === Name.split(".")[0]);
+  const node = nodes.find((row) => row.Name === Name);
   if (Kind === "alert") return `${link("alerts")}?id=${encodeURIComponent(Name)}`;
   if (Kind === "node") return node && link("hosts", node.ID);
   if (Kind === "task") return service && link("services", service.Name, "logs");

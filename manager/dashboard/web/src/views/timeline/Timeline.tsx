@@ -14,9 +14,9 @@ interface TimelineProps {
   log?: "timeline" | "audit";
 }
 
-const MOST = 10_000;
+const MAX_ENTRIES = 10_000;
 
-/** What happened, by day and the newest first. */
+/** The activity or audit log, grouped by day, newest first. */
 export default function Timeline({ service, app, kinds = "", search = "", log = "timeline" }: TimelineProps) {
   const [limit, setLimit] = useState(300);
   const owner = service ?? app;
@@ -34,7 +34,7 @@ export default function Timeline({ service, app, kinds = "", search = "", log = 
           {Warnings?.map((warning) => (
             <Notice tone="warn">Incomplete: {warning}.</Notice>
           ))}
-          {!Entries.some(belongs) && <Empty>Nothing like this has happened.</Empty>}
+          {!Entries.some(belongs) && <Empty>No matching entries.</Empty>}
           {byDay(Entries.filter(belongs)).map(([day, entries]) => (
             <Card key={day} title={day}>
               <ol class="timeline">
@@ -44,8 +44,8 @@ export default function Timeline({ service, app, kinds = "", search = "", log = 
               </ol>
             </Card>
           ))}
-          {Entries.length >= limit && limit < MOST && (
-            <button type="button" onClick={() => setLimit(Math.min(2 * limit, MOST))}>
+          {Entries.length >= limit && limit < MAX_ENTRIES && (
+            <button type="button" onClick={() => setLimit(Math.min(2 * limit, MAX_ENTRIES))}>
               Show older
             </button>
           )}
@@ -55,17 +55,17 @@ export default function Timeline({ service, app, kinds = "", search = "", log = 
   );
 }
 
-/** Makes one row of a service's like deaths between two other events, or a crash loop would hide those. */
+/** Collapses a service's repeated crashes into one row, so that a crash loop does not bury other events. */
 function folded(entries: Entry[]): { entry: Entry; earlier: Entry[] }[] {
   const rows: { entry: Entry; earlier: Entry[] }[] = [];
-  const deaths = new Map<string, Entry[]>();
+  const crashes = new Map<string, Entry[]>();
   for (const entry of entries) {
-    const likeness = `${entry.Kind} ${entry.Name?.split(".")[0]} ${entry.Detail}`;
-    if (entry.Kind !== "task") deaths.clear();
-    const earlier = deaths.get(likeness) ?? [];
-    if (deaths.has(likeness)) earlier.push(entry);
+    const key = `${entry.Kind} ${entry.Name?.split(".")[0]} ${entry.Detail}`;
+    if (entry.Kind !== "task") crashes.clear();
+    const earlier = crashes.get(key) ?? [];
+    if (crashes.has(key)) earlier.push(entry);
     else rows.push({ entry, earlier });
-    deaths.set(likeness, earlier);
+    crashes.set(key, earlier);
   }
   return rows;
 }

@@ -7,11 +7,11 @@ import type { Revisions } from "@/api/wire/live_state";
 import { messageOf } from "@/format";
 
 const TYPING_MS = 150;
-const OVERLAP_SECONDS = 120; // an entry may be stored a while after its time
+const OVERLAP_SECONDS = 120; // an entry can be stored some time after its timestamp
 
 export const keyOf = (entry: Entry) => `${entry.Time} ${entry.Kind} ${entry.Action} ${entry.Name}`;
 
-/** Reads a log once, and then only its newest part, since a search reads all of it. */
+/** Fetches a log once and then only its new entries, because a search scans the whole log. */
 export function useEntries(route: string, limit: number, revision: keyof Revisions): Fetched<Entries> {
   const [answer, setAnswer] = useState<{ data?: Entries; error?: string }>({});
   const { revisions, cluster, nodes } = useLive();
@@ -28,7 +28,7 @@ export function useEntries(route: string, limit: number, revision: keyof Revisio
         const found = await get<Entries>(`${route}&limit=${limit}${since}`, signal);
         const merged = new Map([...found.Entries, ...known].map((entry) => [keyOf(entry), entry]));
         known = [...merged.values()].sort((a, b) => Date.parse(b.Time) - Date.parse(a.Time)).slice(0, limit);
-        if (!found.Warnings?.length) readAt = now; // a missing host brings older entries when it is back
+        if (!found.Warnings?.length) readAt = now; // an unreachable node may add older entries later
         setAnswer({ data: { ...found, Entries: known } });
       };
       return (signal) =>

@@ -1,20 +1,23 @@
 import { useState } from "preact/hooks";
 import { path, post, remove } from "@/api/client";
 import { useLive } from "@/api/live";
-import { auth, beginSession, may, type Role, type Session, session } from "@/api/session";
+import { auth, beginSession, hasRole, type Role, type Session, session } from "@/api/session";
 import { useGet } from "@/api/useGet";
 import type { AccessStatus, OidcSettings, UserStatus } from "@/api/wire/access.api";
 import { dateAndTime } from "@/format";
 import { ActionButton, Badge, Card, type Column, Copy, Facts, Field, Loaded, Page, Table } from "@/ui";
 
 const ROLES: Record<Role, string> = {
-  viewer: "Sees states and logs, without secrets",
-  deployer: "Runs services, without power over hosts",
-  admin: "May do everything, as root on every host",
+  viewer: "Can view status and logs, but not secrets",
+  deployer: "Can deploy and manage services, but has no access to the hosts",
+  admin: "Has full access, equivalent to root on every host",
 };
 
 export default function Users() {
-  const access = useGet<AccessStatus>(may("admin") ? "/shoal/v1/access" : null, useLive().revisions?.Objects);
+  const access = useGet<AccessStatus>(
+    hasRole("admin") ? "/shoal/v1/access" : null,
+    useLive().revisions?.Objects,
+  );
   const add = (fields: FormData) =>
     post("/shoal/v1/access/users", Object.fromEntries(fields)).then(access.reload);
   return (
@@ -32,7 +35,7 @@ export default function Users() {
       }
     >
       {session.value && <Account {...session.value} />}
-      {may("admin") && (
+      {hasRole("admin") && (
         <Loaded from={access}>
           {({ users, oidc }) => (
             <>
@@ -42,12 +45,13 @@ export default function Users() {
                   rows={users}
                   rowKey={(user) => user.name}
                   columns={columns(access.reload)}
-                  empty="No users yet: only one-time addresses lead here."
+                  empty="No users yet. Add one to sign in with a password."
                 />
               </Card>
-              <Card title="Docker from outside">
+              <Card title="Remote Docker access">
                 <p class="muted">
-                  This makes a client certificate, and prints the command for a Docker context:
+                  Run this command to create a client certificate. It also prints how to create a Docker
+                  context:
                 </p>
                 <Copy text="shoal access add NAME --role deployer" />
               </Card>
@@ -66,7 +70,7 @@ function Account({ name, role, expires, hasPassword }: Session) {
       <Field label="Current password">
         <input name="password" type="password" autocomplete="current-password" required />
       </Field>
-      <Field label="New password" hint="At least 8 characters. Your other sessions end.">
+      <Field label="New password" hint="At least 8 characters. Your other sessions will be signed out.">
         <input name="newPassword" type="password" autocomplete="new-password" required />
       </Field>
     </>
@@ -74,7 +78,7 @@ function Account({ name, role, expires, hasPassword }: Session) {
   const change = (given: FormData) => auth<Session>("password", Object.fromEntries(given)).then(beginSession);
   return (
     <Card
-      title="You"
+      title="Your account"
       actions={
         hasPassword && (
           <ActionButton
@@ -91,7 +95,7 @@ function Account({ name, role, expires, hasPassword }: Session) {
         facts={{
           Name: name,
           Role: role,
-          Rights: ROLES[role],
+          Permissions: ROLES[role],
           "Signed in until": dateAndTime(expires),
         }}
       />
@@ -105,8 +109,8 @@ function columns(reload: () => void): Column<UserStatus>[] {
     return (
       <>
         <ActionButton
-          label="Change"
-          title={`Change ${user.name}`}
+          label="Edit"
+          title={`Edit ${user.name}`}
           needs="admin"
           confirm={<UserFields user={user} />}
           run={(fields) => post(route, Object.fromEntries(fields)).then(reload)}
@@ -116,7 +120,9 @@ function columns(reload: () => void): Column<UserStatus>[] {
           title={`Remove ${user.name}`}
           kind="danger"
           needs="admin"
-          confirm={<p>Their certificate, sessions and open shells end at once.</p>}
+          confirm={
+            <p>This immediately revokes the user's certificate and closes their sessions and shells.</p>
+          }
           run={() => remove(route).then(reload)}
         />
       </>
@@ -134,7 +140,11 @@ function columns(reload: () => void): Column<UserStatus>[] {
 function certificate({ certificateExpires }: UserStatus) {
   if (!certificateExpires) return "none";
   const end = new Date(certificateExpires);
-  return end < new Date() ? <Badge tone="bad">expired</Badge> : `until ${dateAndTime(certificateExpires)}`;
+  return end < new Date() ? (
+    <Badge tone="bad">expired</Badge>
+  ) : (
+    `valid until ${dateAndTime(certificateExpires)}`
+  );
 }
 
 function UserFields({ user }: { user?: UserStatus }) {
@@ -142,20 +152,24 @@ function UserFields({ user }: { user?: UserStatus }) {
   return (
     <>
       {!user && (
-        <Field label="Name">
+        <Field label="Username">
           <input name="name" autocomplete="off" autocapitalize="none" required />
         </Field>
       )}
       <Field label="Role" hint={ROLES[role]}>
         <select name="role" value={role} onChange={(event) => setRole(event.currentTarget.value as Role)}>
-          {Object.keys(ROLES).map((each) => (
-            <option>{each}</option>
+          {Object.keys(ROLES).map((name) => (
+            <option>{name}</option>
           ))}
         </select>
       </Field>
       <Field
         label="Password"
-        hint={user ? "Empty keeps it. A new one ends their sessions." : "At least 8 characters."}
+        hint={
+          user
+            ? "Leave empty to keep the current password. Changing it signs the user out."
+            : "At least 8 characters."
+        }
       >
         <input name="password" type="password" autocomplete="new-password" required={!user} />
       </Field>
