@@ -253,7 +253,14 @@ class Manager:
             keep = LoopSupervisor(self._clock, self._rng).keep_running
             tidy = partial(backend.operations.audit.run, manager.memory)
             group.create_task(keep("audit log", tidy), name="audit log")
-            alert = partial(alert_when_wanted, backend, kv, ManagerFiles(self._config))
+            alert = partial(
+                alert_when_wanted,
+                backend.operations,
+                backend.agents,
+                backend.clock,
+                kv,
+                ManagerFiles(self._config),
+            )
             group.create_task(keep("alerts", alert), name="alerts")
             limit_writes(backend, self._config)
             router = cluster_api(backend)

@@ -5,7 +5,7 @@ import socket
 import ssl
 from contextlib import ExitStack
 
-from manager.api.backend import AgentConnection
+from manager.agents.connector import AgentConnection
 from manager.store.memory import Memory
 from shoal.common.config import HostConfig
 from shoal.common.identity import CurrentIdentity
@@ -20,7 +20,7 @@ HANDSHAKE_SECONDS = 10.0
 
 
 class AgentConnections:
-    """Implements `manager.api.backend.AgentConnector`."""
+    """Implements `manager.agents.connector.AgentConnector`."""
 
     def __init__(self, memory: Memory, current: CurrentIdentity, config: HostConfig) -> None:
         self._memory = memory

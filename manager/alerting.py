@@ -5,7 +5,8 @@ from collections.abc import Sequence
 from functools import partial
 
 from manager.agent_connections import AgentConnections
-from manager.api.backend import Backend
+from manager.agents.connector import AgentConnector
+from manager.control.operations import Operations
 from manager.membership.secret_files import ManagerFiles
 from manager.store.encryption import Sealer
 from manager.store.kv import KV
@@ -22,27 +23,30 @@ _USUAL_START_SECONDS = 5.0
 _MODULES = ("manager.alerts.delivery", "manager.alerts.notifier", "manager.api.live.watch")
 
 
-async def alert_when_wanted(backend: Backend, store: KV, files: ManagerFiles) -> None:
+async def alert_when_wanted(
+    operations: Operations, agents: AgentConnector, clock: Clock, store: KV, files: ManagerFiles
+) -> None:
     """Run until cancelled."""
-    memory = backend.operations.memory
+    memory = operations.memory
     with memory.woken_by(AlertChannel) as changed:
         while True:
             changed.clear()
             if memory.all_keyed(AlertChannel):
-                await _alert(backend, store, files)
+                await _alert(operations, agents, clock, store, files)
             files.save_alert_copy(b"")
             await changed.wait()
 
 
-async def _alert(backend: Backend, store: KV, files: ManagerFiles) -> None:
+async def _alert(
+    operations: Operations, agents: AgentConnector, clock: Clock, store: KV, files: ManagerFiles
+) -> None:
     await import_in_thread(*_MODULES)
     from manager.alerts.delivery import deliver
     from manager.alerts.local_copy import LocalCopy
     from manager.alerts.notifier import Notifier
     from manager.api.live.watch import ProblemWatch
 
-    operations, clock = backend.operations, backend.clock
-    watch = ProblemWatch(operations, backend.agents, clock)
+    watch = ProblemWatch(operations, agents, clock)
     copy = LocalCopy(files.alert_copy(), files.save_alert_copy)
     await Notifier(
         operations, store, watch.current, partial(deliver, operations.sealer), clock, copy

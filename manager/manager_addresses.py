@@ -11,8 +11,8 @@ import asyncio
 import msgspec
 import structlog
 
+from manager.agents.connector import AgentConnector
 from manager.api.agent_http import read_response_head, request_head
-from manager.api.backend import AgentConnector
 from manager.membership.etcd_flags import peer_url
 from manager.membership.etcd_member import EtcdMembership, manager_info
 from manager.membership.members_service import ManagerList

@@ -10,7 +10,7 @@ from contextlib import closing
 import structlog
 from msgspec.structs import replace
 
-from manager.api.backend import AgentConnector
+from manager.agents.connector import AgentConnector
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.view import is_returning

@@ -8,7 +8,7 @@ response may be a hijacked connection (`attach`, `exec`) whose bytes belong to t
 from collections.abc import AsyncIterator, Mapping
 from functools import partial
 
-from manager.api.backend import AgentConnection, AgentConnector
+from manager.agents.connector import AgentConnection, AgentConnector
 from shoal.common.engine_http.callers import CALLER, caller_line
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.response_framing import ResponseHead, parse_head

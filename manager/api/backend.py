@@ -3,13 +3,11 @@
 `manager.__main__` builds the `Backend`. The operations themselves are in `manager.control`.
 """
 
-import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
-from msgspec import Struct
-
 from manager.access.control import AccessControl
+from manager.agents.connector import AgentConnector
 from manager.backup.backups import Backups
 from manager.control.operations import Operations
 from manager.loops.statistics import LoopStatistics
@@ -20,26 +18,6 @@ from shoal.model.ids import NodeID
 
 LOCAL_READ = "X-Shoal-Read"
 """A header: with the value `local`, a read does not wait for memory to be current."""
-
-
-class AgentConnection(Struct, frozen=True):
-    """A new connection to an agent's Engine API; nothing was sent on it yet."""
-
-    reader: asyncio.StreamReader
-    writer: asyncio.StreamWriter
-
-
-class AgentConnector(Protocol):
-    """Opens connections to agents' Engine APIs: TCP with mutual TLS, as this manager."""
-
-    async def connect(self, node: NodeID) -> AgentConnection:
-        """Open a connection to that node's agent; the caller closes its writer.
-
-        Raises:
-            Unavailable: no answer within a few seconds; the message names the node.
-            NotFound: the cluster has no such node, or no address of it.
-        """
-        ...
 
 
 class Membership(Protocol):

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 import msgspec
 import structlog
 
+from manager.agents.connector import AgentConnection
 from manager.api.agent_http import read_response_body, read_response_head
-from manager.api.backend import AgentConnection
 from shoal.common.engine_http.call import BODY_LIMIT
 from shoal.common.engine_http.connection_pool import connect_with_retries
 from shoal.common.engine_http.error_responses import error_from_status

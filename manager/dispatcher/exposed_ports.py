@@ -13,8 +13,8 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
+from manager.agents.connector import AgentConnector
 from manager.api.agent_http import get
-from manager.api.backend import AgentConnector
 from manager.ingress.proxy_service import proxy_service
 from manager.ingress.servers import needs_exposed_ports
 from manager.store.commit import Commit

@@ -10,8 +10,8 @@ from urllib.parse import urlencode
 
 import structlog
 
+from manager.agents.connector import AgentConnector
 from manager.api.agent_http import read_response_head, request_head
-from manager.api.backend import AgentConnector
 from manager.dispatcher.image_hosts import COPIES, Copy, ImageHosts
 from manager.store.commit import Commit
 from manager.store.memory import Memory

@@ -16,8 +16,8 @@ from zlib import crc32
 import msgspec
 import structlog
 
+from manager.agents.connector import AgentConnector
 from manager.api import agent_http
-from manager.api.backend import AgentConnector
 from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
 from manager.view import View, nodes_without_image_sharing
 from shoal.common.image_tickets import Instant

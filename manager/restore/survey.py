@@ -8,8 +8,8 @@ from http import HTTPStatus
 import msgspec
 
 from manager.agent_connections import connect_to_agent
+from manager.agents.connector import AgentConnection
 from manager.api.agent_http import get
-from manager.api.backend import AgentConnection
 from shoal.common.certificates import Role
 from shoal.common.identity import Identity
 from shoal.common.tls import client_context, peer_of_transport

@@ -8,8 +8,8 @@ import asyncio
 
 import msgspec
 
+from manager.agents.connector import AgentConnector
 from manager.api.agent_http import read_response_body, read_response_head, request_head
-from manager.api.backend import AgentConnector
 from manager.serving import is_down
 from manager.view import View
 from shoal.common.engine_http.log_lines import LineSplitter

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 import msgspec
 import structlog
 
+from manager.agents.connector import AgentConnector
 from manager.api import agent_http
-from manager.api.backend import AgentConnector
 from manager.problems.facts import TaskOutput
 from shoal.common.clock import Clock
 from shoal.common.engine_http.log_lines import LineSplitter

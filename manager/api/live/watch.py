@@ -7,7 +7,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.api.backend import AgentConnector
+from manager.agents.connector import AgentConnector
 from manager.api.live.crash_loops import CrashLoops
 from manager.api.live.host_usages import HostUsages
 from manager.api.live.task_outputs import TaskOutputs

@@ -12,7 +12,7 @@ from agent.images.pulls_under_way import PartialImage
 from agent.images.read_access import ReadAccess
 from agent.images.registry.endpoints import Endpoint, Peers
 from agent.images.store import ImageStore
-from manager.api.backend import AgentConnection
+from manager.agents.connector import AgentConnection
 from manager.ca.authority import ClusterAuthority
 from manager.dispatcher.image_hosts import ImageHosts, Reader
 from manager.dispatcher.image_locations import ImageLocations

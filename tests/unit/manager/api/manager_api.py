@@ -11,8 +11,9 @@ from typing import Any
 import msgspec
 from aiohttp import ClientSession, UnixConnector
 
+from manager.agents.connector import AgentConnection
 from manager.api.app import cluster_api
-from manager.api.backend import AgentConnection, Backend
+from manager.api.backend import Backend
 from manager.ca.authority import ClusterAuthority
 from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.tokens import new_tokens

@@ -9,7 +9,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import msgspec
 
-from manager.api.backend import AgentConnection
+from manager.agents.connector import AgentConnection
 from shoal.model.ids import NodeID
 from shoal.model.project_binds import SEED_PATH, SeedState
 

@@ -1,0 +1,1 @@
+"""How a manager sends requests to the Engine APIs of agents."""
