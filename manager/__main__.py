@@ -16,12 +16,11 @@ import structlog
 from aiohttp import web
 
 from manager.active_manager import ActiveManager, private_socket
-from manager.agent_connections import AgentConnections, AgentLeaves
-from manager.alerting import alert_when_wanted, alert_while_starting
+from manager.agents.connections import AgentConnections, AgentLeaves
 from manager.api.app import cluster_api
 from manager.api.backend import Backend
 from manager.control.operations import Operations, RandomSources
-from manager.dashboard.listener import limit_writes, listen_when_wanted
+from manager.gateway.listener import limit_writes, listen_when_wanted
 from manager.membership.autolock import wait_for_unlock
 from manager.membership.cluster_init import ClusterInitializer
 from manager.membership.etcd_join import (
@@ -33,11 +32,12 @@ from manager.membership.etcd_join import (
 from manager.membership.etcd_member import EtcdMember
 from manager.membership.force_new_cluster import force_new_cluster
 from manager.membership.secret_files import ManagerFiles
+from manager.membership.upgrade.format_follower import follow_format
+from manager.membership.upgrade.snapshot_follower import follow_snapshot_interval
+from manager.monitoring.alerting import alert_when_wanted, alert_while_starting
 from manager.store.etcd import connect
 from manager.store.kv import KV
 from manager.store.memory import Memory
-from manager.upgrade.format_follower import follow_format
-from manager.upgrade.snapshot_follower import follow_snapshot_interval
 from shoal.common import log
 from shoal.common.advertise import with_advertised_addresses
 from shoal.common.background_loops import LoopSupervisor
@@ -160,8 +160,8 @@ class Manager:
 
     async def _restore_and_serve(self, kv: KV, own: HostState) -> None:
         # Imported late: few managers ever restore a backup.
-        from manager.restore.restorer import Restorer
-        from manager.restore.server import restore_and_serve
+        from manager.backup.restore.restorer import Restorer
+        from manager.backup.restore.server import restore_and_serve
 
         async def ready() -> Memory:
             await self._ready.wait()

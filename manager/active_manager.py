@@ -10,14 +10,14 @@ import shutil
 from functools import cached_property, partial
 from pathlib import Path
 
-from manager.agent_connections import AgentConnections
+from manager.agents.connections import AgentConnections
 from manager.audit.elections import note_election
 from manager.backup.backups import Backups
 from manager.backup.duty import ScheduledBackups
+from manager.backup.returning_managers import ReturningManagers
 from manager.ca.root_rotation import RootRotation
 from manager.ca.service import ACCESS as CA_ACCESS
 from manager.ca.service import CertificateService
-from manager.certificates.duty import keep_certificates
 from manager.control.attachments import Attachments
 from manager.control.credentials import registry_auth_of
 from manager.control.secrets_and_configs import secret_bytes
@@ -25,12 +25,6 @@ from manager.control.store_writer import StoreWriter
 from manager.disk_reserve import keep_disk_reserve
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.dispatcher.draining_updates import DrainingUpdates
-from manager.dispatcher.exposed_ports import ExposedPortsFinder
-from manager.dispatcher.image_copies import ImageCopies
-from manager.dispatcher.image_hosts import ImageHosts
-from manager.dispatcher.image_locations import ACCESS as IMAGES_ACCESS
-from manager.dispatcher.image_locations import ImageLocations
-from manager.dispatcher.ingress_delivery import IngressDelivery
 from manager.dispatcher.manager_lease import ManagerLease
 from manager.dispatcher.networks import NetworkAssignments
 from manager.dispatcher.service import ACCESS as DISPATCHER_ACCESS
@@ -38,25 +32,32 @@ from manager.dispatcher.service import Dispatcher
 from manager.dispatcher.session_balancing import SessionBalancer
 from manager.dispatcher.sessions import Sessions
 from manager.dispatcher.status import StatusWriter
+from manager.images.copies import ImageCopies
+from manager.images.hosts import ImageHosts
+from manager.images.locations import ACCESS as IMAGES_ACCESS
+from manager.images.locations import ImageLocations
+from manager.ingress.certificates.duty import keep_certificates
+from manager.ingress.delivery import IngressDelivery
+from manager.ingress.exposed_ports import ExposedPortsFinder
 from manager.leader import LeaderDuties, Leadership
-from manager.loops.loop import ControlLoop
-from manager.loops.statistics import LoopStatistics
-from manager.loops.table import TABLE
-from manager.manager_addresses import ManagerAddresses, update_own_address
 from manager.membership.autolock import AutolockFollower
 from manager.membership.ca_backends import Authorities, NodeRegistrar, StoreCABackend
 from manager.membership.demotion import Demotions
 from manager.membership.etcd_member import EtcdMembership
 from manager.membership.join_listener import JoiningListener
 from manager.membership.leader_failover import LeaderFailover
+from manager.membership.manager_addresses import ManagerAddresses, update_own_address
 from manager.membership.members_service import ACCESS as MEMBERS_ACCESS
 from manager.membership.members_service import ManagerList, MembersService
 from manager.membership.own_certificates import OwnCertificates
 from manager.membership.port_probe import is_host_up, is_listening
 from manager.membership.restart_grace import RestartGrace
 from manager.membership.secret_files import ManagerFiles
+from manager.membership.upgrade.format_follower import require_known_format
+from manager.orchestration.control_loop.loop import ControlLoop
+from manager.orchestration.control_loop.statistics import LoopStatistics
+from manager.orchestration.control_loop.table import TABLE
 from manager.plugins.distribution import PluginDistribution
-from manager.returning_managers import ReturningManagers
 from manager.store.commit import Commit
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer
@@ -67,7 +68,6 @@ from manager.store.memory import Memory
 from manager.store.raft_log import RaftLog
 from manager.store.read_barrier import ReadBarrier
 from manager.store.sole_writer import SoleWriter
-from manager.upgrade.format_follower import require_known_format
 from proto.ca_pb2_grpc import add_CAServicer_to_server
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
 from proto.images_pb2_grpc import add_ImagesServicer_to_server

@@ -12,9 +12,9 @@ from functools import partial
 
 import structlog
 
-from manager.loops.loop import ControlLoop
 from manager.membership.leader_failover import LeaderFailover
 from manager.membership.port_probe import Probe
+from manager.orchestration.control_loop.loop import ControlLoop
 from manager.store.commit import Commit
 from manager.store.election import Candidate, Election, Leader
 from manager.store.keys import LEADER_KEY

@@ -43,7 +43,7 @@ def _check_free(port: int) -> None:
 
 
 class ListenerState:
-    """Where this manager listens, or why it cannot; `manager.dashboard.listener` reports it."""
+    """Where this manager listens, or why it cannot; `manager.gateway.listener` reports it."""
 
     def __init__(self) -> None:
         self.host = ""

@@ -7,8 +7,8 @@ from cryptography.hazmat.primitives import hashes
 from msgspec.structs import replace
 
 from manager.ca.authority import AccessAuthority
-from manager.certificates.names import is_address
 from manager.control.operations import Operations
+from manager.ingress.certificates.names import is_address
 from manager.view import managers_in
 from shoal.common.certificates import load_chain, new_key_pem
 from shoal.common.clock import Clock

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from manager.api import agent_http
+from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.apps.kept_files import KeptFiles
 from manager.apps.removal import AppRemover

@@ -10,7 +10,7 @@ from manager.access.control import AccessControl
 from manager.agents.connector import AgentConnector
 from manager.backup.backups import Backups
 from manager.control.operations import Operations
-from manager.loops.statistics import LoopStatistics
+from manager.orchestration.control_loop.statistics import LoopStatistics
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.model.errors import Unavailable

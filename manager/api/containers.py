@@ -14,7 +14,7 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from manager.api.agent_http import get, read_response_head, request_head
+from manager.agents.agent_http import get, read_response_head, request_head
 from manager.api.backend import Backend
 from manager.store.memory import Memory
 from shoal.common.engine_http import reverse_proxy

@@ -16,7 +16,7 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from manager.api.agent_http import read_response_body, read_response_head, request_head
+from manager.agents.agent_http import read_response_body, read_response_head, request_head
 from manager.api.backend import Backend
 from manager.control.lookup import find_service, find_task
 from shoal.common.engine_http import frames

@@ -5,7 +5,7 @@ from functools import partial
 
 from aiohttp import web
 
-from manager.api import agent_http
+from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.json_cache import JSONCache
 from manager.api.wire.envelope import Json

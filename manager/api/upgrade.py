@@ -10,7 +10,7 @@ from typing import TypeVar
 import msgspec
 from aiohttp import web
 
-from manager.api import agent_http
+from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.store.memory import Memory
 from manager.store.sole_writer import may_write

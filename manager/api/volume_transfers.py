@@ -7,8 +7,8 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
+from manager.agents.agent_http import read_response_body, read_response_head, request_head
 from manager.agents.connector import AgentConnection
-from manager.api.agent_http import read_response_body, read_response_head, request_head
 from manager.api.backend import Backend
 from manager.api.containers import ContainerHandlers
 from manager.backup import volume_moves

@@ -7,10 +7,10 @@ app began together, most would find none, and their updates would run into the d
 from collections import Counter
 from collections.abc import Iterable
 
-from manager.allocator.addresses import pools_by_family
-from manager.allocator.network_growth import ipv4_capacity
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.readiness import readiness_of
+from manager.orchestration.allocator.addresses import pools_by_family
+from manager.orchestration.allocator.network_growth import ipv4_capacity
 from manager.view import View
 from shoal.model.defaults import update_rule
 from shoal.model.ids import NetworkID

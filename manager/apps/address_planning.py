@@ -11,13 +11,13 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
-from manager.allocator.addresses import range_of_pool
-from manager.allocator.fixed_addresses import has_chosen_subnet
-from manager.allocator.networks import chosen_pools
 from manager.apps.service_specs import has_open_replicas
 from manager.apps.target import Target
 from manager.control.fixed_addresses import check_address_free, networks_with_options
 from manager.control.lookup import visible_networks
+from manager.orchestration.allocator.addresses import range_of_pool
+from manager.orchestration.allocator.fixed_addresses import has_chosen_subnet
+from manager.orchestration.allocator.networks import chosen_pools
 from manager.view import View
 from shoal.model.address_plan import AddressPlan
 from shoal.model.addresses import address_to_int, family_of

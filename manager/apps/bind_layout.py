@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from hashlib import sha256
 
-from manager.compose.app_spec import AppSpec, ProjectBind
-from manager.compose.project_binds import path_below
+from manager.apps.compose.app_spec import AppSpec, ProjectBind
+from manager.apps.compose.project_binds import path_below
 from shoal.model.bind_records import BindVolume
 from shoal.model.errors import InvalidArgument
 

@@ -7,8 +7,8 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.bind_layout import Layout
-from manager.compose.app_spec import AppService, ProjectBind
-from manager.compose.project_binds import path_below
+from manager.apps.compose.app_spec import AppService, ProjectBind
+from manager.apps.compose.project_binds import path_below
 from shoal.model.container import ImageOptions, Mount, VolumeOptions
 from shoal.model.defaults import mounts_in
 from shoal.model.project_binds import (

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from manager.apps.bind_contents import Root
 from manager.apps.bind_mounts import BindMounts, Images
+from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind
 from manager.apps.seed_states import VolumeState
-from manager.compose.app_spec import AppService, AppSpec, ProjectBind
 from manager.view import View
 from shoal.model.apps import short_name
 from shoal.model.defaults import is_global, mounts_in

@@ -6,8 +6,8 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.versions import current_specs, stored_versions
-from manager.scheduler.outdated_copies import outdated_copies
-from manager.scheduler.volume_claims import report_of
+from manager.orchestration.scheduler.outdated_copies import outdated_copies
+from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View
 from shoal.model.apps import AppVersion, app_of
 from shoal.model.bind_records import AppBinds, BindVolume

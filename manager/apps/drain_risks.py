@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from shlex import quote
 
 from manager.apps.service_risks import adopted_paths
-from manager.orchestrator.slots import name_of
-from manager.scheduler.path_pins import leave_command, pins_of
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.path_pins import leave_command, pins_of
 from manager.view import View
 from shoal.model.data_mounts import data_mounts
 from shoal.model.defaults import Mode, mode_of

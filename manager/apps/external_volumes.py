@@ -2,10 +2,10 @@
 
 import shlex
 
-from manager.compose.app_spec import AppSpec
-from manager.orchestrator.global_mode import accepts_new_tasks
-from manager.orchestrator.slots import name_of
-from manager.scheduler.volume_claims import meets_constraints, report_of
+from manager.apps.compose.app_spec import AppSpec
+from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
 from manager.view import View
 from shoal.model.apps import short_name
 from shoal.model.defaults import is_global

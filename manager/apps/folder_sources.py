@@ -8,10 +8,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from manager.apps.bind_volumes import bind_volumes, known_volumes
+from manager.apps.compose.project_binds import path_below
 from manager.apps.images import AskAgent
 from manager.apps.path_survey import survey_paths
 from manager.apps.versions import current_specs
-from manager.compose.project_binds import path_below
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.defaults import mounts_in

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from manager.apps.planner import Action, DeployPlan, ServiceStep
 from manager.apps.readiness import NO_NODE, readiness_of
-from manager.loops.table import TABLE
-from manager.orchestrator import node_health
-from manager.orchestrator.slots import OutdatedTasks, stopping
+from manager.orchestration.control_loop.table import TABLE
+from manager.orchestration.orchestrator import node_health
+from manager.orchestration.orchestrator.slots import OutdatedTasks, stopping
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from manager.view import View

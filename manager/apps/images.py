@@ -12,8 +12,8 @@ from urllib.parse import urlencode
 import msgspec
 from msgspec.structs import replace
 
+from manager.apps.compose.app_spec import AppService
 from manager.apps.target import Target
-from manager.compose.app_spec import AppService
 from manager.view import View, managers_in, nodes_without_image_sharing
 from shoal.model.app_api import DeployRequest
 from shoal.model.apps import short_name

@@ -1,6 +1,6 @@
 """Checks a deploy against the ingress, which needs ports 80 and 443 of every node. Pure.
 
-A service with a domain does not publish them (`manager.compose.ports`). These checks come
+A service with a domain does not publish them (`manager.apps.compose.ports`). These checks come
 before the plan, because the ingress is only switched on after the services were written.
 """
 

@@ -5,9 +5,9 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.allocator.network_growth import RESERVED, ipv4_capacity
 from manager.apps.readiness import readiness_of
 from manager.control.lookup import visible_networks
+from manager.orchestration.allocator.network_growth import RESERVED, ipv4_capacity
 from manager.view import View
 from shoal.model.addresses import network_of
 from shoal.model.apps import app_of

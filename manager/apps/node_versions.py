@@ -8,7 +8,7 @@ import msgspec
 from manager.apps.bind_mounts import has_bind_volume, mounts_image
 from manager.apps.images import AskAgent
 from manager.apps.planner import DeployPlan
-from manager.orchestrator.slots import name_of
+from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.apps import short_name
 from shoal.model.endpoint_options import has_endpoint_options

@@ -19,6 +19,7 @@ from manager.apps.address_planning import (
     with_stop_first,
 )
 from manager.apps.bind_volumes import record_changes
+from manager.apps.compose.app_spec import AppService, Dependency
 from manager.apps.name_clashes import name_clash_notices
 from manager.apps.network_sizes import growth_changes
 from manager.apps.readiness import PAUSED, readiness_of, update_state
@@ -30,10 +31,9 @@ from manager.apps.service_specs import (
 )
 from manager.apps.shared_objects import network_changes, payload_changes
 from manager.apps.target import Target
-from manager.compose.app_spec import AppService, Dependency
 from manager.control.secrets_and_configs import new_config, new_secret
 from manager.control.services import ServiceUpdate, changed_service, new_service
-from manager.orchestrator.slots import compare_specs
+from manager.orchestration.orchestrator.slots import compare_specs
 from manager.store.commit import fold
 from manager.store.draft import Draft
 from manager.store.encryption import Sealer

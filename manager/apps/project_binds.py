@@ -15,6 +15,8 @@ from manager.apps.bind_images import ReusableImages
 from manager.apps.bind_layout import Layout, layout_of
 from manager.apps.bind_mounts import BindMounts, Images, seeds_of
 from manager.apps.bind_volumes import bind_volumes, known_volumes, taken_names
+from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind
+from manager.apps.compose.conversion import convert
 from manager.apps.folder_sources import (
     Document,
     deployed_sources,
@@ -25,8 +27,6 @@ from manager.apps.images import AskAgent
 from manager.apps.seed_states import VolumeState, volume_states
 from manager.apps.target import BindOutcome, chosen_services
 from manager.apps.versions import current_specs
-from manager.compose.app_spec import AppService, AppSpec, ProjectBind
-from manager.compose.conversion import convert
 from manager.control.operations import Operations
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.pacing import paced

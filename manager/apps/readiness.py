@@ -7,9 +7,9 @@ import re
 
 import msgspec
 
-from manager.orchestrator.global_mode import accepts_new_tasks, constraints_of
-from manager.orchestrator.new_tasks import iteration_of
-from manager.orchestrator.slots import (
+from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
+from manager.orchestration.orchestrator.new_tasks import iteration_of
+from manager.orchestration.orchestrator.slots import (
     OutdatedTasks,
     SlotKey,
     by_slot,

@@ -12,7 +12,7 @@ from manager.control.lookup import visible_networks, visible_payloads
 from manager.control.networks import users_of
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
-from manager.orchestrator.slots import unreachable
+from manager.orchestration.orchestrator.slots import unreachable
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited

@@ -8,7 +8,7 @@ import msgspec
 
 from manager.apps.bind_volumes import nodes_with
 from manager.apps.images import AskAgent
-from manager.orchestrator.slots import name_of
+from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Node

@@ -14,14 +14,14 @@ from msgspec.structs import replace
 
 from manager.apps.address_budget import AddressBudget
 from manager.apps.app_writer import AppWriter
+from manager.apps.compose.app_spec import Condition
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.readiness import Readiness, trouble_of, update_state
 from manager.apps.service_watch import ServiceWatch, Trouble, is_lack_of_room
-from manager.compose.app_spec import Condition
 from manager.control.list_filters import count_tasks
-from manager.orchestrator import one_shots
-from manager.orchestrator.restart import STOP_MARGIN
-from manager.orchestrator.slots import compare_specs, name_of, unreachable
+from manager.orchestration.orchestrator import one_shots
+from manager.orchestration.orchestrator.restart import STOP_MARGIN
+from manager.orchestration.orchestrator.slots import compare_specs, name_of, unreachable
 from manager.sidecars import is_healthy
 from manager.view import View
 from shoal.common.clock import Clock

@@ -18,7 +18,12 @@ from manager.apps.readiness import (
     trouble_of,
     update_state,
 )
-from manager.orchestrator.slots import creation_order, slot_key_of, stopping, unreachable
+from manager.orchestration.orchestrator.slots import (
+    creation_order,
+    slot_key_of,
+    stopping,
+    unreachable,
+)
 from manager.view import View
 from shoal.model.defaults import job_schedule, longest_stop_time, update_rule
 from shoal.model.ids import TaskID

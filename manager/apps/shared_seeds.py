@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from manager.apps.bind_mounts import Images, seeds_of, with_seeds
+from manager.apps.compose.app_spec import AppService
 from manager.apps.service_specs import with_network_names
-from manager.compose.app_spec import AppService
 from manager.view import View
 from shoal.model.defaults import is_job, job_schedule
 from shoal.model.project_binds import is_data_image

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from manager.apps.forecast import Forecast
 from manager.apps.images import AskAgent
-from manager.orchestrator.slots import name_of
+from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.app_api import PlannedChange
 from shoal.model.apps import short_name

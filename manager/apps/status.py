@@ -13,7 +13,7 @@ from manager.apps.readiness import (
 from manager.apps.versions import current_number, stored_versions
 from manager.control.list_filters import count_tasks
 from manager.ingress.proxy_service import active_settings
-from manager.orchestrator.slots import creation_order, name_of
+from manager.orchestration.orchestrator.slots import creation_order, name_of
 from manager.view import View
 from shoal.model.app_api import AppStatus, ServiceStatus
 from shoal.model.apps import VersionState, app_of, short_name

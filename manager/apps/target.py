@@ -7,11 +7,11 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.bind_mounts import seeds_of
+from manager.apps.compose.app_spec import AppService, AppSpec, Condition, Dependency
 from manager.apps.external_volumes import named_volumes
 from manager.apps.service_specs import with_network_names
 from manager.apps.shared_seeds import reseeded_services, without_deleted_seeds
 from manager.apps.versions import current_specs
-from manager.compose.app_spec import AppService, AppSpec, Condition, Dependency
 from manager.control.lookup import visible_networks
 from manager.view import View
 from shoal.model.app_api import DeployRequest

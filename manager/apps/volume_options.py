@@ -14,8 +14,8 @@ from urllib.parse import urlencode
 import msgspec
 
 from manager.apps.images import AskAgent
-from manager.orchestrator.slots import name_of
-from manager.scheduler.volume_claims import report_of
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, adopted_volumes
 from shoal.model.apps import app_of
 from shoal.model.container import DriverConfig, Mount

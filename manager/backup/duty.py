@@ -9,7 +9,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.backup.status import begun_backup, due_at, replacing
-from manager.orchestrator.cron_jobs import next_run
+from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock

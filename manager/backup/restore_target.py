@@ -1,9 +1,9 @@
 """Chooses the node on which to restore a volume whose own node is down or removed. Pure."""
 
-from manager.orchestrator.global_mode import accepts_new_tasks
-from manager.orchestrator.slots import name_of
-from manager.scheduler.volume_advice import is_lost
-from manager.scheduler.volume_claims import meets_constraints, report_of
+from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.volume_advice import is_lost
+from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
 from manager.view import View
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID

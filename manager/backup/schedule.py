@@ -6,7 +6,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.backup.status import replacing
-from manager.orchestrator.cron_jobs import why_no_schedule
+from manager.orchestration.orchestrator.cron_jobs import why_no_schedule
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials, ScheduleRequest

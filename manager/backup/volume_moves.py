@@ -6,14 +6,18 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.control.lookup import find_node
-from manager.orchestrator.slots import name_of
-from manager.scheduler import outdated_copies
-from manager.scheduler.anonymous_volumes import replacing
-from manager.scheduler.path_pins import leave_command, pinned_node, pins_of
-from manager.scheduler.volume_advice import is_lost
-from manager.scheduler.volume_claims import meets_constraints, report_of
-from manager.scheduler.volume_holds import anonymous_volumes, mounted_volumes, users_of
-from manager.scheduler.volume_hosts import current_spec, pinned_volumes
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler import outdated_copies
+from manager.orchestration.scheduler.anonymous_volumes import replacing
+from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
+from manager.orchestration.scheduler.volume_advice import is_lost
+from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
+from manager.orchestration.scheduler.volume_holds import (
+    anonymous_volumes,
+    mounted_volumes,
+    users_of,
+)
+from manager.orchestration.scheduler.volume_hosts import current_spec, pinned_volumes
 from manager.sidecars import linked_services
 from manager.view import View, adopted_volumes
 from shoal.model.changes import Change, Delete, Group, Update

@@ -3,8 +3,12 @@
 from collections.abc import Container, Iterator
 from ipaddress import ip_address
 
-from manager.allocator.fixed_addresses import describe_holder, has_chosen_subnet, holders_of
-from manager.allocator.networks import chosen_pools
+from manager.orchestration.allocator.fixed_addresses import (
+    describe_holder,
+    has_chosen_subnet,
+    holders_of,
+)
+from manager.orchestration.allocator.networks import chosen_pools
 from manager.view import View
 from shoal.model.address_plan import AddressPlan
 from shoal.model.addresses import family_of, network_of

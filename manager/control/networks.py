@@ -10,11 +10,11 @@ from itertools import islice
 
 import msgspec
 
-from manager.allocator import vni
-from manager.allocator.pools import held_by_networks, held_by_nodes
 from manager.control.lookup import find_network, visible_networks
 from manager.control.store_writer import StoreWriter
 from manager.control.wait_until import wait_until
+from manager.orchestration.allocator import vni
+from manager.orchestration.allocator.pools import held_by_networks, held_by_nodes
 from manager.store.memory import Memory
 from manager.view import View, ingress_of
 from shoal.common.clock import Clock

@@ -6,7 +6,7 @@ node that is down. Nodes must send the packets for it to one place.
 
 from collections.abc import Iterable, Mapping
 
-from manager.orchestrator.slots import creation_order
+from manager.orchestration.orchestrator.slots import creation_order
 from manager.serving import gets_requests, is_on_down_node
 from manager.view import View
 from shoal.model.assignment import NetworkEndpoint

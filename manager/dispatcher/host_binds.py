@@ -6,8 +6,8 @@ dispatcher that knows nothing of pins would then create it on any node.
 
 from msgspec.structs import replace
 
-from manager.scheduler.path_pins import path_rules, pinned_node, placement_of
-from manager.scheduler.volume_hosts import current_spec
+from manager.orchestration.scheduler.path_pins import path_rules, pinned_node, placement_of
+from manager.orchestration.scheduler.volume_hosts import current_spec
 from manager.view import View
 from shoal.model.app_placement import PathRule, PathUse
 from shoal.model.assignment import AssignedTask

@@ -28,12 +28,12 @@ from manager.dispatcher.assignments import (
     split_difference,
 )
 from manager.dispatcher.draining_updates import DrainingUpdates
-from manager.dispatcher.ingress_delivery import IngressDelivery
 from manager.dispatcher.messages import acknowledgement, volumes_in, welcome
 from manager.dispatcher.networks import NetworkAssignments
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.dispatcher.status import Report, StatusWriter
 from manager.dispatcher.volumes import VolumeAssignments
+from manager.ingress.delivery import IngressDelivery
 from manager.store.memory import Memory
 from proto import dispatcher_pb2
 from proto.convert import from_message, to_message

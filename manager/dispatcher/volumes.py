@@ -3,9 +3,9 @@
 from collections import defaultdict
 from collections.abc import Iterator
 
-from manager.scheduler.outdated_copies import outdated_copies
-from manager.scheduler.volume_claims import meets_constraints, shared_plugins
-from manager.scheduler.volume_nodes import node_of_copy
+from manager.orchestration.scheduler.outdated_copies import outdated_copies
+from manager.orchestration.scheduler.volume_claims import meets_constraints, shared_plugins
+from manager.orchestration.scheduler.volume_nodes import node_of_copy
 from manager.view import View, adopted_volumes
 from shoal.model.assignment import AssignedVolumes, ClaimedVolume, OutdatedVolume
 from shoal.model.changes import Event

@@ -1,7 +1,7 @@
 """Finds the services whose routes a change of another service would affect. Pure.
 
 Any client can set the app label, so that label must not decide about a privileged service.
-`manager.dashboard.store_limits` refuses a deployer's change if it affects one.
+`manager.gateway.store_limits` refuses a deployer's change if it affects one.
 """
 
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,8 @@ import msgspec
 from msgspec import field
 
 from manager.ingress.proxy_service import proxy_service
-from manager.orchestrator.slots import comparable_template
-from manager.orchestrator.update_rules import rolls_back
+from manager.orchestration.orchestrator.slots import comparable_template
+from manager.orchestration.orchestrator.update_rules import rolls_back
 from manager.serving import gets_requests
 from manager.sidecars import task_with_network
 from manager.view import View

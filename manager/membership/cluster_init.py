@@ -10,7 +10,6 @@ from collections.abc import Sequence
 import msgspec
 import structlog
 
-from manager.allocator.pools import pool_of_nodes
 from manager.ca.authority import ClusterAuthority, EtcdAuthority, Subject
 from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.rotation_steps import single_root_trust
@@ -18,6 +17,7 @@ from manager.ca.tokens import new_tokens
 from manager.control.networks import ingress_network
 from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.membership.secret_files import ManagerFiles
+from manager.orchestration.allocator.pools import pool_of_nodes
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer, new_data_key
 from manager.store.kv import KV

@@ -4,7 +4,7 @@ When a host's daemons are killed or upgraded, its agent's session ends, and a ne
 once they are running again: after half a second, or 10 s on a heavily overloaded machine. The
 containers keep running. So before a node's grace period ends, the agent's port on its host is
 probed. If the host's kernel answers, by accepting or refusing the connection, the host is up,
-and `manager.orchestrator.node_health` waits longer, up to a limit. A host without power or
+and `manager.orchestration.orchestrator.node_health` waits longer, up to a limit. A host without power or
 network does not answer, and gets no extra time. Hosts that do not answer are probed twice,
 because a busy leader may miss an answer.
 """
@@ -17,7 +17,11 @@ import msgspec
 import structlog
 
 from manager.membership.port_probe import Probe, probe_all
-from manager.orchestrator.node_health import cluster_grace_period, in_grace_period, last_heard
+from manager.orchestration.orchestrator.node_health import (
+    cluster_grace_period,
+    in_grace_period,
+    last_heard,
+)
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock

@@ -63,7 +63,7 @@ class ManagerFiles:
         _save(self._unfinished, b"")
 
     def alert_copy(self) -> bytes:
-        """Return the content of `manager.alerts.local_copy`; empty without a channel."""
+        """Return the content of `manager.monitoring.alerts.local_copy`; empty without a channel."""
         return self._alerts.read_bytes() if self._alerts.exists() else b""
 
     def save_alert_copy(self, content: bytes) -> None:

@@ -13,8 +13,8 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
+from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
-from manager.api import agent_http
 from manager.plugins import plan
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer

@@ -4,7 +4,7 @@ import time
 from datetime import UTC, datetime
 from typing import Any
 
-from manager.scheduler import schedule as scheduler
+from manager.orchestration.scheduler import schedule as scheduler
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.random_values import SeededIds

@@ -42,7 +42,11 @@ VERBS = (
     Verb("audit", "shoal.cli.audit.command", "show who did what, in the cluster and on hosts"),
     Verb("install", "shoal.cli.install.install", "set up this machine as a host"),
     Verb("uninstall", "shoal.cli.install.uninstall", "stop being a host; the data stays"),
-    Verb("restart", "manager.upgrade.restart_command", "restart the daemons; managers in turn"),
+    Verb(
+        "restart",
+        "manager.membership.upgrade.restart_command",
+        "restart the daemons; managers in turn",
+    ),
     Verb("upgrade", "shoal.cli.install.upgrade", "the nodes' versions and the store's format"),
     Verb("access", "shoal.cli.access.command", "who may in from outside: add, ls, rm"),
     Verb("host", "shoal.supervisor.command", "run this machine as a host; what systemd starts"),

@@ -1,6 +1,6 @@
 """The volumes of a service whose data is on one host's disk. Pure.
 
-Tasks with such a volume stay on the host that has it (`manager.scheduler.volume_hosts`), and
+Tasks with such a volume stay on the host that has it (`manager.orchestration.scheduler.volume_hosts`), and
 update stop-first, so that two versions use the same files at once only if the user allows it.
 """
 

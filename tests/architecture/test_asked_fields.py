@@ -35,7 +35,7 @@ def read() -> set[str]:
     found = set()
     models = {Path(str(module.__file__)) for module in MODELS}
     models.add(ROOT / "shoal/model/json_names.py")  # spells them
-    for package in ("manager/compose", "shoal/cli/compose"):  # they only fill them in
+    for package in ("manager/apps/compose", "shoal/cli/compose"):  # they only fill them in
         models.update((ROOT / package).glob("*.py"))
     for package in ("agent", "manager", "shoal"):
         for file in (ROOT / package).rglob("*.py"):

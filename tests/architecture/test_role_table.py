@@ -2,7 +2,7 @@
 
 import re
 
-from manager.dashboard.gateway import find_row
+from manager.gateway.authorization import find_row
 from shoal.model.access.api import Role
 from shoal.model.access.roles import TABLE
 from tests.badinput.routes import CLUSTER, HOST

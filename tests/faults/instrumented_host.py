@@ -60,7 +60,7 @@ def _take_any_stamp() -> None:
 def _update_all_at_once() -> None:
     from msgspec.structs import force_setattr
 
-    from manager.loops.table import TABLE
+    from manager.orchestration.control_loop.table import TABLE
     from tests.simulation.planted_faults import update_all_at_once
 
     [row] = [row for row in TABLE if row.name == "update"]

@@ -12,7 +12,7 @@ from itertools import takewhile
 
 import msgspec
 
-from manager.loops.table import TABLE
+from manager.orchestration.control_loop.table import TABLE
 from manager.sidecars import joined_tasks
 from manager.store.draft import Draft
 from manager.store.tables import Tables

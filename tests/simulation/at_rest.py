@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.dispatcher.assignments import TaskAssignments, assignments_for, shared_assignments
 from manager.dispatcher.networks import NetworkAssignments
 from manager.dispatcher.volumes import assigned_volumes
-from manager.loops.table import TABLE
+from manager.orchestration.control_loop.table import TABLE
 from manager.view import View
 from shoal.common.random_values import SeededIds
 from shoal.model.assignment import AssignedVolumes

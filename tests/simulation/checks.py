@@ -9,7 +9,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_network
 
 from agent.runtime.fake_controller import ContainerEvent
 from manager.control.spec_defaults import canonical_service
-from manager.orchestrator.slots import SlotKey, slot_key_of
+from manager.orchestration.orchestrator.slots import SlotKey, slot_key_of
 from shoal.model.addresses import without_prefix
 from shoal.model.changes import Event
 from shoal.model.defaults import is_host_port, protocol_of, update_rule

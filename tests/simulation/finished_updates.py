@@ -7,7 +7,7 @@ old task goes on. `updates` checks that tasks with the right spec are never touc
 
 from collections.abc import Iterable, Sequence
 
-from manager.orchestrator.slots import OutdatedTasks, by_slot, ended_by_itself
+from manager.orchestration.orchestrator.slots import OutdatedTasks, by_slot, ended_by_itself
 from shoal.model.defaults import is_job
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service, Task

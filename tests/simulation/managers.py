@@ -18,13 +18,13 @@ from manager.dispatcher.networks import NetworkAssignments
 from manager.dispatcher.session_balancing import SessionBalancer
 from manager.dispatcher.status import StatusWriter
 from manager.leader import LeaderDuties, Leadership
-from manager.loops.loop import ControlLoop, Row
 from manager.membership.demotion import Demotions
 from manager.membership.etcd_member import EtcdMembership
 from manager.membership.leader_failover import LeaderFailover
 from manager.membership.members_service import ManagerList
 from manager.membership.port_probe import is_host_up, is_listening
 from manager.membership.restart_grace import RestartGrace
+from manager.orchestration.control_loop.loop import ControlLoop, Row
 from manager.store.commit import Commit
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer

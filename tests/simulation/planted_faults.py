@@ -9,15 +9,21 @@ import msgspec
 from typing_extensions import override
 
 from agent.cluster.worker import Worker
-from manager.allocator import networks, node_subnets
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.service import Dispatcher
 from manager.dispatcher.sessions import AgentSession, Sessions
-from manager.loops.loop import Row
-from manager.loops.table import TABLE
-from manager.orchestrator import enforcer, reaper, replicated_mode, restart, update
-from manager.orchestrator.new_tasks import TaskMaker
-from manager.scheduler import schedule
+from manager.orchestration.allocator import networks, node_subnets
+from manager.orchestration.control_loop.loop import Row
+from manager.orchestration.control_loop.table import TABLE
+from manager.orchestration.orchestrator import (
+    enforcer,
+    reaper,
+    replicated_mode,
+    restart,
+    update,
+)
+from manager.orchestration.orchestrator.new_tasks import TaskMaker
+from manager.orchestration.scheduler import schedule
 from manager.serving import awaits_successor
 from manager.store.kv import KV
 from manager.store.memory import Memory

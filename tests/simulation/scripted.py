@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from typing_extensions import override
 
-from manager.loops.loop import Row
-from manager.loops.table import TABLE
+from manager.orchestration.control_loop.loop import Row
+from manager.orchestration.control_loop.table import TABLE
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 from typing_extensions import override
 
-from manager.loops.table import TABLE
+from manager.orchestration.control_loop.table import TABLE
 from manager.store.kv import DeleteRange, NoSpace, Prefix, Put
 from manager.store.maintenance import Maintenance
 from shoal.model.errors import ClusterError, Unavailable

@@ -4,7 +4,11 @@ It may be stopped once a successor has taken its place, and for every reason tha
 stop it on a reachable node.
 """
 
-from manager.orchestrator.slots import creation_order, ended_by_itself, slot_key_of
+from manager.orchestration.orchestrator.slots import (
+    creation_order,
+    ended_by_itself,
+    slot_key_of,
+)
 from manager.store.keys import object_key
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Task

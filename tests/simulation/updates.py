@@ -10,8 +10,13 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from manager.orchestrator.global_mode import accepts_new_tasks
-from manager.orchestrator.slots import SlotKey, creation_order, ended_by_itself, slot_key_of
+from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestration.orchestrator.slots import (
+    SlotKey,
+    creation_order,
+    ended_by_itself,
+    slot_key_of,
+)
 from shoal.model.changes import Event
 from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.defaults import (

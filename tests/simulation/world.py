@@ -14,8 +14,8 @@ from msgspec import Struct
 
 from agent.runtime.fake_controller import ContainerEvent
 from manager.control.networks import ingress_network
-from manager.loops.loop import Row
-from manager.loops.table import TABLE
+from manager.orchestration.control_loop.loop import Row
+from manager.orchestration.control_loop.table import TABLE
 from manager.store.commit import Commit
 from manager.store.kv import Member
 from manager.store.memory import Memory

@@ -5,8 +5,8 @@ import subprocess
 import pytest
 
 from manager.api.upgrade import rise
+from manager.membership.upgrade.format_follower import require_known_format
 from manager.store import keys
-from manager.upgrade.format_follower import require_known_format
 from shoal.model.errors import FailedPrecondition
 from shoal.model.releases import STATE_FORMAT, Format
 from tests.unit.manager.store.simulated_store import simulated_store

@@ -1,11 +1,11 @@
-"""`/shoal/v1/alerts`: HTTP handlers over `manager.alerts`. Changes answer with the status."""
+"""`/shoal/v1/alerts`: HTTP handlers over `manager.monitoring.alerts`. Changes answer with the status."""
 
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.alerts.configuration import Configuration
-from manager.alerts.status import alerts_status
 from manager.api.backend import Backend
+from manager.monitoring.alerts.configuration import Configuration
+from manager.monitoring.alerts.status import alerts_status
 from shoal.common.engine_http.call import Call
 from shoal.model.alert_api import ChannelSpec, SettingsSpec, SilenceSpec
 

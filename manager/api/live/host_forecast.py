@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from manager.apps.drain_risks import drain_risks
 from manager.apps.forecast import Simulation
-from manager.orchestrator.slots import name_of
-from manager.problems.quorum import quorum_of
+from manager.monitoring.problems.quorum import quorum_of
+from manager.orchestration.orchestrator.slots import name_of
 from manager.serving import gets_requests
 from manager.store.tables import Tables
 from manager.view import View

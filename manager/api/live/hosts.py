@@ -7,13 +7,13 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.api import agent_http
+from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.live import inventory
 from manager.api.live.host_forecast import drain_forecast, loss_forecast
 from manager.control.lookup import find_node
-from manager.orchestrator.slots import name_of
-from manager.problems.quorum import is_lost
+from manager.monitoring.problems.quorum import is_lost
+from manager.orchestration.orchestrator.slots import name_of
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound, Unavailable

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from manager.api.backend import Backend
 from manager.api.live.rows import node_row, service_row, task_row
-from manager.api.live.watch import ProblemWatch
-from manager.orchestrator.slots import OutdatedTasks
-from manager.problems.standing import Standing
+from manager.monitoring.problem_watch import ProblemWatch
+from manager.monitoring.problems.standing import Standing
+from manager.orchestration.orchestrator.slots import OutdatedTasks
 from shoal import __version__
 from shoal.model.ids import ServiceID
 from shoal.model.live_state import (

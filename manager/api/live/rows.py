@@ -2,11 +2,11 @@
 
 from manager.apps.readiness import update_state
 from manager.apps.status import service_status
-from manager.orchestrator.slots import OutdatedTasks, name_of
-from manager.orchestrator.update import next_deadline
-from manager.orchestrator.update_rules import rule_of
-from manager.problems.quorum import is_lost
-from manager.problems.standing import Standing, exit_code_of
+from manager.monitoring.problems.quorum import is_lost
+from manager.monitoring.problems.standing import Standing, exit_code_of
+from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
+from manager.orchestration.orchestrator.update import next_deadline
+from manager.orchestration.orchestrator.update_rules import rule_of
 from manager.serving import is_down, shown_desired_state
 from manager.view import View
 from shoal.model.apps import app_of

@@ -1,14 +1,14 @@
-"""`/shoal/v1/services/ID/VERB`: HTTP handlers over `manager.editing.single_changes`."""
+"""`/shoal/v1/services/ID/VERB`: HTTP handlers over `manager.apps.editing.single_changes`."""
 
 from functools import partial
 
 from aiohttp import web
 
 from manager.api.backend import Backend
+from manager.apps.editing.single_changes import Decide, SingleChanges
 from manager.apps.recorder import VersionRecorder
 from manager.apps.service_risks import service_risks
 from manager.control.lookup import find_service
-from manager.editing.single_changes import Decide, SingleChanges
 from shoal.common.engine_http.call import Call
 from shoal.model.changes import Group, Update
 from shoal.model.errors import InvalidArgument

@@ -1,4 +1,4 @@
-"""Services and apps as Compose files: HTTP handlers over `manager.editing`.
+"""Services and apps as Compose files: HTTP handlers over `manager.apps.editing`.
 
 Files are read and written in threads: for a large app that takes seconds.
 """
@@ -11,21 +11,21 @@ from urllib.parse import quote
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.api import agent_http
+from manager.agents import agent_http
 from manager.api.apps import roll_out
 from manager.api.backend import Backend
 from manager.api.live.verdicts import VerdictHandlers, timeout_of
 from manager.apps.deployer import Deployer
+from manager.apps.editing.editor import Edit, Editor, base_of
+from manager.apps.editing.masked_specs import has_driver_options, masked_spec
+from manager.apps.editing.preview import difference, ingress_notices, named, preview
+from manager.apps.editing.service_versions import kept_spec, spec_versions
 from manager.apps.images import ImagePinner
 from manager.apps.kept_files import KeptFiles
 from manager.apps.target import Target
 from manager.apps.versions import missing_app, stored_versions
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import find_service
-from manager.editing.editor import Edit, Editor, base_of
-from manager.editing.masked_specs import has_driver_options, masked_spec
-from manager.editing.preview import difference, ingress_notices, named, preview
-from manager.editing.service_versions import kept_spec, spec_versions
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited

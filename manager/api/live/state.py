@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from manager.api.backend import Backend
 from manager.api.live.picture import Picture, difference, snapshot, take_picture
 from manager.api.live.revisions import following_revisions
-from manager.api.live.watch import ProblemWatch
+from manager.monitoring.problem_watch import ProblemWatch
 from shoal.common.broadcast import Broadcast, Relist
 from shoal.common.engine_http.call import Call, Stream
 from shoal.model.live_state import KEEP_ALIVE_SECONDS, Revisions, StateChange

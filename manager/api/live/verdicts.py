@@ -9,7 +9,7 @@ from functools import partial
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.api import agent_http
+from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.live.local_cluster import LocalCluster
 from manager.apps.deployer import MAX_TIMEOUT, Deployer

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from manager.api.agent_http import read_response_body, read_response_head, request_head
+from manager.agents.agent_http import read_response_body, read_response_head, request_head
 from manager.api.backend import Backend
 from shoal.common.engine_http.error_responses import error_from_status
 from shoal.model.errors import ClusterError, Unavailable

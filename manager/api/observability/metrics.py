@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from itertools import accumulate
 
 from manager.api.backend import Backend
-from manager.certificates.inventory import Inventory
 from manager.control.list_filters import count_tasks
 from manager.control.operations import Operations
-from manager.loops.statistics import PASS_BOUNDS, LoopStatistics
-from manager.loops.table import TABLE
+from manager.ingress.certificates.inventory import Inventory
+from manager.orchestration.control_loop.statistics import PASS_BOUNDS, LoopStatistics
+from manager.orchestration.control_loop.table import TABLE
 from manager.view import View
 from shoal.model.apps import app_of
 from shoal.model.defaults import mode_of

@@ -14,8 +14,8 @@ import msgspec
 from manager.apps.placement.members import Member
 from manager.apps.placement.path_needs import Nodes, PathNeed
 from manager.apps.placement.room import Room, Usage
-from manager.scheduler.volume_claims import can_abandon, shared_plugins
-from manager.scheduler.volume_hosts import VolumeHosts
+from manager.orchestration.scheduler.volume_claims import can_abandon, shared_plugins
+from manager.orchestration.scheduler.volume_hosts import VolumeHosts
 from manager.view import View, adopted_volumes
 from shoal.model.data_mounts import is_data_path
 from shoal.model.defaults import is_global

@@ -6,9 +6,13 @@ import msgspec
 
 from manager.apps.planner import Action, ServiceStep
 from manager.apps.target import Target
-from manager.orchestrator.slots import compare_specs, creation_order, name_of
-from manager.scheduler.app_nodes import live_tasks
-from manager.scheduler.volume_claims import has_started, is_abandoned, meets_constraints
+from manager.orchestration.orchestrator.slots import compare_specs, creation_order, name_of
+from manager.orchestration.scheduler.app_nodes import live_tasks
+from manager.orchestration.scheduler.volume_claims import (
+    has_started,
+    is_abandoned,
+    meets_constraints,
+)
 from manager.view import View
 from shoal.model.app_placement import AppPlacement, PathRule
 from shoal.model.host_paths import host_paths

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 
 from manager.apps.placement.groups import Candidate, Reason
 from manager.apps.placement.room import Room
-from manager.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.view import View
 from shoal.model.app_placement import AppPlacement, PathUse
 from shoal.model.ids import NodeID

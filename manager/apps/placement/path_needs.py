@@ -6,9 +6,9 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.placement.members import Member, nodes_using
-from manager.orchestrator.slots import name_of
-from manager.scheduler.path_pins import pinned_node
-from manager.scheduler.volume_claims import is_abandoned
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.path_pins import pinned_node
+from manager.orchestration.scheduler.volume_claims import is_abandoned
 from manager.view import View
 from shoal.model.app_placement import AppPlacement, PathUse
 from shoal.model.apps import app_of

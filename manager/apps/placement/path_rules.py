@@ -5,8 +5,8 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from manager.apps.placement.path_needs import Nodes, PathNeed
-from manager.orchestrator.global_mode import accepts_new_tasks
-from manager.orchestrator.slots import name_of
+from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.app_placement import PathRule, PathUse
 from shoal.model.data_mounts import is_data_path

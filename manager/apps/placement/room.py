@@ -6,9 +6,9 @@ import msgspec
 
 from manager.apps.placement.members import Member, staying_tasks
 from manager.apps.planner import ServiceStep
-from manager.scheduler.filters import demand_of
-from manager.scheduler.nodeinfo import Load
-from manager.scheduler.pipeline import refusal, relevant_filters
+from manager.orchestration.scheduler.filters import demand_of
+from manager.orchestration.scheduler.nodeinfo import Load
+from manager.orchestration.scheduler.pipeline import refusal, relevant_filters
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.model.changes import Delete

@@ -2,7 +2,7 @@
 
 Every route of the API has a row (`tests/architecture/test_role_table.py`); a request that
 matches none is for admins. What deployers write into the store is checked there
-(`manager.dashboard.store_limits`), so routes about services need no `Check`.
+(`manager.gateway.store_limits`), so routes about services need no `Check`.
 """
 
 from collections.abc import Iterator

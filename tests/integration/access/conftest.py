@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 import pytest
 from aiohttp import ClientSession, UnixConnector
 
-from manager.dashboard.listener import limit_writes, listen_when_wanted
+from manager.gateway.listener import limit_writes, listen_when_wanted
 from shoal.common.config import HostConfig
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.server import EngineServer

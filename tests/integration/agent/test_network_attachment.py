@@ -16,8 +16,8 @@ from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
 from agent.runtime.fake_controller import FakeHost
-from manager.loops.loop import ControlLoop
-from manager.loops.table import TABLE
+from manager.orchestration.control_loop.loop import ControlLoop
+from manager.orchestration.control_loop.table import TABLE
 from manager.store.commit import Commit
 from shoal.common.background_loops import stoppable_group
 from shoal.common.certificates import Role

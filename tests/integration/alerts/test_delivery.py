@@ -15,10 +15,10 @@ import pytest
 from aiosmtpd.smtp import SMTP, AuthResult
 from typing_extensions import override
 
-from manager.alerts.channel_specs import checked
-from manager.alerts.delivery import deliver
-from manager.alerts.messages import PartlyDelivered, message_of
-from manager.alerts.rules import alert_of
+from manager.monitoring.alerts.channel_specs import checked
+from manager.monitoring.alerts.delivery import deliver
+from manager.monitoring.alerts.messages import PartlyDelivered, message_of
+from manager.monitoring.alerts.rules import alert_of
 from manager.store.codec import encode
 from manager.store.encryption import Sealer
 from shoal.model.alert_api import ChannelSpec

@@ -9,11 +9,11 @@ from aiohttp import web
 from msgspec.structs import replace
 from typing_extensions import override
 
-from manager.certificates.challenge_check import ChallengeCheck, Resolve
-from manager.certificates.delivery import certificate_delivery
-from manager.certificates.inventory import Inventory
-from manager.certificates.issuer import Issuer
-from manager.certificates.status import status_of
+from manager.ingress.certificates.challenge_check import ChallengeCheck, Resolve
+from manager.ingress.certificates.delivery import certificate_delivery
+from manager.ingress.certificates.inventory import Inventory
+from manager.ingress.certificates.issuer import Issuer
+from manager.ingress.certificates.status import status_of
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.commit import Commit

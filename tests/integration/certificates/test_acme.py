@@ -15,12 +15,16 @@ from aiohttp.test_utils import RawTestServer
 from msgspec.structs import replace
 from typing_extensions import override
 
-from manager.certificates.accounts import Accounts
-from manager.certificates.acme_client import ari_id
-from manager.certificates.challenge_check import ChallengeCheck, NotAnswered, resolve_addresses
-from manager.certificates.inventory import Inventory
-from manager.certificates.ordering import OrderAttempt
-from manager.certificates.records import NotStored, Records
+from manager.ingress.certificates.accounts import Accounts
+from manager.ingress.certificates.acme_client import ari_id
+from manager.ingress.certificates.challenge_check import (
+    ChallengeCheck,
+    NotAnswered,
+    resolve_addresses,
+)
+from manager.ingress.certificates.inventory import Inventory
+from manager.ingress.certificates.ordering import OrderAttempt
+from manager.ingress.certificates.records import NotStored, Records
 from manager.store.commit import Commit, Outcome
 from manager.store.kv import Prefix
 from manager.store.tables import tables_of
@@ -36,7 +40,7 @@ from tests.acme_server import ACCOUNTS, ISSUED, ORDERS, Pebble
 from tests.builders import make_node
 from tests.integration.certificates.leader import HTTP_PORT, Leader, resolving_to
 from tests.unit.manager.api.manager_api import HOSTNAMES, WORKER, running_manager
-from tests.unit.manager.certificates.builders import ingress_on, routed
+from tests.unit.manager.ingress.certificates.builders import ingress_on, routed
 
 NAME = "shop.example.com"
 HOUR, DAY = timedelta(hours=1), timedelta(days=1)

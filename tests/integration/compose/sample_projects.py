@@ -9,8 +9,8 @@ from typing import Any
 
 import msgspec
 
-from manager.compose.app_spec import AppSpec
-from manager.compose.conversion import convert
+from manager.apps.compose.app_spec import AppSpec
+from manager.apps.compose.conversion import convert
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.model.errors import InvalidArgument

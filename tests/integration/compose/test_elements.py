@@ -10,8 +10,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from manager.compose.app_spec import AppSpec
-from manager.compose.conversion import convert
+from manager.apps.compose.app_spec import AppSpec
+from manager.apps.compose.conversion import convert
 from shoal.cli.compose.project import Project
 from shoal.model.errors import InvalidArgument
 from tests.integration.compose.sample_projects import ELEMENTS, loaded, outcome

@@ -8,8 +8,8 @@ from tempfile import TemporaryDirectory
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.editing.editor import Edit, Editor
 from manager.apps.kept_files import KeptFiles
-from manager.editing.editor import Edit, Editor
 from shoal.cli.compose.project import Project
 from shoal.model.changes import Delete, Group
 from shoal.model.compose_files import ComposeFiles, app_owner

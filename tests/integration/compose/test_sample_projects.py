@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from manager.apps.editing.editor import Editor
 from manager.control.spec_defaults import canonical_service
-from manager.editing.editor import Editor
 from manager.store.tables import tables_of
 from tests.builders import make_service
 from tests.integration.compose.sample_projects import SAMPLES, app_of, loaded, outcome

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.control.networks import canonical_network
 from manager.control.service_networks import resolve_networks
 from manager.control.spec_defaults import canonical_service
-from manager.orchestrator.slots import compare_specs
+from manager.orchestration.orchestrator.slots import compare_specs
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.shoal_labels import ALIASES, REPLACE
 from shoal.model.spec.network import NetworkSpec

@@ -14,8 +14,8 @@ from agent.images.registry.endpoints import Endpoint, Peers
 from agent.images.store import ImageStore
 from manager.agents.connector import AgentConnection
 from manager.ca.authority import ClusterAuthority
-from manager.dispatcher.image_hosts import ImageHosts, Reader
-from manager.dispatcher.image_locations import ImageLocations
+from manager.images.hosts import ImageHosts, Reader
+from manager.images.locations import ImageLocations
 from manager.store.memory import Memory
 from proto.images_pb2 import FindImageRequest
 from shoal.common.certificates import Role

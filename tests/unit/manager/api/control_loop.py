@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
-from manager.loops.loop import ControlLoop
-from manager.loops.table import TABLE
+from manager.orchestration.control_loop.loop import ControlLoop
+from manager.orchestration.control_loop.table import TABLE
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.commit import Commit

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.ingress.proxy_service import proxy_spec
 from manager.ingress.status import ingress_status
-from manager.orchestrator import global_mode
+from manager.orchestration.orchestrator import global_mode
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.api import INGRESS_PATH, IngressSpec
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL

@@ -22,7 +22,7 @@ from shoal.model.states import TaskState
 from tests.builders import Ids, at, make_node, make_service, make_spec, make_task, tables
 from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.api.manager_api import WORKER, manager_api
-from tests.unit.manager.editing.test_edits import WEB, create
+from tests.unit.manager.apps.editing.test_edits import WEB, create
 
 STATE = "http://docker/shoal/v1/state"
 EXIT = "task: non-zero exit (1)"

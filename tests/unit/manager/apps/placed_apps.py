@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from manager.control.services import ServiceUpdate
-from manager.scheduler.app_nodes import live_tasks
+from manager.orchestration.scheduler.app_nodes import live_tasks
 from shoal.model.app_placement import AppPlacement
 from shoal.model.changes import Delete, Update
 from shoal.model.objects import Node, Service

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from manager.apps.bind_layout import Layout, layout_of
-from manager.compose.conversion import convert
-from manager.compose.project_binds import path_below, project_path
+from manager.apps.compose.conversion import convert
+from manager.apps.compose.project_binds import path_below, project_path
 from shoal.model.errors import InvalidArgument
 from tests.unit.manager.apps.bind_project import binding
 

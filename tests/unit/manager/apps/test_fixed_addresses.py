@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from agent.engine.from_task import attachments_of
+from manager.apps.compose.conversion import convert
+from manager.apps.editing.edits import converted, edit_target
 from manager.apps.service_specs import with_network_names
-from manager.compose.conversion import convert
 from manager.dispatcher.networks import NetworkAssignments, task_networks
-from manager.editing.edits import converted, edit_target
 from shoal.model.address_plan import AddressPlan
 from shoal.model.addresses import without_prefix
 from shoal.model.assignment import AssignedTask

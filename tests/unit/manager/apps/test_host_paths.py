@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from manager.backup.volume_moves import new_hold
-from manager.scheduler.path_pins import leave_command, pins_of
+from manager.orchestration.scheduler.path_pins import leave_command, pins_of
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.app_placement import AppPlacement
 from shoal.model.audit import Caller, CallerKind

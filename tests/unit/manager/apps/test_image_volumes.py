@@ -5,8 +5,8 @@ from collections.abc import Mapping
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.compose.conversion import convert
 from manager.apps.image_volumes import image_volume_notices
-from manager.compose.conversion import convert
 from manager.store.codec import encode
 from manager.store.tables import tables_of
 from shoal.model.errors import Unavailable

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
+from manager.apps.compose.conversion import convert
+from manager.apps.editing.drift import drift_of
+from manager.apps.editing.edits import converted
 from manager.apps.service_specs import with_network_names
-from manager.compose.conversion import convert
-from manager.editing.drift import drift_of
-from manager.editing.edits import converted
 from manager.ingress.proxy_service import proxy_spec
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.audit import Caller, CallerKind

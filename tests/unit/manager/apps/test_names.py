@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from manager.compose.conversion import convert
+from manager.apps.compose.conversion import convert
 from manager.dispatcher.networks import NetworkAssignments
 from shoal.model.app_names import built_image_name, service_name
 from shoal.model.apps import short_name

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from manager.apps.recorder import VersionRecorder
-from manager.orchestrator.reaper import KEPT_STACKS
+from manager.orchestration.orchestrator.reaper import KEPT_STACKS
 from shoal.model.app_records import AppOrigin, ProjectOrigin
 from shoal.model.apps import AppVersion
 from shoal.model.errors import NotFound

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from manager.compose.conversion import convert
+from manager.apps.compose.conversion import convert
 from shoal.model.compose.compose_text import compose_document
 from shoal.model.errors import InvalidArgument
 from shoal.model.run_options import run_options

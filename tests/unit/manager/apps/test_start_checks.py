@@ -5,8 +5,8 @@ from urllib.parse import parse_qs
 
 import msgspec
 
+from manager.apps.compose.conversion import convert
 from manager.apps.start_checks import StartChecks
-from manager.compose.conversion import convert
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.start_check import NodeNeeds

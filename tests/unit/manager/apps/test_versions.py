@@ -8,7 +8,7 @@ import pytest
 from manager.apps.status import app_status
 from manager.apps.versions import history
 from manager.control.services import ServiceUpdate
-from manager.dispatcher.image_hosts import ImageHosts
+from manager.images.hosts import ImageHosts
 from manager.store.codec import encode
 from shoal.model.apps import AppVersion
 from shoal.model.errors import InvalidArgument, NotFound

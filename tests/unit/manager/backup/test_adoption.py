@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.backup.restore.restorer import steps
+from manager.backup.restore.takeover import next_incarnation, surviving_managers
+from manager.backup.restore.volumes import lost_disk
 from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
-from manager.orchestrator import job_modes, replicated_mode, update
-from manager.restore.restorer import steps
-from manager.restore.takeover import next_incarnation, surviving_managers
-from manager.restore.volumes import lost_disk
-from manager.scheduler.outdated_copies import outdated_copies
+from manager.orchestration.orchestrator import job_modes, replicated_mode, update
+from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.store.tables import Tables
 from manager.view import is_returning
 from shoal.model.assignment import (

@@ -3,7 +3,7 @@
 import pytest
 
 from manager.backup.volume_moves import finish, new_hold, places_of, status_of, stopped_hold
-from manager.loops.table import TABLE
+from manager.orchestration.control_loop.table import TABLE
 from manager.store.tables import Tables
 from shoal.model.changes import Decision
 from shoal.model.container import Mount

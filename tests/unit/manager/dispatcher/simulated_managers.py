@@ -47,7 +47,7 @@ from shoal.model.objects import (
 )
 from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState
-from tests.unit.manager.allocator.objects import network, service, task
+from tests.unit.manager.orchestration.allocator.objects import network, service, task
 
 Ports = tuple[PortConfig, ...]
 

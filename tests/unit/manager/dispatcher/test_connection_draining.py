@@ -17,7 +17,6 @@ from shoal.model.ingress.api import IngressSpec
 from shoal.model.objects import Applied, Task
 from shoal.model.spec.service import EndpointSpec, PortConfig
 from shoal.model.states import NodeState, TaskState
-from tests.unit.manager.allocator.objects import network, service
 from tests.unit.manager.dispatcher.test_networks import (
     N1,
     N2,
@@ -26,6 +25,7 @@ from tests.unit.manager.dispatcher.test_networks import (
     node,
     placed,
 )
+from tests.unit.manager.orchestration.allocator.objects import network, service
 
 M1, M2 = NodeID("m1"), NodeID("m2")
 T1 = TaskID("t1")

@@ -8,8 +8,8 @@ from manager.dispatcher.networks import NetworkAssignments
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.objects import NetworkAttachment, Task, TaskStatus, UserContainer
 from shoal.model.states import NodeState, TaskState
-from tests.unit.manager.allocator.objects import network, service
 from tests.unit.manager.dispatcher.test_networks import N1, N2, N3, NodeAssignments, node, small
+from tests.unit.manager.orchestration.allocator.objects import network, service
 
 MINE = UserContainer(container_id="c" * 64, container_name="mine", network_id=NetworkID("a"))
 PERSONS = {"": MINE, "renamed": msgspec.structs.replace(MINE, container_name="renamed")}

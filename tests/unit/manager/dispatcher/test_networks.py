@@ -26,7 +26,13 @@ from shoal.model.objects import (
 )
 from shoal.model.spec.service import PortConfig
 from shoal.model.states import NodeState, TaskState
-from tests.unit.manager.allocator.objects import allocate_all, network, service, tables, task
+from tests.unit.manager.orchestration.allocator.objects import (
+    allocate_all,
+    network,
+    service,
+    tables,
+    task,
+)
 
 NO_SECRETS = DecryptedSecrets({}, lambda secret: b"")
 N1, N2, N3 = NodeID("n1"), NodeID("n2"), NodeID("n3")

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from manager.dispatcher.image_copies import ImageCopies
-from manager.dispatcher.image_hosts import ImageHosts
+from manager.images.copies import ImageCopies
+from manager.images.hosts import ImageHosts
 from manager.store.memory import Memory
 from shoal.model.access.image_names import images_of
 from shoal.model.container import Mount, VolumeOptions

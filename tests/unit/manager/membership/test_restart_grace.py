@@ -7,9 +7,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from manager.loops.loop import ControlLoop
-from manager.loops.table import TABLE
 from manager.membership.restart_grace import RestartGrace
+from manager.orchestration.control_loop.loop import ControlLoop
+from manager.orchestration.control_loop.table import TABLE
 from manager.store.codec import encode
 from manager.store.commit import Commit
 from manager.store.feed import Feed

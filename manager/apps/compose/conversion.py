@@ -1,0 +1,172 @@
+"""Converts a loaded Compose document to an app, or refuses it with every reason. Pure.
+
+The client has merged and interpolated the document and brought it into the long form. What
+depends on the cluster's state (ids, free ports, external objects) is left to `manager.apps`.
+"""
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from manager.apps.compose.app_spec import AppService, AppSpec, Condition
+from manager.apps.compose.dependencies import ordered_dependencies
+from manager.apps.compose.document import Document, is_external
+from manager.apps.compose.element import MAX_REFUSALS, Element, Findings, TooManyRefusals
+from manager.apps.compose.host_binds import required_paths
+from manager.apps.compose.mounts import volume_options
+from manager.apps.compose.networks import DEFAULT, further_names, network_spec
+from manager.apps.compose.project_binds import bound_device, writable_paths
+from manager.apps.compose.secrets_and_configs import payload_specs
+from manager.apps.compose.service import (
+    NO_MODELS,
+    UNRESOLVED,
+    as_job,
+    convert_service,
+    pull_policy,
+)
+from manager.apps.compose.sidecars import check_owners
+from manager.apps.compose.spec_checks import check_converted_service
+from shoal.model.errors import InvalidArgument
+from shoal.model.spec.network import NetworkSpec
+
+MAX_SERVICES = 500
+MAX_APP_PORTS = 5000
+"""A few lines with ranges make many ports, and each is compared with all others."""
+
+
+def convert(
+    name: str,
+    document: Mapping[str, object],
+    files: Mapping[str, bytes],
+    images: Mapping[str, str],
+    written_paths: frozenset[str] = frozenset(),
+) -> AppSpec:
+    """Return the app. `images` has the references of images that were built, by service.
+
+    `written_paths` are the paths of the project whose volumes hold data of the app.
+
+    Raises:
+        InvalidArgument: with one line for each element that is refused.
+    """
+    findings = Findings()
+    app = convert_with_gaps(name, document, files, images, findings, written_paths)
+    if findings.refusals:
+        raise InvalidArgument.listing(tuple(findings.refusals))
+    return app
+
+
+def convert_with_gaps(
+    name: str,
+    document: Mapping[str, object],
+    files: Mapping[str, bytes],
+    images: Mapping[str, str],
+    findings: Findings,
+    written_paths: frozenset[str] = frozenset(),
+) -> AppSpec:
+    """Like `convert`, but leave out what is refused, and add that to `findings`."""
+    root = Element(document, "", findings)
+    try:
+        _check_top_level(root)
+        source = Document(name, root, files, written_paths)
+        app = _app(replace(source, writable_paths=writable_paths(source)), images, findings)
+        root.refuse_unknown_keys()
+    except TooManyRefusals:
+        last = f"only the first {MAX_REFUSALS} faults are shown"
+        raise InvalidArgument.listing((*findings.refusals, last)) from None
+    return app
+
+
+def _check_top_level(root: Element) -> None:
+    root["name"].settle()  # the client has chosen the app's name
+    root["version"].settle()  # without meaning, by the specification
+    root["include"].refuse_if_set(UNRESOLVED)
+    root["models"].refuse_if_set(NO_MODELS)
+    count = len(root["services"].entries())
+    if count > MAX_SERVICES:
+        raise InvalidArgument(
+            f"services: an app has at most {MAX_SERVICES}, not {count}: split it"
+        )
+    if not count:
+        root["services"].refuse("there are none: add one, or enable a profile")
+
+
+def _app(document: Document, images: Mapping[str, str], findings: Findings) -> AppSpec:
+    dependencies, aliases = ordered_dependencies(document), further_names(document)
+    jobs = {
+        one.service
+        for waits in dependencies.values()
+        for one in waits
+        if one.condition is Condition.COMPLETED
+    }
+    external_volumes, ports = _external_volumes(document), 0
+    secrets = payload_specs(document, "secrets")
+    configs = {one.name: one for one in payload_specs(document, "configs")}
+    networks = _declared_networks(document)
+    services: dict[str, AppService] = {}
+    keys_by_name: dict[str, str] = {}
+    for key, waits in dependencies.items():
+        service, refused_before = document.root["services"][key], len(findings.refusals)
+        converted = convert_service(document, key, images.get(key, ""), aliases.get(key, ()))
+        spec = as_job(service, converted.spec) if key in jobs else converted.spec
+        if (ports := ports + converted.ports) > MAX_APP_PORTS:
+            raise InvalidArgument(
+                f"{service.path}.ports: an app publishes at most {MAX_APP_PORTS} ports: use"
+                " network_mode: host"
+            )
+        if len(findings.refusals) == refused_before:  # else the spec has gaps
+            check_converted_service(service, spec)
+        if (first := keys_by_name.setdefault(spec.name.lower(), key)) != key:
+            service.refuse(f"{first} is named {spec.name} too: rename one of the two")
+        services[key] = AppService(
+            spec=spec,
+            depends_on=waits,
+            pull_policy=pull_policy(service),
+            required_paths=required_paths(service),
+            binds=converted.binds,
+        )
+        configs.update({one.name: one for one in converted.configs})
+        if converted.network is not None:
+            networks[converted.network.name] = converted.network
+    check_owners(document, services)
+    used = {
+        one.target for each in services.values() for one in each.spec.task_template.networks
+    }
+    return AppSpec(
+        name=document.app,
+        services=services,
+        networks=tuple(networks[name] for name in sorted(used & networks.keys())),
+        secrets=secrets,
+        configs=tuple(configs.values()),
+        external_volumes=external_volumes,
+        volume_keys={
+            document.name_of("volumes", key): key
+            for key, volume in document.root["volumes"].entries().items()
+            if not bound_device(volume)
+        },
+        notices=findings.merged_notices(),
+    )
+
+
+def _external_volumes(document: Document) -> frozenset[str]:
+    """Check all volumes, also those that no service mounts, and name the external ones."""
+    found = set()
+    for key, declared in document.root["volumes"].entries().items():
+        name = document.name_of("volumes", key)
+        volume_options(document, key)
+        if is_external(declared):
+            found.add(name)
+    return frozenset(found)
+
+
+def _declared_networks(document: Document) -> dict[str, NetworkSpec]:
+    found: dict[str, NetworkSpec] = {}
+    section = document.root["networks"]
+    for key in section.entries():
+        spec = network_spec(document, key)
+        if spec is not None and found.setdefault(spec.name, spec) != spec:
+            section[key].refuse(
+                f"another one is named {spec.name!r} too: give each its own name"
+            )
+    if (default := network_spec(document, DEFAULT)) is not None:
+        found.setdefault(default.name, default)
+    return found

@@ -1,0 +1,197 @@
+"""Converts `ports`, `expose` and `x-shoal-host`. Pure.
+
+Invariant: a port with a host address never gets into the endpoint spec, whose ports are open
+on all addresses.
+"""
+
+from collections.abc import Sequence
+from ipaddress import ip_address
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.compose.element import Element
+from shoal.model.ingress.host_label import (
+    HOST_LABEL,
+    INGRESS_PORTS,
+    TLS_PORT_LABEL,
+    HostRoute,
+    parse_hosts,
+)
+from shoal.model.numbers import parse_integer_in_range
+from shoal.model.run_options import AddressPort
+from shoal.model.shoal_labels import HOST_PORT_FROM_FILE
+from shoal.model.spec.service import PortConfig
+
+MAX_PORTS = 2000
+_LAST_PORT = 65535
+_HTTP, _HTTPS = 80, 443
+_PROTOCOLS = ("tcp", "udp", "sctp")
+
+
+class Ports(msgspec.Struct):
+    """The ports that a service publishes on all addresses, and those on one.
+
+    Attributes:
+        of_ingress: the targets of ports that the ingress takes over, by protocol and number.
+    """
+
+    public: list[PortConfig] = []
+    of_addresses: list[AddressPort] = []
+    of_ingress: dict[tuple[str, int], int] = {}
+
+    def __len__(self) -> int:
+        return len(self.public) + len(self.of_addresses)
+
+
+def ports_of(service: Element, default_address: str) -> Ports:
+    """Return the published ports, in the order of the docker CLI."""
+    found, given = Ports(), service["ports"]
+    if given.value and service["network_mode"].text() == "host":
+        given.notice("not applied: with network_mode: host, the program opens the host's ports")
+        return found
+    has_domain = any(service["x-shoal-host"].texts())
+    for item in given.items():
+        _add_port(found, item, default_address, has_domain=has_domain)
+        if len(found) > MAX_PORTS:
+            given.refuse(f"at most {MAX_PORTS} can be published: use network_mode: host")
+            return Ports()
+    # `0.0.0.0:80:80` and `[::]:80:80` are one port here.
+    found.public = sorted(dict.fromkeys(found.public), key=lambda port: port.published_port)
+    return found
+
+
+def _add_port(found: Ports, item: Element, default_address: str, *, has_domain: bool) -> None:
+    protocol = item["protocol"].choice(*_PROTOCOLS) or "tcp"
+    mode = item["mode"].choice("ingress", "host") or "ingress"
+    name, target = item["name"].text(), item["target"].integer() or 0
+    address = _address(item["host_ip"], default_address)
+    if item["app_protocol"].text():
+        item["app_protocol"].notice("only a hint: the port passes on any protocol unchanged")
+    if not 0 < target <= _LAST_PORT:
+        item["target"].refuse(f"give the container's port, from 1 to {_LAST_PORT}")
+    for published in _port_range(item["published"], item["published"].text() or "0"):
+        if has_domain and (protocol, published) in INGRESS_PORTS:
+            found.of_ingress.setdefault((protocol, published), target)
+        elif address:
+            found.of_addresses.append(AddressPort(address, published, target, protocol))
+        else:
+            found.public.append(
+                PortConfig(
+                    name=name,
+                    protocol=protocol,
+                    target_port=target,
+                    published_port=published,
+                    publish_mode=mode,
+                )
+            )
+
+
+def _address(given: Element, default: str) -> str:
+    """Return the host address of a port; empty for all addresses."""
+    text = given.text() or default
+    try:
+        address = ip_address(text.strip("[]") if text else "::")
+    except ValueError:
+        given.refuse(f"give an IP address such as 127.0.0.1, not {text!r}")
+        return ""
+    if not (address.is_unspecified or address.is_loopback):
+        given.notice(f"name the host that has {address} in deploy.placement.constraints")
+    return "" if address.is_unspecified else str(address)
+
+
+def _port_range(element: Element, text: str) -> range:
+    start, dash, end = text.partition("-")
+    first = parse_integer_in_range(start, 0, _LAST_PORT)
+    last = parse_integer_in_range(end, first or 0, _LAST_PORT) if dash else first
+    if first is None or last is None:
+        element.refuse(f"give a port up to {_LAST_PORT} or a range such as 80-89, not {text!r}")
+        return range(0)
+    return range(first, last + 1)
+
+
+def ingress_labels(service: Element, ports: Ports) -> dict[str, str]:
+    """Return the labels for `x-shoal-host`; those that are not needed are empty."""
+    given = _given_routes(service)
+    routes = _with_ports(service, ports, given)
+    plain, secure = (ports.of_ingress.get(("tcp", number)) for number in (_HTTP, _HTTPS))
+    tls = secure if secure not in (plain, _HTTP) else None
+    taken = plain or secure
+    uses_tls = any(route.port == tls for route in routes)
+    if routes and ports.of_ingress:
+        service["ports"].notice(_takeover_notice(ports, routes[0], tls))
+    return {
+        HOST_LABEL: ",".join(map(_route_text, routes)),
+        TLS_PORT_LABEL: str(tls) if uses_tls else "",
+        HOST_PORT_FROM_FILE: str(taken) if taken and any(not r.port for r in given) else "",
+    }
+
+
+def _takeover_notice(ports: Ports, route: HostRoute, tls: int | None) -> str:
+    names = [
+        f"{number}/{protocol}".removesuffix("/tcp") for protocol, number in ports.of_ingress
+    ]
+    text = f"the ingress takes over {', '.join(names)} and forwards https://{route.host}{route.path}"
+    text += f" to the container's port {route.port}" if route.port else " to the service"
+    if route.port == tls:
+        return f"{text}, over TLS"
+    if tls is None:
+        return text
+    secure = _route_text(replace(route, port=tls))
+    return f"{text}. If that only redirects to HTTPS, give the domain as {secure}"
+
+
+def _route_text(route: HostRoute) -> str:
+    return f"{route.host}{route.path}" + (f":{route.port}" if route.port else "")
+
+
+def _given_routes(service: Element) -> Sequence[HostRoute]:
+    given = service["x-shoal-host"]
+    text = ",".join(given.texts())
+    try:
+        return parse_hosts(text) if text else ()
+    except ValueError as error:
+        given.refuse(str(error))
+        return ()
+
+
+def _with_ports(service: Element, ports: Ports, routes: Sequence[HostRoute]) -> list[HostRoute]:
+    """Return the routes, each with the port that the file names."""
+    given = service["x-shoal-host"]
+    candidates = _exposed(service)
+    if candidates and _has_router_without_port(service):
+        service["expose"].notice(
+            "routes of traefik labels take the published port or the image's: for this one, add"
+            f" traefik.http.services.NAME.loadbalancer.server.port={min(candidates)}"
+        )
+    if not candidates and not ports.public:
+        candidates = {one.target for one in ports.of_addresses if one.protocol == "tcp"}
+    if target := ports.of_ingress.get(("tcp", _HTTP)) or ports.of_ingress.get(("tcp", _HTTPS)):
+        candidates = {target}
+    entries = []
+    for route in routes:
+        entries.append(replace(route, port=route.port or min(candidates, default=0)))
+        if not route.port and len(candidates) > 1:
+            example = _route_text(entries[-1])
+            given.refuse(f"the service has several ports: name one, as in {example}")
+    return entries
+
+
+def _has_router_without_port(service: Element) -> bool:
+    labels = (*service["labels"].entries(), *service["deploy"]["labels"].entries())
+    names = [name.lower() for name in labels]
+    has_port = any(name.endswith(".loadbalancer.server.port") for name in names)
+    return not has_port and any(name.startswith("traefik.http.routers.") for name in names)
+
+
+def _exposed(service: Element) -> set[int]:
+    """Return the exposed TCP ports; of a range two, which shows that there are several."""
+    found: set[int] = set()
+    for item in service["expose"].items():
+        text, _, protocol = item.text().lower().partition("/")
+        numbers = _port_range(item, text)
+        if protocol in ("", "tcp"):
+            found.update(numbers[:2])
+        elif protocol not in _PROTOCOLS:
+            item.refuse(f"give tcp, udp or sctp after the slash, not {protocol!r}")
+    return found

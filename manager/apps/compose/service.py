@@ -1,0 +1,196 @@
+"""Puts the spec of one service together from its converted elements. Pure."""
+
+import re
+from collections.abc import Mapping, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.compose import deployment
+from manager.apps.compose.app_spec import ProjectBind
+from manager.apps.compose.container import container_spec
+from manager.apps.compose.document import Document
+from manager.apps.compose.element import Element
+from manager.apps.compose.mounts import mounts_of
+from manager.apps.compose.networks import attachments_of, binding_address, isolated_network
+from manager.apps.compose.ports import ingress_labels, ports_of
+from manager.apps.compose.run_labels import run_labels
+from manager.apps.compose.security_options import security_options
+from manager.apps.compose.sidecars import sidecar_labels
+from shoal.model.app_names import KEY_LABEL, built_image_name, service_key, service_name
+from shoal.model.defaults import is_job
+from shoal.model.endpoint_options import has_fixed_address
+from shoal.model.errors import InvalidArgument
+from shoal.model.one_shot import job_mode
+from shoal.model.reference import parse_reference
+from shoal.model.shoal_labels import ALIASES, OVERLAP
+from shoal.model.spec.network import NetworkSpec
+from shoal.model.spec.secrets_and_configs import PayloadSpec
+from shoal.model.spec.service import EndpointSpec, ServiceSpec
+from shoal.model.spec.task import LogDriver, RestartPolicy, TaskSpec
+from shoal.model.stack_labels import IMAGE_LABEL
+from shoal.model.validate.task import task_warnings
+
+UNRESOLVED = "managers read no files: send the document as `docker compose config` prints it"
+NO_MODELS = "there is no model runner: run the model's server as a service, with gpus: all"
+_OF_CLIENTS = ("build", "develop", "profiles")
+_REFUSED = {
+    "cpu_count": "this is for Windows: use cpus",
+    "cpu_percent": "this is for Windows: use cpus",
+    "credential_spec": "this is for Windows: pass credentials as secrets",
+    "env_file": UNRESOLVED,
+    "extends": UNRESOLVED,
+    "label_file": UNRESOLVED,
+    "models": NO_MODELS,
+    "pre_start": "there are no init containers: make it a service, and depend on that with"
+    " condition: service_completed_successfully",
+    "provider": "providers are plugins of Compose: create the resource beforehand, and pass its"
+    " address in environment",
+    "storage_opt": "a container's files have no quota: use read_only, and tmpfs with a size",
+    "use_api_socket": "your registry credentials stay with you: bind /run/shoal/docker.sock"
+    " under volumes, and pass credentials as secrets",
+}
+_PERIODIC_PULL = re.compile(r"refresh|daily|weekly|every_(\d+[wdhms])+")
+_EACH_DEPLOY = "the registry is asked at each deploy, and never between deploys"
+
+
+class ConvertedService(msgspec.Struct, frozen=True):
+    """A service, and what it needs beyond the objects that the document declares."""
+
+    spec: ServiceSpec
+    configs: Sequence[PayloadSpec]
+    network: NetworkSpec | None
+    ports: int
+    binds: tuple[ProjectBind, ...]
+
+
+def convert_service(
+    document: Document, key: str, built_image: str, aliases: Sequence[str]
+) -> ConvertedService:
+    """Convert a service; `aliases` are its names beside the key."""
+    service = document.root["services"][key]
+    deploy, name = service["deploy"], service_name(document.app, key)
+    _check_elements_outside_specs(service)
+    image = _image(document, key, built_image)
+    mounts = mounts_of(document, service)
+    ports = ports_of(service, binding_address(document, service))
+    isolated = isolated_network(document, service, name)
+    privileges, other_options = security_options(document, service["security_opt"])
+    is_shortened = bool(document.app) and name != f"{document.app}_{service_key(key)}"
+    overlaps = service["x-shoal-overlap"].flag()
+    derived = {
+        **run_labels(service, ports.of_addresses, other_options),
+        **sidecar_labels(document, key),
+        ALIASES: ",".join(aliases),
+        OVERLAP: "true" if overlaps else "",
+        KEY_LABEL: service_key(key) if is_shortened else "",
+        **ingress_labels(service, ports),
+    }
+    spec = ServiceSpec(
+        name=name,
+        labels={
+            **_labels(document, deploy["labels"], derived),
+            IMAGE_LABEL: service["image"].text() or image,
+        },
+        task_template=TaskSpec(
+            container_spec=container_spec(
+                document, service, _tagged(service["image"], image), mounts, privileges
+            ),
+            resources=deployment.resources(service),
+            restart_policy=deployment.restart_policy(service),
+            placement=deployment.placement(service),
+            networks=attachments_of(document, key, isolated),
+            log_driver=_log_driver(service["logging"]),
+        ),
+        mode=deployment.service_mode(service),
+        update_config=deployment.update_config(deploy["update_config"], overlaps=overlaps),
+        rollback_config=deployment.update_config(deploy["rollback_config"], overlaps=overlaps),
+        endpoint_spec=EndpointSpec(
+            mode=deploy["endpoint_mode"].choice("vip", "dnsrr"), ports=tuple(ports.public)
+        ),
+    )
+    if (
+        has_fixed_address(spec)
+        and spec.update_config
+        and spec.update_config.order == "start-first"
+    ):
+        deploy["update_config"]["order"].notice(
+            "not applied: the old task stops first, because only one can have the fixed address"
+        )
+    for warning in task_warnings(spec.task_template):
+        deploy["placement"].notice(warning.partition(": ")[2])
+    return ConvertedService(spec, mounts.configs, isolated, len(ports), tuple(mounts.binds))
+
+
+def as_job(service: Element, spec: ServiceSpec) -> ServiceSpec:
+    """Return the spec of a service whose end others wait for. By default it gets one try."""
+    if is_job(spec):
+        return spec
+    policy = spec.task_template.restart_policy or RestartPolicy(condition="none")
+    if policy.condition in ("", "any"):
+        service.notice("others wait for its end, so it restarts only after a failure")
+    if spec.update_config is not None:
+        service["deploy"]["update_config"].notice(
+            "not applied: others wait for this service's end, so it runs as a job"
+        )
+    return replace(
+        spec,
+        mode=job_mode(spec.mode),
+        update_config=None,
+        task_template=replace(spec.task_template, restart_policy=policy),
+    )
+
+
+def pull_policy(service: Element) -> str:
+    """Return when a deploy asks the registry; see `AppService`."""
+    policy, refresh = service["pull_policy"], service["pull_refresh_after"]
+    if _PERIODIC_PULL.fullmatch(policy.text()):
+        (refresh if refresh.text() else policy).notice(_EACH_DEPLOY)
+        return "always"
+    refresh.refuse_if_set("this needs pull_policy: refresh")
+    word = policy.choice("always", "missing", "if_not_present", "never", "build")
+    if word == "build" and not service["build"].is_given:
+        policy.refuse("there is nothing to build: add build, or remove this")
+    return {"if_not_present": "missing", "build": "never"}.get(word, word)
+
+
+def _check_elements_outside_specs(service: Element) -> None:
+    for key in _OF_CLIENTS:
+        service[key].settle()
+    for key, sentence in _REFUSED.items():
+        service[key].refuse_if_set(sentence)
+    if service["attach"].flag():
+        service["attach"].notice("a deploy follows no logs: use `shoal logs -f`")
+    elif service["attach"].is_given:
+        service["attach"].notice("has no effect: a deploy follows no logs anyway")
+
+
+def _image(document: Document, key: str, built: str) -> str:
+    service = document.root["services"][key]
+    named = service["image"].text()
+    if not (built or named or service["build"].is_given or service["provider"].value):
+        service.refuse("give image or build")
+    return built or named or built_image_name(document.app, key)
+
+
+def _tagged(given: Element, image: str) -> str:
+    """Return the name of an image as the docker CLI sends it."""
+    try:
+        return parse_reference(image).tagged().familiar
+    except InvalidArgument as error:
+        given.refuse(f"{error}: give [REGISTRY/]NAME[:TAG], not {image!r}")
+        return image
+
+
+def _labels(document: Document, given: Element, derived: Mapping[str, str]) -> dict[str, str]:
+    labels = document.labels(given)
+    for name, value in derived.items():
+        if value and labels.setdefault(name, value) != value:
+            given[name].refuse(f"other elements make this {value!r}: remove the label")
+    return labels
+
+
+def _log_driver(given: Element) -> LogDriver | None:
+    if not given.is_given:
+        return None
+    return LogDriver(name=given["driver"].text(), options=given["options"].text_map())

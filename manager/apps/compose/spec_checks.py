@@ -1,0 +1,91 @@
+"""Runs the cluster's own checks on converted specs, and reports in Compose's words. Pure."""
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+
+from msgspec.structs import replace
+
+from manager.apps.compose.element import Element
+from shoal.model.errors import ClusterError
+from shoal.model.spec.network import NetworkSpec
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ContainerSpec
+from shoal.model.validate.network import check_network
+from shoal.model.validate.service import check_service
+
+_ERROR = re.compile(r"(?:rpc error: code = \w+ desc = )?(?:([A-Z]\S*): )?(.*)", re.DOTALL)
+_OF_CONTAINERS = {
+    "Args": "command",
+    "CapabilityAdd": "cap_add",
+    "CapabilityDrop": "cap_drop",
+    "Command": "entrypoint",
+    "Configs": "configs",
+    "DNSConfig.Nameservers": "dns",
+    "DNSConfig.Options": "dns_opt",
+    "DNSConfig.Search": "dns_search",
+    "Dir": "working_dir",
+    "Env": "environment",
+    "Healthcheck": "healthcheck",
+    "Hostname": "hostname",
+    "Hosts": "extra_hosts",
+    "Image": "image",
+    "Labels": "labels",
+    "Mounts": "volumes",
+    "OomScoreAdj": "oom_score_adj",
+    "Privileges": "security_opt",
+    "Secrets": "secrets",
+    "StopSignal": "stop_signal",
+    "Sysctls": "sysctls",
+    "Ulimits": "ulimits",
+}
+_OF_SERVICES = {
+    **{f"TaskTemplate.ContainerSpec.{field}": key for field, key in _OF_CONTAINERS.items()},
+    "EndpointSpec": "ports",
+    "Labels": "deploy.labels",
+    "Mode": "deploy.replicas",
+    "RollbackConfig": "deploy.rollback_config",
+    "TaskTemplate.LogDriver": "logging",
+    "TaskTemplate.Networks": "networks",
+    "TaskTemplate.Placement": "deploy.placement",
+    "TaskTemplate.Resources.MemorySwappiness": "mem_swappiness",
+    "TaskTemplate.RestartPolicy": "deploy.restart_policy",
+    "UpdateConfig": "deploy.update_config",
+}
+_OF_NETWORKS = {"IPAM": "ipam", "Labels": "labels", "Options": "driver_opts"}
+
+
+def check_converted_service(service: Element, spec: ServiceSpec) -> None:
+    """Refuse a service that the cluster would refuse once its references have ids."""
+    container = spec.task_template.container_spec or ContainerSpec()
+    container = replace(
+        container,
+        secrets=tuple(replace(one, secret_id=one.secret_name) for one in container.secrets),
+        configs=tuple(replace(one, config_id=one.config_name) for one in container.configs),
+    )
+    template = replace(spec.task_template, container_spec=container)
+    with refusing(service, _OF_SERVICES):
+        check_service(replace(spec, task_template=template))
+
+
+def check_converted_network(network: Element, spec: NetworkSpec) -> None:
+    """Refuse a network that the cluster would refuse."""
+    with refusing(network, _OF_NETWORKS):
+        check_network(spec)
+
+
+@contextmanager
+def refusing(element: Element, keys: Mapping[str, str] | None = None) -> Iterator[None]:
+    """Turn an error into a refusal. `keys` has the element's keys for the fields of a spec."""
+    try:
+        yield
+    except ClusterError as error:
+        field, sentence = _ERROR.findall(str(error))[0]
+        for prefix, path in (keys or {}).items():
+            if field.startswith(prefix):
+                for key in path.split("."):
+                    element = element[key]
+                break
+        if field.startswith(("Labels.", "Options.")):
+            sentence = f"{field.partition('.')[2]}: {sentence}"
+        element.refuse(sentence)

@@ -1,0 +1,50 @@
+"""Finds where services differ from their Compose files, as after `docker service update`. Pure.
+
+Both sides are compared as generated documents, in which equal settings are spelled alike.
+"""
+
+from collections.abc import Iterator
+from typing import Any
+
+from manager.apps.editing.edits import Converted, as_deployed
+from manager.view import View
+from shoal.model.compose.compose_text import compose_document
+from shoal.model.compose.text_changes import ABSENT
+from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.shoal_labels import HOST_FROM_FLAG, is_on
+
+Place = tuple[str, ...]
+Drift = dict[Place, dict[Place, object]]
+"""For each place that differs, the values that would make the files say what runs."""
+
+
+def drift_of(view: View, files: Converted) -> Drift:
+    found: Drift = {}
+    for key, stored in files.stored.items():
+        shown = files.app.services[key].spec
+        written = compose_document([as_deployed(view, stored, shown, shown)])
+        running = compose_document([stored])
+        (old,), (new,) = written["services"].values(), running["services"].values()
+        of_flag = (HOST_LABEL, HOST_FROM_FLAG) if is_on(stored.labels, HOST_FROM_FLAG) else ()
+        for place, value in _differences(old, new, ("services", key)):
+            if place[-1] in of_flag:
+                continue
+            section = place[2]
+            declarations: dict[Place, object] = {
+                (section, name): declared
+                for name, declared in running.get(section, {}).items()
+                if name not in written[section] and name not in files.document.get(section, ())
+            }
+            found[place] = {place: value, **declarations}
+    return found
+
+
+def _differences(old: Any, new: Any, place: Place) -> Iterator[tuple[Place, object]]:
+    sides = [{} if one is ABSENT else one for one in (old, new)]
+    if all(isinstance(one, dict) for one in sides):
+        for key in sides[0] | sides[1]:
+            yield from _differences(
+                sides[0].get(key, ABSENT), sides[1].get(key, ABSENT), (*place, key)
+            )
+    elif old != new:
+        yield place, new

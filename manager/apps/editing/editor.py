@@ -1,0 +1,219 @@
+"""The files that the editor shows for an app or a service, and what an edit of them means.
+
+Kept files are brought up to date each time they are shown, so no other writer of services needs
+to know of them. Without any, one is generated from the specs. All of this runs in a thread.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from hashlib import sha256
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.editing.drift import Drift, Place, drift_of
+from manager.apps.editing.edits import Converted, converted, edit_target
+from manager.apps.editing.preview import difference, named, text_difference
+from manager.apps.folder_sources import deployed_sources, with_relative_sources
+from manager.apps.target import Target
+from manager.view import View
+from shoal.common.compose.without_folder import KeptReader, spelled_out_secrets
+from shoal.model.apps import short_name
+from shoal.model.compose.compose_text import compose_text
+from shoal.model.compose.text_changes import with_value
+from shoal.model.compose.yaml_documents import parse_documents
+from shoal.model.compose_files import WrittenProject
+from shoal.model.errors import Conflict, InvalidArgument
+from shoal.model.objects import Service
+from shoal.model.service_api import Source
+
+MAX_CHARACTERS = 1 << 20
+_NEW_FILE = "compose.yaml"
+_CATCH_UP_CHARACTERS = 300_000
+"""Each change that is written into the files takes another reading of them; at most so much."""
+_NAMED_PLACES = 8
+
+
+class Edit(msgspec.Struct, frozen=True):
+    """What to deploy, and the files to keep if they have changed."""
+
+    target: Target
+    difference: tuple[str, ...]
+    to_keep: WrittenProject | None
+
+
+class _Reading(msgspec.Struct, frozen=True):
+    project: WrittenProject
+    files: Converted
+    unset: set[str]
+
+
+def base_of(services: Iterable[Service], kept: WrittenProject | None) -> str:
+    """Return a word that changes with any of the specs or files."""
+    versions = sorted((service.id, service.spec_version) for service in services)
+    return sha256(msgspec.json.encode([versions, kept])).hexdigest()[:16]
+
+
+class Editor:
+    """For all services of `app`, or without one for a single service."""
+
+    def __init__(
+        self,
+        view: View,
+        services: Sequence[Service],
+        app: str,
+        kept: WrittenProject | None,
+        *,
+        generated: bool = False,
+    ) -> None:
+        self.app = app
+        self.services = services
+        self._view = view
+        self._stored = named(view, (one.spec for one in services))
+        self._has_files = kept is not None
+        self._written: _Reading | None = None
+        self._drift: Drift = {}
+        self._notices: tuple[str, ...] = ()
+        if kept is not None and not generated:
+            try:
+                self._written = self._catch_up(self._read(kept))
+            except InvalidArgument as error:  # a client of another version may have sent them
+                self._notices = (f"The kept files cannot be read: {error}",)
+        self.base = base_of(services, kept if self._written else None)
+        self._shown = (
+            self._written.project
+            if self._written
+            else WrittenProject(
+                merged=(_NEW_FILE,), texts={_NEW_FILE: compose_text(self._stored)}
+            )
+        )
+
+    def has_written(self, service: Service) -> bool:
+        specs = self._written.files.stored.values() if self._written else ()
+        return any(spec.name == service.spec.name for spec in specs)
+
+    def source(self) -> Source:
+        first, others = self._shown.merged[0], dict(self._shown.texts)
+        return Source(
+            text=others.pop(first, ""),
+            base=self.base,
+            name=first if self._written else "",
+            others=others,
+            variables=self._shown.variables,
+            notices=self._notices,
+        )
+
+    def edit(self, source: Source) -> Edit:
+        """Return what the edited source asks for, or refuse it with every reason."""
+        if source.base not in ("", self.base):
+            raise Conflict("somebody has changed this since you opened it; load it again")
+        before = self._written or self._read(self._shown)
+        after = self._read(replace(self._shown, texts=self._texts(source)))
+        if unset := after.unset - before.unset:
+            raise InvalidArgument(
+                f"the variable {min(unset)} has no value here: write the value itself, or $$"
+                " for a dollar sign"
+            )
+        if not self.app:
+            _check_single(after.files.document, short_name(self._stored[0]))
+        target = edit_target(self._view, before.files, after.files)
+        specs = {one.name: one for one in self._stored if one.name not in target.removed}
+        specs |= {name: one.spec for name, one in target.app.services.items()}
+        lines = text_difference(before.project.texts, after.project.texts)
+        if self._drift and (effect := difference(self._stored, specs.values())):
+            lines += ("@@ The effect on what runs", *effect)
+        is_own = self._written or not (
+            self._has_files or after.project.texts[_NEW_FILE] == compose_text(specs.values())
+        )
+        if not is_own or after.project == before.project:
+            return Edit(target, lines, None)
+        after.project.encoded()  # refuses what is too large to keep
+        return Edit(target, lines, after.project)
+
+    def _texts(self, source: Source) -> dict[str, str]:
+        given = {**source.others, self._shown.merged[0]: source.text}
+        if sum(map(len, given.values())) > MAX_CHARACTERS:
+            raise InvalidArgument(f"the file is larger than {MAX_CHARACTERS >> 20} MiB")
+        texts = dict(self._shown.texts)
+        for name, text in given.items():
+            if name not in texts:
+                raise InvalidArgument(f"there is no file {name}, only {', '.join(texts)}")
+            texts[name] = text.removeprefix("\ufeff").replace("\r\n", "\n")
+            if secrets := spelled_out_secrets(texts[name], name):
+                raise InvalidArgument(
+                    f"secrets.{secrets[0]}.content: others can read this file: create the"
+                    " secret first, and declare it as external"
+                )
+        return texts
+
+    def _read(self, project: WrittenProject) -> _Reading:
+        reader = KeptReader(project)
+        written, directory = reader.document(), project.directory
+        sources = deployed_sources(written, directory, self._stored)
+        document = with_relative_sources(written, directory, sources)
+        files = converted(document, project.stand_ins, self._stored)
+        # Without their lines, which an edit moves.
+        warnings = (one.partition(": ")[2] for one in reader.warnings)
+        app = replace(files.app, notices=(*warnings, *files.app.notices))
+        return _Reading(project, replace(files, app=app), reader.interpolator.unset)
+
+    def _catch_up(self, reading: _Reading) -> _Reading:
+        """Write each later change into the files, if that changes nothing else."""
+        found = left = drift_of(self._view, reading.files)
+        size = sum(map(len, reading.project.texts.values()))
+        for place in list(found)[: _CATCH_UP_CHARACTERS // size]:
+            try:
+                tried = self._read(_with_values(reading.project, left.get(place, {})))
+            except InvalidArgument:
+                continue  # the notice names this place
+            rest = drift_of(self._view, tried.files)
+            if rest.keys() < left.keys() and tried.files.refusals == reading.files.refusals:
+                reading, left = tried, rest
+        self._drift = left
+        self._notices = tuple(self._drift_notices(reading.files, found.keys() - left.keys()))
+        return reading
+
+    def _drift_notices(self, files: Converted, written_in: Iterable[Place]) -> Iterator[str]:
+        if places := _listed(written_in):
+            yield f"Changed since the file was written, and shown as it runs now: {places}."
+        if places := _listed(self._drift):
+            yield f"Differs from the file, and stays as it runs unless you edit it: {places}."
+        if idle := [key for key in files.app.services if key not in files.stored]:
+            yield f"Not deployed, until you change something of it: {', '.join(idle)}."
+        if extra := set(map(short_name, self._stored)) - set(
+            map(short_name, files.stored.values())
+        ):
+            yield f"Not in the file, and left alone by an edit: {', '.join(sorted(extra))}."
+
+
+def _listed(places: Iterable[Place]) -> str:
+    names = sorted(".".join(place[1:]) for place in places)
+    more = f" and {len(names) - _NAMED_PLACES} more" if names[_NAMED_PLACES:] else ""
+    return ", ".join(names[:_NAMED_PLACES]) + more
+
+
+def _with_values(project: WrittenProject, values: Mapping[Place, object]) -> WrittenProject:
+    """Put each value into the last of the files that have most of its place."""
+    texts = dict(project.texts)
+    for place, value in values.items():
+        depths = [
+            (len(document.known_part(place)), name in project.merged, at, name)
+            for at, (name, text) in enumerate(texts.items())
+            for document in parse_documents(text, name)
+        ]
+        file = max(depths)[-1]
+        texts[file] = with_value(texts[file], place, value)
+    return replace(project, texts=texts)
+
+
+def _check_single(document: Mapping[str, Any], key: str) -> None:
+    """The file of one service only names networks, secrets and configs."""
+    if list(document["services"]) != [key]:
+        raise InvalidArgument(f"services: this file must have {key}, and no other")
+    for section in ("networks", "secrets", "configs"):
+        for name, declared in document.get(section, {}).items():
+            if declared.keys() - {"name", "external"}:
+                raise InvalidArgument(
+                    f"{section}.{name}: the file of one service creates nothing else: edit its"
+                    " stack, or use `shoal deploy`"
+                )

@@ -1,0 +1,184 @@
+"""Brings the tasks of a restored store in line with what the hosts run. Pure.
+
+Afterwards the ordinary deciders take over. A task that is what its service would start today
+gets the service's spec version, and is left alone. Any other gets a version of its own, so the
+updater replaces it by the service's rules. Tasks of unknown services stay unknown, and their
+agents remove them.
+"""
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.backup.restore.takeover import States
+from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
+from manager.orchestration.orchestrator.new_tasks import iteration_of
+from manager.view import View
+from shoal.model.assignment import AssignedTask
+from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.objects import (
+    NetworkAttachment,
+    Node,
+    Service,
+    ServiceVersion,
+    Task,
+    TaskStatus,
+    UserContainer,
+)
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import DiscreteResource, GenericResource, NamedResource
+from shoal.model.states import TaskState
+
+ADOPTED = "found running when the cluster was restored"
+_NO_SECRETS = DecryptedSecrets({}, lambda _: b"")
+
+
+def forget_past_tasks(view: View, states: States) -> Iterator[Change]:
+    """Delete tasks that have come and gone since the backup: they must not start twice.
+
+    Those that had no node yet are adopted or created again.
+    """
+    for task in view.tasks():
+        state = states.get(task.node_id) if task.node_id is not None else None
+        is_gone = state is not None and task.id not in state.assignments.tasks
+        if not task.ended and (is_gone or task.status.state < TaskState.ASSIGNED):
+            yield Delete(task)
+        elif task.ended and task.wanted and (is_gone or state is None):
+            # An agent that has forgotten a completed job would run it again.
+            yield Update(replace(task, desired_state=TaskState.SHUTDOWN))
+
+
+def adopt_tasks(view: View, states: States, now: datetime) -> Iterator[Change]:
+    """Update known tasks, and create the unknown ones that have not ended."""
+    outdated: dict[str, list[Task]] = {}
+    for node in view.nodes():
+        state = states.get(node.id)
+        if state is None:
+            continue
+        for found in state.assignments.tasks.values():
+            status = state.statuses.get(found.id) or _first_status(found, now)
+            task = _task_of(view, node, found, status)
+            if (known := view.task(found.id)) is not None:
+                if known.node_id == node.id:
+                    yield _caught_up(known, found, status)
+            elif task is None or task.ended:
+                continue
+            elif found.attached or _is_current(view, node, task, found):
+                yield Create(task)
+            else:
+                task = replace(task, service_spec=_spec_of(found, task.service_spec))
+                outdated.setdefault(task.service_id, []).append(task)
+    for service in view.services():
+        yield from _with_own_versions(service, outdated.get(service.id, []))
+
+
+def _first_status(found: AssignedTask, now: datetime) -> TaskStatus:
+    state = TaskState.RUNNING if found.attached else TaskState.ASSIGNED
+    return TaskStatus(state=state, timestamp=now)
+
+
+def _caught_up(known: Task, found: AssignedTask, status: TaskStatus) -> Change:
+    desired = max(known.desired_state, found.desired_state)
+    newest = max(known.status, status, key=lambda each: each.state)
+    return Update(replace(known, desired_state=desired, status=newest))
+
+
+def _task_of(view: View, node: Node, found: AssignedTask, status: TaskStatus) -> Task | None:
+    """Return the task with its service's present spec; None if the backup has no use for it."""
+    networks = tuple(
+        NetworkAttachment(
+            network_id=one.network_id, addresses=one.addresses, aliases=one.aliases
+        )
+        for one in found.networks
+        if view.network(one.network_id) is not None
+    )
+    task = Task(
+        id=found.id,
+        service_id=found.service_id,
+        spec_version=0,
+        service_spec=ServiceSpec(),
+        created_at=status.timestamp,
+        updated_at=status.timestamp,
+        slot=found.slot,
+        node_id=node.id,
+        desired_state=found.desired_state,
+        status=status,
+        networks=networks,
+        generic_resources=tuple(_generic_resources(found, node)),
+        log_driver=found.log_driver,
+        reason=ADOPTED,
+    )
+    if found.attached and networks:
+        container = UserContainer(
+            network_id=networks[0].network_id,
+            container_id=found.attached,
+            container_name=found.name,
+            aliases=networks[0].aliases,
+        )
+        return replace(task, attached=container)
+    if (service := view.service(found.service_id)) is None:
+        return None
+    task = replace(task, spec_version=service.spec_version, service_spec=service.spec)
+    return replace(task, job_iteration=iteration_of(service))
+
+
+def _generic_resources(found: AssignedTask, node: Node) -> Iterator[GenericResource]:
+    """Yield what the scheduler has given the task; only its environment still says it."""
+    offered = node.description.resources.generic_resources if node.description else ()
+    specs = (one.named_resource_spec or one.discrete_resource_spec for one in offered)
+    by_variable = {f"DOCKER_RESOURCE_{one.kind.upper()}": one for one in specs if one}
+    for name, _, values in (entry.partition("=") for entry in found.container.env):
+        spec = by_variable.get(name)
+        for value in values.split(","):
+            if isinstance(spec, NamedResource):
+                yield GenericResource(named_resource_spec=replace(spec, value=value))
+            elif isinstance(spec, DiscreteResource) and value.isdecimal():
+                yield GenericResource(discrete_resource_spec=replace(spec, value=int(value)))
+
+
+def _is_current(view: View, node: Node, task: Task, found: AssignedTask) -> bool:
+    """Whether the dispatcher would send for `task` what the host has."""
+    wanted, _ = TaskAssignments().of(view, task, node, _NO_SECRETS, drained=False)
+    requested = {one.target: one.aliases for one in task.spec.networks}
+    attached = {str(one.network_id): one.aliases for one in found.networks}
+    same_networks = found.host_network or requested == attached
+    return same_networks and _comparable(wanted) == _comparable(found)
+
+
+def _comparable(task: AssignedTask) -> AssignedTask:
+    mounts = tuple(sorted(task.container.mounts, key=lambda mount: mount.target))
+    container = replace(task.container, mounts=mounts)
+    return replace(task, container=container, registry_auth="", drained=False, routed=False)
+
+
+def _spec_of(found: AssignedTask, current: ServiceSpec) -> ServiceSpec:
+    """Return the task's spec as far as its host knows it; it always differs from `current`."""
+    template = replace(
+        current.task_template,
+        container_spec=found.container,
+        resources=found.resources,
+        force_update=current.task_template.force_update + 1,
+    )
+    return replace(current, task_template=template)
+
+
+def _with_own_versions(service: Service, tasks: list[Task]) -> Iterator[Change]:
+    """Store the tasks' specs as versions, and the service's own as the one after them."""
+    specs: list[ServiceSpec] = []
+    for task in tasks:
+        spec = task.service_spec
+        if is_new := spec not in specs:
+            specs.append(spec)
+        number = service.spec_version + 1 + specs.index(spec)
+        if is_new:
+            name = f"{service.id}/{number}"
+            yield Create(
+                ServiceVersion(id=name, service_id=service.id, number=number, spec=spec)
+            )
+        yield Create(replace(task, spec_version=number))
+    if specs:
+        number = service.spec_version + len(specs) + 1
+        # An update that was paused stays paused.
+        update = replace(service.update, spec_version=number) if service.update else None
+        yield Update(replace(service, spec_version=number, update=update))

@@ -1,0 +1,89 @@
+"""Chooses the manager of the backup whose node id this host takes.
+
+Agents let only the managers of their last assignment in. Which of the backup's managers are
+still among them shows only by asking, with a certificate of each.
+"""
+
+import asyncio
+from collections.abc import Callable
+
+from manager.backup.restore.survey import Survey
+from manager.orchestration.orchestrator.slots import name_of
+from manager.view import View
+from shoal.common.config import HostConfig
+from shoal.common.identity import Identity
+from shoal.model.backup import HostState
+from shoal.model.defaults import heartbeat_interval
+from shoal.model.errors import FailedPrecondition
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+
+_LONGEST_WAIT_SECONDS = 15
+
+
+class NodeChoice:
+    """`sign` makes an identity for a node id; `own` is what this host runs."""
+
+    def __init__(
+        self,
+        backup: View,
+        config: HostConfig,
+        sign: Callable[[NodeID], Identity],
+        own: HostState,
+    ) -> None:
+        self._backup = backup
+        self._config = config
+        self._sign = sign
+        self._own = own
+
+    async def survey_as(self, me: NodeID) -> Survey:
+        """Ask all hosts as this node."""
+        survey = Survey(self._sign(me), self._config.agent_port)
+        peers = {peer.node_id: peer.address for peer in self._own.assignments.mesh.peers}
+        known = {one.id: one.addr for one in self._backup.nodes() if one.addr and not one.left}
+        await survey.ask(peers | known)
+        return survey
+
+    async def choose(self, *, force: bool) -> Survey:
+        """Return the survey of the lost manager that the fewest hosts refuse."""
+        managers = [node for node in self._backup.nodes() if node.manager is not None]
+        surveys: list[Survey] = []
+        for node in sorted(managers, key=self._unlikeness):
+            survey = await self.survey_as(node.id)
+            if node.id not in survey.states and node.id not in survey.refusing:
+                surveys.append(survey)
+                if not survey.refusing:
+                    break
+        if not surveys:
+            raise FailedPrecondition(
+                f"every manager of the backup still runs ({', '.join(map(name_of, managers))}):"
+                " stop one, or run `shoal restore --force` on one of them"
+            )
+        best = min(surveys, key=lambda each: len(each.refusing))
+        return best if force else await self._checked(best)
+
+    def _unlikeness(self, node: Node) -> tuple[bool, bool]:
+        return node.hostname != self._config.hostname, node.addr != self._config.address
+
+    async def _checked(self, survey: Survey) -> Survey:
+        """Refuse to take hosts from managers that work, or to go on without any host."""
+        if _working_manager(survey):  # agents notice a lost manager after two heartbeats
+            seconds = 3 * heartbeat_interval(self._backup.cluster()).total_seconds()
+            await asyncio.sleep(min(seconds, _LONGEST_WAIT_SECONDS))
+            survey = await self.survey_as(survey.identity.node_id)
+        if manager := _working_manager(survey):
+            raise FailedPrecondition(
+                f"the cluster still has a working manager at {manager}: join it, or add --force"
+                " to take its hosts away from it"
+            )
+        if not survey.states and (survey.other_ca or survey.refusing):
+            changed = "managers have" if survey.refusing else "CA has"
+            raise FailedPrecondition(
+                f"no running host would follow: the cluster's {changed} changed since this"
+                " backup. Use a newer one, or add --force and let the hosts join again"
+            )
+        return survey
+
+
+def _working_manager(survey: Survey) -> str:
+    return max((state.manager for state in survey.states.values()), default="")

@@ -1,0 +1,69 @@
+"""Tells the operator what a restore has kept, and what it will change. Pure."""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from manager.backup.restore.takeover import States
+from manager.backup.restore.volumes import lost_disk
+from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
+from manager.view import View, is_returning
+from shoal.model.backup import ConstraintWaivers
+from shoal.model.ids import NodeID
+from shoal.model.states import TaskState
+from shoal.model.volume_locations import VolumeClaim
+
+
+def kept_tasks(view: View, states: States) -> int:
+    return sum(
+        task.wanted and task.status.state is TaskState.RUNNING and task.node_id in states
+        for task in view.tasks()
+    )
+
+
+def notes(
+    backup: View, view: View, me: NodeID, states: States, failures: Mapping[NodeID, str]
+) -> Iterator[str]:
+    """Yield sentences; `view` is the restored store."""
+    others = [node for node in backup.nodes() if node.id != me and not node.left]
+    for node in others:
+        if node.id in failures:
+            yield f"{name_of(node)} {failures[node.id]}: none of its tasks is adopted"
+    found = [task for state in states.values() for task in state.assignments.tasks.values()]
+    returning = {node.id: name_of(node) for node in view.nodes() if is_returning(node)}
+    lists: dict[str, Iterable[str]] = {
+        "managers that give up their store and join this one": returning.values(),
+        "former managers, workers now (`docker node promote` or `docker node rm`)": (
+            name_of(node) for node in others if node.manager and node.id not in returning
+        ),
+        "joined since the backup, and have no labels": (
+            name_of(node)
+            for node in view.nodes()
+            if backup.node(node.id) is None and node.id != me
+        ),
+        "run on, but cannot start there again until the host has the role or label": (
+            f"{task.service_spec.name} on {name_of(node)} ({' '.join(waived)})"
+            for node in view.nodes()
+            if (stored := view.keyed(ConstraintWaivers, node.id)) is not None
+            for task in view.tasks_of_node(node.id)
+            if (waived := stored.by_task.get(task.id)) and node.id in states
+        ),
+        "changed since the backup, and return to it by their update rules": (
+            service.spec.name
+            for service in view.services()
+            for task in view.tasks_of_service(service.id)
+            if task.wanted and not task.ended and OutdatedTasks(view, service).includes(task)
+        ),
+        "not in the backup; their containers are removed, their volumes stay": (
+            task.service_name for task in found if view.service(task.service_id) is None
+        ),
+        "volumes that their host lacks; their services wait for `shoal volume restore`": (
+            claim.volume
+            for claim in view.all_keyed(VolumeClaim)
+            if claim.node_id in map(lost_disk, states) and view.service_named(claim.service)
+        ),
+    }
+    for sentence, names in lists.items():
+        if listed := ", ".join(sorted(set(names) - {""})):
+            yield f"{sentence}: {listed}"
+    cluster = view.cluster()
+    if cluster is not None and cluster.spec.encryption_config.auto_lock_managers:
+        yield "autolock is on, with the key of the backup's time: see `docker swarm unlock-key`"

@@ -1,0 +1,232 @@
+"""Carries a restore out. Nothing on this host changes until the hosts have been asked."""
+
+import asyncio
+import random
+from collections.abc import AsyncIterable, Callable, Container, Iterable
+from datetime import datetime
+from functools import partial
+
+import structlog
+from msgspec import Struct
+from msgspec.structs import replace
+
+from manager.backup.restore import adoption, conflicts, report, takeover, volumes
+from manager.backup.restore.node_choice import NodeChoice
+from manager.backup.snapshot import Record, Snapshot, write_records
+from manager.backup.verification import checked_snapshot
+from manager.ca.authority import Subject
+from manager.membership.ca_backends import Authorities
+from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
+from manager.membership.secret_files import ManagerFiles
+from manager.orchestration.orchestrator import waivers
+from manager.store.codec import encode
+from manager.store.commit import Commit
+from manager.store.encryption import Sealer
+from manager.store.feed import Feed
+from manager.store.keys import describe_key
+from manager.store.kv import KV
+from manager.store.memory import Memory
+from manager.view import View
+from shoal.common.advertise import follow_agent_port
+from shoal.common.background_loops import stoppable_group
+from shoal.common.certificates import Role, new_csr_pem, new_key_pem
+from shoal.common.clock import Clock
+from shoal.common.config import HostConfig
+from shoal.common.force_new_cluster_request import clear_force_new_cluster_request
+from shoal.common.identity import Identity, IdentityStore, identity_of
+from shoal.common.known_managers import save_managers
+from shoal.common.restore_request import unfinished_restore_path
+from shoal.common.swarm_ports import BESIDE_SWARM, USUAL
+from shoal.model.backup import HostState, RestoreReport
+from shoal.model.changes import Change, Delete, Group
+from shoal.model.errors import FailedPrecondition, Internal
+from shoal.model.ids import ClusterID, IdSource, NodeID
+from shoal.model.objects import ManagerInfo
+from shoal.model.volume_transfer import VolumeHold
+
+_log = structlog.get_logger(__name__)
+
+Step = Callable[[View], Iterable[Change]]
+
+
+class Restored(Struct, frozen=True):
+    """This host's identity, and the other hosts that are expected to connect.
+
+    `survivors` are the managers among them.
+    """
+
+    identity: Identity
+    followers: frozenset[NodeID]
+    survivors: frozenset[NodeID]
+    report: RestoreReport
+
+
+def steps(
+    backup: View,
+    states: takeover.States,
+    survivors: Container[NodeID],
+    me: NodeID,
+    info: ManagerInfo,
+    incarnation: int,
+    now: datetime,
+) -> tuple[Step, ...]:
+    """Return what turns the backup into the new cluster; each step sees those before it."""
+    known = {task.id for task in backup.tasks() if task.node_id is not None}
+    return (
+        lambda view: takeover.add_new_nodes(view, states, now),
+        lambda view: takeover.become_only_manager(view, me, info, incarnation, now),
+        lambda view: takeover.mark_returning(view, survivors),
+        lambda view: takeover.mark_ready(view, states),
+        lambda view: adoption.forget_past_tasks(view, states),
+        lambda view: adoption.adopt_tasks(view, states, now),
+        lambda view: conflicts.free_slots_and_addresses(view, states, known),
+        lambda view: conflicts.remove_surplus(view, states, known),
+        lambda view: volumes.follow_moves(view, states, now),
+        lambda view: volumes.correct_claims(view, me, states),
+        lambda view: volumes.record_marks(view, states, now),
+        lambda view: volumes.correct_volume_reports(view, states),
+        lambda view: takeover.end_past_drains(view, known),
+        lambda view: map(Delete, view.all_keyed(VolumeHold)),
+        waivers.grant,
+    )
+
+
+class Restorer(Struct, frozen=True):
+    """Replaces this host's store by a backup."""
+
+    config: HostConfig
+    host: EtcdHost
+    kv: KV
+    identities: IdentityStore
+    clock: Clock
+    ids: IdSource
+    rng: random.Random
+
+    async def restore(
+        self,
+        chunks: AsyncIterable[bytes],
+        own: HostState,
+        present: Identity | None,
+        *,
+        force: bool,
+    ) -> Restored:
+        """Restore a snapshot. A host that is a manager (`present`) keeps its node id."""
+        snapshot = await checked_snapshot(self.config, chunks)
+        config = self.config
+        if present is None and _was_beside_swarm(snapshot):
+            config = follow_agent_port(config, BESIDE_SWARM.agent_port)
+        return await replace(self, config=config)._restore(snapshot, own, present, force=force)
+
+    async def _restore(
+        self, snapshot: Snapshot, own: HostState, present: Identity | None, *, force: bool
+    ) -> Restored:
+        backup = snapshot.memory
+        authorities = Authorities(backup, Sealer(snapshot.header.data_key))
+        choice = NodeChoice(backup, self.config, partial(self._identity, authorities), own)
+        if present is None:
+            survey = await choice.choose(force=force)
+        else:
+            _check_same_cluster(present, authorities)
+            survey = await choice.survey_as(present.node_id)
+        me, now = survey.identity.node_id, self.clock.now()
+        states = {me: own, **survey.states}
+        incarnation = takeover.next_incarnation(snapshot.cluster, states, now)
+        info = await self._new_member(snapshot, authorities, me, incarnation)
+        await write_records(self.kv, snapshot.records)
+        reports = (
+            Record(describe_key(node), encode(one.report)) for node, one in states.items()
+        )
+        await write_records(self.kv, reports)
+        survivors = takeover.surviving_managers(backup, states, survey.certified) - {me}
+        view = await self._apply(
+            steps(backup, states, survivors, me, info, incarnation, self.clock.now())
+        )
+        await asyncio.to_thread(self._finish, survey.identity)
+        _log.warning("cluster restored from a backup", node=me, incarnation=incarnation)
+        result = RestoreReport(
+            contents=snapshot.contents(),
+            node_id=me,
+            incarnation=incarnation,
+            kept_tasks=report.kept_tasks(view, states),
+            notes=tuple(report.notes(backup, view, me, states, survey.failures)),
+        )
+        return Restored(survey.identity, frozenset(survey.states), frozenset(survivors), result)
+
+    def _subject(self, authorities: Authorities, node: NodeID) -> Subject:
+        cluster, addresses = authorities.cluster().id, (self.config.address,)
+        return Subject(node_id=node, role=Role.MANAGER, cluster_id=cluster, addresses=addresses)
+
+    def _identity(self, authorities: Authorities, node: NodeID) -> Identity:
+        key, subject = new_key_pem(), self._subject(authorities, node)
+        signed = authorities.root().sign(
+            new_csr_pem(key), subject, self.clock.now(), authorities.lifetime()
+        )
+        return identity_of(
+            key_pem=key, certificate_pem=signed, roots_pem=authorities.roots_pem()
+        )
+
+    async def _new_member(
+        self, snapshot: Snapshot, authorities: Authorities, me: NodeID, incarnation: int
+    ) -> ManagerInfo:
+        files = ManagerFiles(self.config)
+        await asyncio.to_thread(self._begin, files, snapshot.header.data_key, authorities, me)
+        await self.host.stop_etcd(purge_state=True)
+        # With the cluster's id alone, former members could take this one for their own.
+        token = ClusterID(f"{snapshot.cluster.id}-{incarnation}")
+        member = EtcdMember(self.config, me, token, files.tls, self.host, self.kv)
+        return manager_info(self.config, (await member.create()).member)
+
+    def _begin(
+        self, files: ManagerFiles, data_key: bytes, authorities: Authorities, me: NodeID
+    ) -> None:
+        files.mark_restore_unfinished()
+        key, etcd = new_key_pem(), authorities.etcd()
+        signed = etcd.sign(new_csr_pem(key), self._subject(authorities, me), self.clock.now())
+        files.save_tls(certificate=signed, key=key, roots=etcd.roots_pem)
+        unlock_key = authorities.secrets().unlock_key
+        if not unlock_key:
+            files.save_data_key(data_key)
+        files.apply_autolock(data_key, unlock_key)
+
+    def _finish(self, identity: Identity) -> None:
+        clear_force_new_cluster_request(self.config.state)
+        save_managers(self.config.state, (self.config.manager_address,))
+        self.identities.save(identity)
+        unfinished_restore_path(self.config).unlink()
+
+    async def _apply(self, all_steps: Iterable[Step]) -> View:
+        memory = Memory()
+        feed, commit = Feed(self.kv, memory, self.rng), Commit(self.kv, memory, self.ids)
+        async with stoppable_group() as group:
+            group.start(feed.run(), name="feed")
+            await feed.ready()
+            for step in all_steps:
+                groups = [Group((change,), "restore") for change in step(memory)]
+                outcome = await commit.commit(groups)
+                if outcome.conflicts:
+                    raise Internal(
+                        f"the new store has refused {len(outcome.conflicts)} changes"
+                    )
+                await memory.wait_for(outcome.revision)
+            group.stop()
+        return memory
+
+
+def _was_beside_swarm(snapshot: Snapshot) -> bool:
+    """Its agents still listen on the other port, though the Swarm may be long gone."""
+    managers = [node.manager for node in snapshot.memory.nodes() if node.manager is not None]
+    return snapshot.cluster.data_path_port != USUAL.vxlan_port and any(
+        one.addr.endswith(f":{BESIDE_SWARM.port}") for one in managers
+    )
+
+
+def _check_same_cluster(present: Identity, authorities: Authorities) -> None:
+    cluster = authorities.cluster()
+    roots = (root.encode().strip() for root in (cluster.root_ca, cluster.next_root) if root)
+    if present.cluster_id != cluster.id:
+        why = "the backup is of another cluster than this host"
+    elif not any(root in present.roots_pem for root in roots):
+        why = "the cluster's CA has changed since this backup, so no host would follow"
+    else:
+        return
+    raise FailedPrecondition(f"{why}: to restore it all the same, `docker swarm leave` first")

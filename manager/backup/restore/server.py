@@ -1,0 +1,66 @@
+"""Serves `founding.sock` for a manager that was started to restore or verify a backup."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from manager.backup.restore.restorer import Restorer
+from manager.backup.verification import verify
+from manager.control.wait_until import wait_until
+from manager.orchestration.orchestrator.slots import name_of
+from manager.store.memory import Memory
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.server import EngineServer
+from shoal.common.identity import Identity
+from shoal.model.backup import RESTORE_PATH, VERIFY_PATH, HostState
+from shoal.model.errors import NotFound
+from shoal.model.objects import Node
+
+_FOLLOW_SECONDS = 15.0
+_RETURN_SECONDS = 60.0
+_CHUNK_BYTES = 1 << 16
+
+
+async def restore_and_serve(
+    restorer: Restorer,
+    own: HostState,
+    be_manager: Callable[[Identity], Awaitable[None]],
+    ready: Callable[[], Awaitable[Memory]],
+) -> None:
+    """Wait for a backup, then run `be_manager`; `ready` returns once that serves."""
+    restored: asyncio.Future[Identity] = asyncio.get_running_loop().create_future()
+    try:
+        present = restorer.identities.load()
+    except NotFound:
+        present = None
+
+    async def restore(call: Call) -> web.StreamResponse:
+        chunks, force = call.chunks(_CHUNK_BYTES), call.flag("force")
+        result = await restorer.restore(chunks, own, present, force=force)
+        restored.set_result(result.identity)
+        memory = await ready()
+
+        def absent() -> list[Node]:
+            return [n for n in memory.nodes() if n.id in result.survivors and n.manager is None]
+
+        def all_follow() -> bool:
+            return all(one.is_connected for one in memory.nodes() if one.id in result.followers)
+
+        await wait_until(memory, all_follow, _FOLLOW_SECONDS)
+        await wait_until(memory, lambda: not absent(), _RETURN_SECONDS)
+        late = (f"{name_of(one)} is no manager yet: see `docker node ls`" for one in absent())
+        return call.json(replace(result.report, notes=(*result.report.notes, *late)))
+
+    async def verify_only(call: Call) -> web.StreamResponse:
+        return call.json(await verify(restorer.config, call.chunks(_CHUNK_BYTES), Memory()))
+
+    router = Router()
+    router.add("POST", RESTORE_PATH, restore)
+    router.add("POST", VERIFY_PATH, verify_only)
+    async with EngineServer(router) as server:
+        await server.serve_unix(Path(restorer.config.run) / "founding.sock", mode=0o600)
+        await be_manager(await restored)

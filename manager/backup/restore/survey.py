@@ -1,0 +1,90 @@
+"""Asks the hosts of a backup what they run now, before the restored cluster decides."""
+
+import asyncio
+import ssl
+from collections.abc import Mapping
+from http import HTTPStatus
+
+import msgspec
+
+from manager.agents.agent_http import get
+from manager.agents.connections import connect_to_agent
+from manager.agents.connector import AgentConnection
+from shoal.common.certificates import Role
+from shoal.common.identity import Identity
+from shoal.common.tls import client_context, peer_of_transport
+from shoal.model.backup import HOST_STATE_PATH, HostState
+from shoal.model.errors import ClusterError
+from shoal.model.ids import NodeID
+
+_ANSWER_SECONDS = 20
+_ANSWER_BYTES = 256 << 20
+
+
+class Survey:
+    """The answers that hosts give to one manager's identity.
+
+    Attributes:
+        states: of the hosts that have answered.
+        certified: hosts that have shown a manager's certificate.
+        refusing: hosts that do not know this node as a manager.
+        other_ca: hosts whose certificate the backup's CA has not signed.
+        failures: for every host without a state, the reason.
+    """
+
+    def __init__(self, identity: Identity, port: int) -> None:
+        self.identity = identity
+        self._context = client_context(identity)
+        self._port = port
+        self.addresses: dict[NodeID, str] = {}
+        self.states: dict[NodeID, HostState] = {}
+        self.certified: set[NodeID] = set()
+        self.refusing: set[NodeID] = set()
+        self.other_ca: set[NodeID] = set()
+        self.failures: dict[NodeID, str] = {}
+
+    async def ask(self, addresses: Mapping[NodeID, str]) -> None:
+        """Ask these hosts, then their peers that have joined or moved since the backup."""
+        asked: set[tuple[NodeID, str]] = set()
+        while True:
+            self.addresses |= addresses
+            asked.update(addresses.items())
+            async with asyncio.TaskGroup() as group:
+                for node in addresses:
+                    group.create_task(self._ask(node), name="survey")
+            addresses = {
+                peer.node_id: peer.address
+                for state in self.states.values()
+                for peer in state.assignments.mesh.peers
+                if peer.node_id not in self.states and (peer.node_id, peer.address) not in asked
+            }
+            if not addresses:
+                return
+
+    async def connect(self, node: NodeID) -> AgentConnection:
+        address = self.addresses[node]
+        connection = await connect_to_agent(node, address, (address, self._port), self._context)
+        if peer_of_transport(connection.writer.transport).role is Role.MANAGER:
+            self.certified.add(node)
+        return connection
+
+    async def _ask(self, node: NodeID) -> None:
+        try:
+            async with asyncio.timeout(_ANSWER_SECONDS):
+                status, body = await get(self, node, HOST_STATE_PATH, limit=_ANSWER_BYTES)
+            self._record(node, status, body)
+        except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
+            self.failures[node] = "does not answer"
+            if isinstance(error.__cause__, ssl.SSLCertVerificationError):
+                self.other_ca.add(node)
+                self.failures[node] = f"is not trusted ({error.__cause__.verify_message})"
+
+    def _record(self, node: NodeID, status: int, body: bytes) -> None:
+        if status == HTTPStatus.OK:
+            self.states[node] = msgspec.json.decode(body, type=HostState)
+            self.failures.pop(node, None)
+        elif status == HTTPStatus.FORBIDDEN:
+            self.refusing.add(node)
+            self.failures[node] = "does not know this node as a manager"
+        else:
+            self.failures[node] = "cannot say what it runs (it was removed, or is not upgraded)"

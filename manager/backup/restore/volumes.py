@@ -1,0 +1,102 @@
+"""Where the services' volumes are after a restore, and which copies are outdated. Pure."""
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.backup.restore.takeover import States
+from manager.orchestration.scheduler.outdated_copies import (
+    left_behind,
+    outdated_copies,
+    recording,
+)
+from manager.view import View
+from shoal.model.changes import Change, Update
+from shoal.model.ids import NodeID
+from shoal.model.local_volumes import is_named_by_node
+from shoal.model.volume_locations import NodeVolumes, OutdatedCopy, VolumeClaim, copy_name
+
+
+def follow_moves(view: View, states: States, now: datetime) -> Iterator[Change]:
+    """Move the claims that a host has been assigned later than the backup's node has.
+
+    That node may have been down since the move, so its copy has no mark.
+    """
+    copies: list[OutdatedCopy] = []
+    outdated = outdated_copies(view)
+    for claim in view.all_keyed(VolumeClaim):
+        claimants = [
+            node
+            for node, state in states.items()
+            if claim.volume in state.volumes
+            and any(
+                (each.service, each.slot, each.name)
+                == (claim.service, claim.slot, claim.volume)
+                for each in state.assignments.volumes.claimed
+            )
+        ]
+        node = max(claimants, key=lambda each: states[each].stamp, default=claim.node_id)
+        # A host that was down during a move before the backup still has its old assignments.
+        is_known_old = (node, claim.volume) in outdated and claim.node_id not in claimants
+        if node != claim.node_id and not is_known_old:
+            hostname = states[node].report.description.hostname
+            yield Update(replace(claim, node_id=node, hostname=hostname))
+            copies += left_behind(claim, hostname, now)
+    yield from recording(view, copies)
+
+
+def record_marks(view: View, states: States, now: datetime) -> Iterator[Change]:
+    """Record the copies that hosts have marked since the backup."""
+    copies = (
+        OutdatedCopy(
+            id=OutdatedCopy.id_for(copy_name(node, mark.name)),
+            created_at=now,
+            volume=mark.name,
+            node_id=node,
+            hostname=state.report.description.hostname,
+            service=mark.service,
+            moved_to=mark.moved_to,
+        )
+        for node, state in states.items()
+        for mark in state.outdated_volumes
+    )
+    yield from recording(view, copies)
+
+
+def correct_claims(view: View, me: NodeID, states: States) -> Iterator[Change]:
+    """Lead claims to their data, which may have moved; a node's id comes without its disk."""
+    claims, outdated = view.all_keyed(VolumeClaim), outdated_copies(view)
+    taken = {(claim.volume, claim.node_id) for claim in claims}
+    for claim in claims:
+        hosts = {
+            node: state.report.description.hostname
+            for node, state in states.items()
+            if claim.volume in state.volumes and (claim.volume, node) not in taken
+            if (node, claim.volume) not in outdated
+        }
+        claimed = states.get(claim.node_id)
+        is_bare = claim.node_id == me and not states[me].assignments.tasks
+        if claimed is not None and claim.volume in claimed.volumes:
+            continue
+        if claimed is None or is_bare:  # its disk is not seen: others may have a stale copy
+            hosts = {node: name for node, name in hosts.items() if name == claim.hostname}
+        if len(hosts) == 1:
+            node, hostname = hosts.popitem()
+            yield Update(replace(claim, node_id=node, hostname=hostname))
+        elif is_bare or (claimed is not None and not is_named_by_node(claim.volume)):
+            yield Update(replace(claim, node_id=lost_disk(claim.node_id)))
+
+
+def correct_volume_reports(view: View, states: States) -> Iterator[Change]:
+    """Forget volumes that are gone: the scheduler runs before the hosts report again."""
+    for node, state in states.items():
+        if (known := view.keyed(NodeVolumes, node)) is not None:
+            kept = [name for name in known.report.local if name in state.volumes]
+            local = (*kept, *(mark.name for mark in state.outdated_volumes))
+            yield Update(replace(known, report=replace(known.report, local=local)))
+
+
+def lost_disk(node: NodeID) -> NodeID:
+    """Return an id that no node has, which counts as a removed host."""
+    return NodeID(f"{node}-lost")

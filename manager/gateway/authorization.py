@@ -1,0 +1,169 @@
+"""The one way from the port for people to the API: checks each request against the role."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import NamedTuple
+from urllib.parse import unquote
+
+import msgspec
+from msgspec.structs import replace
+from yarl import URL
+
+from manager.access.control import AccessControl
+from manager.access.sessions import Principal
+from manager.api.backend import LOCAL_READ
+from manager.gateway.request_limits import RequestLimits
+from manager.gateway.upstream import Answer, Request, Upstream
+from shoal.common.engine_http import body, versions
+from shoal.common.engine_http.callers import CALLER, encode_caller
+from shoal.common.engine_http.hop import HOP
+from shoal.common.engine_http.masking import MaskedStream, masked, masked_volume_options
+from shoal.common.engine_http.router import compile_pattern
+from shoal.model.access.api import Role
+from shoal.model.access.records import AccessSettings, EndedSession, OidcProvider, User
+from shoal.model.access.roles import TABLE, Row
+from shoal.model.errors import PermissionDenied, Unauthenticated, Unavailable
+
+_EXPIRY_CHECK_SECONDS = 60.0
+_LAST_ANSWER_SECONDS = 0.5  # for those who have just removed themselves
+_NEVER_PASSED = frozenset(
+    {"host", "connection", "upgrade", "content-length", "transfer-encoding", "expect"}
+    | {"authorization", "cookie", "accept-encoding", CALLER.lower(), HOP.lower()}
+)
+_PASSED_FOR_ALL = (
+    *("accept", "content-type", "user-agent", "sec-websocket-"),
+    *("x-registry-", "x-docker-", "x-shoal-read"),
+)
+# As in `Router`, a pattern without variables wins.
+_ROWS = [(compile_pattern(r.pattern), r) for r in sorted(TABLE, key=lambda r: "{" in r.pattern)]
+
+
+class Client(NamedTuple):
+    """Who sends a request. `authenticate` tells who they are now, or raises."""
+
+    authenticate: Callable[[], Principal]
+    via: str
+    address: str
+    disconnect: Callable[[], None]
+
+
+def find_row(method: str, path: str) -> tuple[Row, str]:
+    """Return the row for an encoded path without a version, and the path's id or name."""
+    for pattern, row in _ROWS:
+        if row.method == method and (match := pattern.fullmatch(path)):
+            parts = match.groupdict()
+            return row, unquote(parts.get("id") or parts.get("name", ""))
+    return Row(method, path, Role.ADMIN), ""
+
+
+class Gateway:
+    """Sends requests in somebody's name, for as long as they keep their role."""
+
+    def __init__(
+        self, access: AccessControl, upstream: Upstream, limits: RequestLimits
+    ) -> None:
+        self._operations = access.operations
+        self._upstream = upstream
+        self._limits = limits
+        self._under_way: list[tuple[Client, Role]] = []
+
+    @asynccontextmanager
+    async def send(self, client: Client, request: Request) -> AsyncIterator[Answer]:
+        principal = client.authenticate()
+        path = versions.split_path(request.target.partition("?")[0])[1]
+        row, name = find_row(request.method, path)
+        if request.method not in ("GET", "HEAD") or row.hijacks:
+            # A manager that is cut off would not know that somebody was removed.
+            await self._operations.barrier.wait()
+            principal = client.authenticate()
+        role = principal.role
+        if not role.includes(row.role):
+            raise PermissionDenied(
+                f"{request.method} {path} needs the role {row.role}, not {role}"
+            )
+        if role is not Role.ADMIN:
+            request = await self._limited(row, request, name)
+        if request.upgrade:
+            request = replace(request, body=await request.read())
+        headers = [one for one in request.headers if one[0].lower() not in _NEVER_PASSED]
+        headers.append((CALLER, encode_caller(principal.caller(client.via, client.address))))
+        if client.via == "dashboard" and request.method == "GET":
+            headers.append((LOCAL_READ, "local"))  # the page says when that may be stale
+        self._under_way.append((client, role))
+        try:
+            async with self._upstream.send(replace(request, headers=tuple(headers))) as answer:
+                yield _as_seen_by(role, row, answer)
+        finally:
+            self._under_way.remove((client, role))
+
+    async def end_revoked(self) -> None:
+        """End streams and shells of those who have lost their access, until cancelled."""
+        kinds = (AccessSettings, User, OidcProvider, EndedSession)
+        with self._operations.memory.woken_by(*kinds) as changed:
+            while True:
+                timer = asyncio.get_running_loop().call_later(
+                    _EXPIRY_CHECK_SECONDS, changed.set
+                )
+                await changed.wait()
+                timer.cancel()
+                changed.clear()
+                await asyncio.sleep(_LAST_ANSWER_SECONDS)
+                for client, role in self._under_way:
+                    if not _still_has(client, role):
+                        client.disconnect()
+
+    async def _limited(self, row: Row, request: Request, name: str) -> Request:
+        if "=" in URL(request.target, encoded=True).query.get("ps_args", ""):
+            raise PermissionDenied("ps_args: only admins give columns other names")
+        request = replace(
+            request,
+            headers=tuple(
+                h for h in request.headers if h[0].lower().startswith(_PASSED_FOR_ALL)
+            ),
+            body=b"" if request.method in ("GET", "HEAD") else request.body,
+            upgrade=request.upgrade if row.hijacks else "",
+        )
+        if row.hijacks:
+            data = await asyncio.to_thread(_checked_json, await request.read())
+            request = replace(request, body=data)
+        return await self._limits.checked(row.check, request, name) if row.check else request
+
+
+def _checked_json(data: bytes) -> bytes:
+    """A parser that skipped the body of an upgrade must not find a second request in it."""
+    return msgspec.json.encode(body.parse(data)) if data.strip() else b""
+
+
+def _still_has(client: Client, role: Role) -> bool:
+    try:
+        return client.authenticate().role.includes(role)
+    except Unauthenticated:
+        return False
+
+
+def _as_seen_by(role: Role, row: Row, answer: Answer) -> Answer:
+    if role is not Role.ADMIN and not row.hijacks:
+        answer = answer._replace(hijacked=None)
+    if not role.includes(row.unmasked_for):
+        stream = MaskedStream(masked)
+    elif role is row.unmasked_for is Role.DEPLOYER and row.role is Role.VIEWER:
+        stream = MaskedStream(
+            masked_volume_options
+        )  # services, tasks and containers have mounts
+    else:
+        return answer
+    headers = {name: text for name, text in answer.headers.items() if name != "content-length"}
+    return answer._replace(headers=headers, body=_masked(answer.body, stream))
+
+
+async def _masked(chunks: AsyncIterator[bytes], stream: MaskedStream) -> AsyncIterator[bytes]:
+    """Mask in a thread: a small chunk may complete a large object."""
+    try:
+        async for chunk in chunks:
+            if part := await asyncio.to_thread(stream.feed, chunk):
+                yield part
+        if rest := await asyncio.to_thread(stream.end):
+            yield rest
+    except ValueError as error:
+        raise Unavailable(f"the answer cannot be masked: {error}") from error

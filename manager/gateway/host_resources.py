@@ -1,0 +1,139 @@
+"""What belongs to the hosts though no spec shows it: certain volumes, networks and ports."""
+
+import asyncio
+from collections.abc import Collection, Container, Iterable, Mapping
+from typing import TypeVar
+
+import msgspec
+
+from manager.agents.agent_http import get
+from manager.api.backend import Backend
+from manager.orchestration.scheduler.host_mounts import known_host_mounts
+from manager.orchestration.scheduler.volume_claims import report_of
+from manager.orchestration.scheduler.volume_nodes import details_of
+from shoal.common.config import HostConfig
+from shoal.common.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT
+from shoal.model.access.privileges import is_host_volume, of_joined_network
+from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.local_volumes import may_be_same
+from shoal.model.objects import Node
+from shoal.model.states import NodeState
+from shoal.model.volume_locations import VolumeClaim
+
+_ASK_SECONDS = 15.0
+_MAX_BYTES = 16 << 20
+BUILT_IN_NETWORKS = frozenset({"", "default", "bridge", "host", "none"})
+
+Answer = TypeVar("Answer")
+
+
+class _Network(msgspec.Struct, frozen=True, rename="pascal"):
+    id: str
+    name: str
+    driver: str = ""
+
+
+class _Volume(msgspec.Struct, frozen=True, rename="pascal"):
+    name: str
+    driver: str = ""
+    options: Mapping[str, str] | None = None
+
+
+class _VolumeList(msgspec.Struct, frozen=True, rename="pascal"):
+    volumes: tuple[_Volume, ...] | None
+
+
+class HostResources:
+    """Describes them in the words of `shoal.model.access.privileges`."""
+
+    def __init__(self, backend: Backend, config: HostConfig) -> None:
+        self._backend = backend
+        self._memory = backend.operations.memory
+        ports = (*MANAGER_PORTS, AGENT_PORT, VXLAN_PORT)
+        self._ports: list[int] = [getattr(config, port.setting) for port in ports]
+
+    def reserved_ports(self, published: Container[int]) -> list[str]:
+        """A service on the dashboard's port would have its origin, and so its sessions."""
+        reserved = (*self._ports, self._backend.access.settings.get().port)
+        return [f"Shoal's port {port}" for port in reserved if port in published]
+
+    async def host_volumes(self, names: Iterable[str]) -> list[str]:
+        """Find the names that stand for a directory or a device on any host, up or down."""
+        if not (wanted := list(filter(None, names))):
+            return []
+        found = _matching(known_host_mounts(self._memory), wanted)
+        if not found:  # reports are up to a heartbeat old, and earlier versions send none
+            self._check_absent_nodes(wanted)
+            lists = await self._ask_hosts("volumes", _VolumeList, "are host mounts")
+            volumes = (volume for answer in lists for volume in answer.volumes or ())
+            mounts = (v.name for v in volumes if is_host_volume(v.driver, v.options or {}))
+            found = _matching(mounts, wanted)
+        return [f"the volume {name}, which is a host mount" for name in found]
+
+    def cluster_host_networks(self, names: Container[str]) -> list[str]:
+        """Find the cluster's networks, by id or name, that are on the hosts' own links."""
+        return [
+            privilege
+            for network in self._memory.networks()
+            if network.id in names or network.name in names
+            for privilege in of_joined_network(network.name, network.spec.driver)
+        ]
+
+    async def host_networks(self, names: Collection[str]) -> list[str]:
+        """The same for a container, which may also name a local network, or a short id."""
+        if not (wanted := tuple(set(names) - BUILT_IN_NETWORKS)):
+            return []
+        known = [_Network(n.id, n.name, n.spec.driver) for n in self._memory.networks()]
+        if not {network.id for network in known}.issuperset(wanted):
+            lists = await self._ask_hosts("networks", list[_Network], "are on its own link")
+            known += [network for answer in lists for network in answer]
+        by_name = {network.name for network in known}
+        prefixes = tuple(name for name in wanted if name not in by_name)
+        return [
+            privilege
+            for network in known
+            if network.name in wanted or network.id.startswith(prefixes)
+            for privilege in of_joined_network(network.name, network.driver)
+        ]
+
+    def _check_absent_nodes(self, wanted: Collection[str]) -> None:
+        """A node before version 0.3 has not reported which of its volumes are host mounts."""
+        view = self._memory
+        for node in view.nodes():
+            if node.state is NodeState.READY or details_of(view, node.id) is not None:
+                continue
+            claimed = (c.volume for c in view.all_keyed(VolumeClaim) if c.node_id == node.id)
+            if unknown := _matching((*report_of(view, node.id).local, *claimed), wanted):
+                raise Unavailable(
+                    f"host {node.hostname} is not ready, so it is not known whether its volume"
+                    f" {unknown[0]} is a host mount, which deployers may not use: ask an admin"
+                )
+
+    async def _ask_hosts(self, objects: str, kind: type[Answer], concern: str) -> list[Answer]:
+        """Return each ready host's list of volumes or networks."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                nodes = (node for node in self._memory.nodes() if node.state is NodeState.READY)
+                asked = [
+                    group.create_task(self._ask(node, objects, kind, concern)) for node in nodes
+                ]
+        except ExceptionGroup as failed:
+            raise failed.exceptions[0] from None
+        return [task.result() for task in asked]
+
+    async def _ask(self, node: Node, objects: str, kind: type[Answer], concern: str) -> Answer:
+        try:
+            async with asyncio.timeout(_ASK_SECONDS):
+                _, body = await get(
+                    self._backend.agents, node.id, f"/{objects}", limit=_MAX_BYTES
+                )
+            return msgspec.json.decode(body, type=kind)
+        except (ClusterError, TimeoutError, msgspec.DecodeError) as error:
+            raise Unavailable(
+                f"host {node.hostname} does not say which of its {objects} {concern}, which"
+                " deployers may not use: try again"
+            ) from error
+
+
+def _matching(host_mounts: Iterable[str], wanted: Collection[str]) -> list[str]:
+    return sorted({name for name in host_mounts if any(may_be_same(name, w) for w in wanted)})

@@ -1,0 +1,120 @@
+"""Keeps the port for people open while the dashboard is on or somebody has a certificate.
+
+Nothing else of this package is imported before it is needed.
+"""
+
+import asyncio
+import contextlib
+import errno
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+import structlog
+
+from manager.access.control import AccessControl, describe_taken
+from manager.api.backend import Backend
+from shoal.common.config import HostConfig
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.late_imports import import_in_thread
+from shoal.model.access.records import AccessSettings, DeployerImages, DeployerSidecar, User
+from shoal.model.changes import Change
+from shoal.model.errors import ClusterError
+from shoal.model.objects import Node
+from shoal.model.spec.service import ServiceSpec
+
+if TYPE_CHECKING:
+    from manager.gateway.store_limits import StoreLimits
+
+_log = structlog.get_logger(__name__)
+
+_RETRY_SECONDS = 2.0
+_RENEWAL_CHECK_SECONDS = 86400.0
+
+
+def limit_writes(backend: Backend, config: HostConfig) -> None:
+    """Have writes checked, also while the port is closed: deployers' images outlast them."""
+    backend.operations.writer.admit = partial(_admit, backend, config)
+    backend.operations.writer.privileges = partial(_privileges, backend, config)
+
+
+async def _admit(
+    backend: Backend, config: HostConfig, changes: Sequence[Change]
+) -> Sequence[Change]:
+    memory = backend.operations.memory
+    has_records = bool(memory.all_keyed(DeployerImages)) or bool(
+        memory.all_keyed(DeployerSidecar)
+    )
+    if caller_is_limited() or has_records:
+        return await (await _limits(backend, config)).admit(changes)
+    return ()
+
+
+async def _privileges(backend: Backend, config: HostConfig, spec: ServiceSpec) -> list[str]:
+    return await (await _limits(backend, config)).privileges(spec)
+
+
+async def _limits(backend: Backend, config: HostConfig) -> "StoreLimits":
+    await import_in_thread("manager.gateway.store_limits")
+    from manager.gateway.host_resources import HostResources
+    from manager.gateway.store_limits import StoreLimits
+
+    return StoreLimits(backend.access, HostResources(backend, config))
+
+
+async def listen_when_wanted(backend: Backend, config: HostConfig) -> None:
+    """Run until cancelled."""
+    access = backend.access
+    with access.operations.memory.woken_by(AccessSettings, User) as changed:
+        while True:
+            changed.clear()
+            if (port := access.settings.wanted_port()) is None:
+                access.listener.report("", None)
+                await changed.wait()
+            else:
+                await _listen(backend, config, port)
+
+
+async def _listen(backend: Backend, config: HostConfig, port: int) -> None:
+    await import_in_thread("manager.gateway.server")
+    from manager.gateway.server import DashboardServer
+
+    access, host = backend.access, config.listen_address
+    async with DashboardServer(backend, config) as server:
+        try:
+            listening = await asyncio.start_server(server.accept, host, port, backlog=1024)
+        except OSError as error:
+            reason = access.listener.error
+            if f" {port}/" not in reason:  # looking for the port's owner is slow
+                reason = await asyncio.to_thread(_describe, error, port)
+                _log.warning("dashboard does not listen", reason=reason)
+            access.listener.report(host, None, reason)
+            await asyncio.sleep(_RETRY_SECONDS)
+            return
+        with contextlib.closing(listening):
+            _log.info("dashboard listens", port=port)
+            access.listener.report(host, port)
+            await _keep_certificate_current(access, port)
+        access.listener.report(host, None)
+
+
+async def _keep_certificate_current(access: AccessControl, port: int) -> None:
+    """Return when the port is no longer wanted."""
+    with access.operations.memory.woken_by(AccessSettings, User, Node) as changed:
+        while access.settings.wanted_port() == port:
+            changed.clear()
+            pause = _RENEWAL_CHECK_SECONDS
+            try:
+                await access.settings.change()
+            except ClusterError as error:
+                _log.info("dashboard's certificate not renewed yet", reason=str(error))
+                pause = _RETRY_SECONDS
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause):
+                    await changed.wait()
+
+
+def _describe(error: OSError, port: int) -> str:
+    if error.errno != errno.EADDRINUSE:
+        return f"port {port}/tcp cannot be opened: {error.strerror}"
+    return describe_taken(port)

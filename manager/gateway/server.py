@@ -1,0 +1,94 @@
+"""The HTTP server of the port for people, and its routes."""
+
+import asyncio
+from pathlib import Path
+from typing import Self
+
+from aiohttp import web
+from typing_extensions import override
+
+from manager.api.backend import Backend
+from manager.gateway import browser_rules
+from manager.gateway.authorization import Gateway
+from manager.gateway.connections import Connections
+from manager.gateway.host_resources import HostResources
+from manager.gateway.login import LoginHandlers
+from manager.gateway.pages import CONTENT_TYPES, serve_file
+from manager.gateway.proxy import ProxyHandlers
+from manager.gateway.request_limits import RequestLimits
+from manager.gateway.store_limits import StoreLimits
+from manager.gateway.upstream import Upstream
+from shoal.common.background import TaskOwner
+from shoal.common.config import HostConfig
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Handler, Router
+from shoal.common.engine_http.server import EngineServer
+from shoal.model.access.api import OIDC_CALLBACK_PATH
+from shoal.model.errors import NotFound
+
+
+class DashboardServer(TaskOwner):
+    """Serves the connections that are given to `accept`, while it is open."""
+
+    def __init__(self, backend: Backend, config: HostConfig) -> None:
+        super().__init__()
+        self._access = access = backend.access
+        self._connections = Connections(access.settings)
+        operations, hosts = backend.operations, HostResources(backend, config)
+        limits = StoreLimits(access, hosts)
+        access.admit_names = limits.admit_names
+        upstream = Upstream(Path(config.run) / "docker.sock", operations.me)
+        self._gateway = Gateway(access, upstream, RequestLimits(upstream, hosts, limits))
+        self._http: asyncio.Future[web.Server] = asyncio.get_running_loop().create_future()
+
+    @override
+    async def __aenter__(self) -> Self:
+        await super().__aenter__()
+        self._start_task(self._serve_http(), "dashboard")
+        self._start_task(self._gateway.end_revoked(), "revocations")
+        await self._http
+        return self
+
+    def accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        serving = self._connections.serve(reader, writer, self._http.result())
+        self._start_task(serving, "dashboard's client")
+
+    async def _serve_http(self) -> None:
+        async with EngineServer(self._routes(), browser_rules.HEADERS) as server:
+            self._http.set_result(await server.protocol_factory())
+            await asyncio.Event().wait()
+
+    def _routes(self) -> Router:
+        router = Router()
+        login = LoginHandlers(self._access, self._connections)
+        proxy = ProxyHandlers(self._access, self._connections, self._gateway)
+        for method in ("GET", "HEAD"):
+            for path in ("/", "/assets/{name}", *(f"/{{name}}{end}" for end in CONTENT_TYPES)):
+                router.add(method, path, self._while_on(serve_file))
+        router.add("GET", OIDC_CALLBACK_PATH, self._while_on(login.oidc_callback))
+        router.add("GET", "/auth/methods", self._for_page(login.methods))
+        router.add("GET", "/auth/session", self._for_page(login.session))
+        router.add("POST", "/auth/login", self._for_page(login.log_in))
+        router.add("POST", "/auth/logout", self._for_page(login.log_out))
+        router.add("POST", "/auth/password", self._for_page(login.change_password))
+        router.add("POST", "/auth/oidc", self._for_page(login.start_oidc))
+        router.add("GET", "/stream", self._for_page(proxy.stream), stream=True)
+        for method in ("GET", "HEAD", "POST", "PUT", "DELETE"):
+            router.add(method, "/api/{path*}", self._for_page(proxy.with_token), stream=True)
+            router.add(method, "/{path*}", proxy.with_certificate, stream=True)
+        return router
+
+    def _while_on(self, handler: Handler) -> Handler:
+        async def serve(call: Call) -> web.StreamResponse:
+            if not self._access.settings.get().dashboard:
+                raise NotFound("the dashboard is off: `shoal dashboard` switches it on")
+            return await handler(call)
+
+        return serve
+
+    def _for_page(self, handler: Handler) -> Handler:
+        async def serve(call: Call) -> web.StreamResponse:
+            browser_rules.check_same_origin(call)
+            return await handler(call)
+
+        return self._while_on(serve)

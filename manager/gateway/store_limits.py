@@ -1,0 +1,214 @@
+"""Refuses what a deployer may not write into the store, and privileges for deployers' images.
+
+It judges the changes, not the request, so it holds for every route that leads to them: updates,
+rollbacks, stacks, apps.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from manager.access import deployer_images, deployer_sidecars
+from manager.access.control import AccessControl
+from manager.control.credentials import keeps_login
+from manager.gateway.host_resources import HostResources
+from manager.ingress.route_conflicts import route_conflicts
+from manager.sidecars import linked_services, linked_specs, shares_namespaces
+from manager.store.draft import Draft
+from manager.view import View
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.pacing import paced
+from shoal.model.access import privileges
+from shoal.model.access.image_names import NameChanges, images_of
+from shoal.model.access.privileges import refuse
+from shoal.model.access.records import DeployerSidecar
+from shoal.model.apps import AppVersion
+from shoal.model.changes import Change, Delete, Group
+from shoal.model.defaults import endpoint_of, host_ports, image_registry, secret_and_config_ids
+from shoal.model.local_volumes import may_be_same, volume_mounts
+from shoal.model.objects import Config, Network, Secret, Service
+from shoal.model.project_binds import bind_path, seed_images
+from shoal.model.reference import parse_reference
+from shoal.model.sidecars import is_sidecar
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ContainerSpec
+
+
+class StoreLimits:
+    """The admission check of `StoreWriter`."""
+
+    def __init__(self, access: AccessControl, hosts: HostResources) -> None:
+        self._writer = access.operations.writer
+        self._sealer = access.operations.sealer
+        self._view = access.operations.memory
+        self._clock = access.clock
+        self._hosts = hosts
+
+    async def admit(self, changes: Sequence[Change]) -> Sequence[Change]:
+        """Raise if the caller may not make the changes; return the records to add to them."""
+        by_deployer = caller_is_limited()
+        await (self._admit_deployer if by_deployer else self._admit_admin)(changes)
+        now = self._clock.now()
+        return list(
+            deployer_sidecars.recording(self._view, changes, now, by_deployer=by_deployer)
+        )
+
+    async def shared_privileges(self, service_name: str) -> list[str]:
+        """Return the privileges that a service has through the namespaces that it shares."""
+        service = self._view.service_named(service_name)
+        spec = service.spec if service is not None else ServiceSpec(name=service_name)
+        return await self._shared_privileges(self._view, spec)
+
+    async def _admit_admin(self, changes: Sequence[Change]) -> None:
+        """Keep privileges from the images and sidecars that deployers have made."""
+        of_services = [change for change in changes if isinstance(change.object, Service)]
+        after = Draft(self._view)
+        after.apply(of_services)
+        exposed: dict[str, Service] = {}
+        for change in of_services:
+            if isinstance(service := change.object, Service) and not isinstance(change, Delete):
+                exposed[service.id] = service
+                if shares_namespaces(after, service.spec):
+                    exposed |= {
+                        other.id: other for other in linked_services(after, service.spec)
+                    }
+        for service in exposed.values():
+            await self._check_images(after, service)
+            if not is_sidecar(service.spec) or not after.keyed(DeployerSidecar, service.id):
+                continue
+            shared = await self._shared_privileges(after, service.spec)
+            if shared and not await self._own_privileges(service.spec):
+                raise deployer_sidecars.refusal(service.spec.name, shared[0])
+
+    async def _admit_deployer(self, changes: Sequence[Change]) -> None:
+        async for change in paced(changes):
+            match change.object:
+                case Service() as service:
+                    await self._check_service(service, stays=not isinstance(change, Delete))
+                case Network() as network:
+                    refuse(f"network {network.name} has", privileges.of_network(network.spec))
+                case Secret() as secret:
+                    refuse("this changes", [f"the secret {secret.name}"])
+                case Config() as config:
+                    await self._check_config(config)
+                case _:
+                    continue
+
+    async def admit_names(self, changes: NameChanges) -> None:
+        """Keep a deployer from the images of privileged services, also those of a rollback."""
+        await self._check_names(changes)
+        if made := [parse_reference(name) for name in changes.made]:
+
+            def decide() -> tuple[Group, None]:
+                noted = deployer_images.recording(self._view, made, self._clock.now())
+                return Group(noted, "images named by a deployer"), None
+
+            await self._writer.write(decide)
+            await self._check_names(changes)  # a service may have been created meanwhile
+
+    async def _check_images(self, after: View, service: Service) -> None:
+        spec, before = service.spec, self._view.service(service.id)
+        for image in images_of(spec):
+            if not deployer_images.is_from_deployer(self._view, image):
+                continue
+            if (
+                before
+                and image in images_of(before.spec)
+                and await self.privileges(before.spec)
+            ):
+                continue  # admitted earlier, and out of deployers' reach since
+            if found := await self.privileges(spec, after):
+                raise deployer_images.refusal(image, f"service {spec.name} has {found[0]}")
+
+    async def _check_names(self, changes: NameChanges) -> None:
+        async for spec in paced(list(self._kept_specs())):
+            for name in changes.used_by(spec):
+                subject = f"image {name} is for service {spec.name}, which has"
+                refuse(subject, await self.privileges(spec))
+
+    def _kept_specs(self) -> Iterator[ServiceSpec]:
+        for service in self._view.services():
+            yield from filter(None, (service.spec, service.previous_spec))
+            yield from (one.spec for one in self._view.versions_of_service(service.id))
+        for version in self._view.all_keyed(AppVersion):
+            yield from version.services.values()
+
+    async def _check_service(self, service: Service, *, stays: bool) -> None:
+        before, name = self._view.service(service.id), service.spec.name
+        if before is not None:
+            refuse(f"service {name} has", await self.privileges(before.spec))
+        if stays:
+            found = (*await self.privileges(service.spec), *_secrets_moved(before, service))
+            refuse(f"service {name} asks for", (*found, *self._login_moved(before, service)))
+            await self._check_seeds(before, service)
+        for other, effect in list(
+            route_conflicts(self._view, before, service if stays else None)
+        ):
+            subject = f"service {name} asks for {effect} service {other.spec.name}, which has"
+            refuse(subject, await self.privileges(other.spec))
+
+    async def _check_seeds(self, before: Service | None, after: Service) -> None:
+        """A seed may be the script that a privileged service runs from the same volume."""
+        old, new = (
+            {
+                (mount.source, *seed_images(mount))
+                for mount in _container(service).mounts
+                if bind_path(mount)
+            }
+            for service in (before, after)
+        )
+        unchanged = {seed for seed in old if "{{" not in "".join(seed)}
+        for volume in sorted({seed[0] for seed in new - unchanged}):
+            async for spec in paced(list(self._kept_specs())):
+                if any(may_be_same(volume, mount.source) for mount in volume_mounts(spec)):
+                    subject = (
+                        f"service {after.spec.name} copies files to volume {volume} of service"
+                        f" {spec.name}, which has"
+                    )
+                    refuse(subject, await self.privileges(spec))
+
+    def _login_moved(self, before: Service | None, after: Service) -> Iterator[str]:
+        """A manager of version 0.1 would send the login to the new registry."""
+        if before is None or image_registry(before.spec) == image_registry(after.spec):
+            return
+        if keeps_login(self._sealer, before, after):
+            yield "its stored login at another registry (send yours with --with-registry-auth)"
+
+    async def _check_config(self, config: Config) -> None:
+        """A config may be the script that a privileged service runs, also after a rollback."""
+        async for spec in paced(list(self._kept_specs())):
+            if config.id in secret_and_config_ids(spec.task_template):
+                subject = f"config {config.name} is for service {spec.name}, which has"
+                refuse(subject, await self.privileges(spec))
+
+    async def privileges(self, spec: ServiceSpec, view: View | None = None) -> list[str]:
+        """Return what gives a service power over its host, now or in another `view`."""
+        own = await self._own_privileges(spec)
+        return own or await self._shared_privileges(view or self._view, spec)
+
+    async def _shared_privileges(self, view: View, spec: ServiceSpec) -> list[str]:
+        for other in linked_specs(view, spec):
+            if found := await self._own_privileges(other):
+                return [f"a namespace with service {other.name}, which has {found[0]}"]
+        return []
+
+    async def _own_privileges(self, spec: ServiceSpec) -> list[str]:
+        container = spec.task_template.container_spec or ContainerSpec()
+        ports = [one.published_port for one in (*endpoint_of(spec).ports, *host_ports(spec))]
+        volumes = [one.source for one in container.mounts if one.type == "volume"]
+        found = [*privileges.of_service(spec), *self._hosts.reserved_ports(ports)]
+        networks = (*spec.task_template.networks, *spec.networks)
+        found += self._hosts.cluster_host_networks({network.target for network in networks})
+        return found or await self._hosts.host_volumes(volumes)
+
+
+def _container(service: Service | None) -> ContainerSpec:
+    return (service and service.spec.task_template.container_spec) or ContainerSpec()
+
+
+def _secrets_moved(before: Service | None, after: Service) -> Iterator[str]:
+    """Removing a secret counts too: the deployer's own rollback could not bring it back."""
+    old, new = (
+        {each.secret_id: each.secret_name for each in _container(one).secrets}
+        for one in (before, after)
+    )
+    yield from (f"the secret {name}" for key, name in new.items() if key not in old)
+    yield from (f"the removal of the secret {old[key]}" for key in old if key not in new)

@@ -1,0 +1,1 @@
+"""Which nodes have an image, and copies of images that no registry has."""

@@ -1,0 +1,117 @@
+"""Keeps each image that services need, and no registry has, on two hosts.
+
+Managers' hosts come first, because they are asked for any image. Run by the leader. It looks
+again after some minutes, or when a node comes or goes: a copy that is gone is made again.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from urllib.parse import urlencode
+
+import structlog
+
+from manager.agents.agent_http import read_response_head, request_head
+from manager.agents.connector import AgentConnector
+from manager.images.hosts import COPIES, Copy, ImageHosts
+from manager.store.commit import Commit
+from manager.store.memory import Memory
+from shoal.common.pacing import paced
+from shoal.model.errors import ClusterError
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node, Service
+from shoal.model.project_binds import is_data_image
+from shoal.model.reference import parse_reference
+
+_log = structlog.get_logger(__name__)
+
+PATH = "/shoal/images/copy"
+_SETTLE_SECONDS = 2.0
+"""Tasks that start take the image to their hosts anyway."""
+_CHECK_SECONDS, _RETRY_SECONDS = 300.0, 10.0
+_COPY_SECONDS = 600.0
+_OK = 204
+
+
+class ImageCopies:
+    """Has hosts copy images from each other."""
+
+    def __init__(self, memory: Memory, hosts: ImageHosts, agents: AgentConnector) -> None:
+        self._memory = memory
+        self._hosts = hosts
+        self._agents = agents
+
+    async def run(self, commit: Commit) -> None:
+        """Copy images until cancelled; nothing is written to the store."""
+        del commit
+        now = asyncio.get_running_loop().time
+        kept_until: dict[str, float] = {}
+        ready: list[NodeID] = []
+        with self._memory.woken_by(Node, Service) as woken:
+            while True:
+                woken.clear()
+                nodes = [each.id for each in self._hosts.keepers()]
+                if nodes != ready:
+                    kept_until, ready = {}, nodes
+                due = {
+                    digest: name
+                    for digest, name in (await self._named_images()).items()
+                    if kept_until.get(digest, 0.0) <= now()
+                }
+                for digest, name in due.items():
+                    is_kept = await self.keep(name)
+                    kept_until[digest] = now() + (_CHECK_SECONDS if is_kept else _RETRY_SECONDS)
+                try:
+                    async with asyncio.timeout(_RETRY_SECONDS if kept_until else None):
+                        await woken.wait()
+                        await asyncio.sleep(_SETTLE_SECONDS)
+                except TimeoutError:
+                    continue
+
+    async def _named_images(self) -> dict[str, str]:
+        """Return all images that services and versions of apps name: digest to name."""
+        return self._hosts.digests_of_apps() | {
+            digest: name
+            async for service in paced(self._memory.services())
+            for digest, name in self._hosts.digests_of(service).items()
+        }
+
+    async def keep(self, name: str) -> bool:
+        """Copy an image to where it is missing. Return False if that has to be tried again."""
+        if is_data_image(name):  # it is deleted soon, and the user's folder has the files
+            return True
+        reference = parse_reference(name)
+        asked = [*self._hosts.managers(), *self._hosts.workers_with(reference.digest or "")]
+        copies = await self._hosts.ask(asked, reference)
+        if not copies or not all(each.made_here for each in copies):
+            return True
+        targets = self._missing_on(copies)
+        done = [await self._copy(node, name) for node in targets]
+        return all(done)
+
+    def _missing_on(self, copies: Sequence[Copy]) -> list[Node]:
+        """Return the hosts that shall get a copy."""
+        having = {each.node for each in copies}
+        hosts = self._hosts.keepers()
+        missing = COPIES - sum(node.id in having for node in hosts)
+        return [node for node in hosts if node.id not in having][: max(missing, 0)]
+
+    async def _copy(self, node: Node, name: str) -> bool:
+        head = request_head(
+            "POST", f"{PATH}?{urlencode({'image': name})}", {"Content-Length": "0"}
+        )
+        try:
+            async with asyncio.timeout(_COPY_SECONDS):
+                connection = await self._agents.connect(node.id)
+                try:
+                    connection.writer.write(head)
+                    answer = await read_response_head(connection, node.id)
+                finally:
+                    connection.writer.close()
+        except (ClusterError, OSError) as error:  # a timeout is an OSError
+            _log.warning("image not copied", image=name, node=node.id, reason=str(error))
+            return False
+        if answer.status != _OK:  # the host's log says why
+            _log.warning("image not copied", image=name, node=node.id, status=answer.status)
+            return False
+        _log.info("image copied", image=name, node=node.id)
+        return True

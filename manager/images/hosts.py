@@ -1,0 +1,389 @@
+"""Which hosts of the cluster have an image, and which services need it.
+
+Hosts are asked each time: only they know. What they answered is remembered in memory, to name
+the host of an image that is lost.
+"""
+
+import asyncio
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from datetime import datetime
+from typing import TypeVar, cast
+from urllib.parse import urlencode
+from zlib import crc32
+
+import msgspec
+import structlog
+
+from manager.agents import agent_http
+from manager.agents.connector import AgentConnector
+from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
+from manager.view import View, nodes_without_image_sharing
+from shoal.common.image_tickets import Instant
+from shoal.common.pacing import paced
+from shoal.model.apps import AppVersion, app_of
+from shoal.model.built_steps import STEPS_PATH, BuiltStep
+from shoal.model.errors import ClusterError
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node, Service, Task
+from shoal.model.project_binds import SEED_PATH, SeedState, is_data_image
+from shoal.model.reference import Reference
+from shoal.model.service_images import image_names
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import NodeRole, NodeState, TaskState
+
+_log = structlog.get_logger(__name__)
+
+_ALLOW_PATH = "/shoal/images/allow"
+_RELAY_PATH = "/shoal/images/relay"
+_LAYERS_PATH = "/shoal/images/layers"
+_LAYERS, _LAYER_HOSTS = 100, 32
+"""So many layers fit into a request's address, and so many hosts are asked for them."""
+COPIES = 2
+_WORKERS = 8
+"""So many hosts with tasks of the image are asked, at most."""
+
+_REMEMBERED_IMAGES = 1000
+_ANSWER_SECONDS = 3.0
+_OK = 200
+_IMAGE_ID = re.compile(r"(?:sha256:)?([0-9a-f]{4,64})")
+NOBODY = NodeID("")
+T = TypeVar("T")
+
+
+class Reader(msgspec.Struct, frozen=True):
+    """A node that wants an image. Hosts remember one that does not show tickets."""
+
+    node: NodeID = NOBODY
+    has_tickets: bool = False
+
+    def query(self) -> dict[str, str | int]:
+        return {"node": self.node, "ticket": int(self.has_tickets)}
+
+
+_NO_READER = Reader()
+
+
+class Relay(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """A manager's host that relays; its agent does not send `address`."""
+
+    takes_tickets: bool = False
+    address: str = ""
+
+
+class Copy(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    """A host's copy of an image.
+
+    Attributes:
+        digest: what to ask the host for, see `agent.api.image_sharing`.
+        made_here: no registry has it, as far as the host knows.
+        now: by the host's clock; None from version 0.2.0, which ignores tickets.
+        node: the host; the agent does not send it.
+        address: of its agent's API, with the port; not sent either.
+    """
+
+    digest: str
+    tagged_at: str = ""
+    made_here: bool = False
+    now: Instant | None = None
+    node: NodeID = NOBODY
+    address: str = ""
+
+
+class _Layers(msgspec.Struct, frozen=True, rename="pascal"):
+    """Since when a host pulls each layer, by digest; 0 if it has it."""
+
+    since: dict[str, float]
+    now: Instant
+
+
+class ImageHosts:
+    """Asks hosts for images. Their agents listen on `port`."""
+
+    def __init__(self, view: View, agents: AgentConnector, port: int) -> None:
+        self._view = view
+        self._agents = agents
+        self._port = port
+        self._had: defaultdict[str, set[NodeID]] = defaultdict(set)
+
+    def managers(self) -> list[Node]:
+        return [each for each in self._view.nodes() if each.spec.role == NodeRole.MANAGER.value]
+
+    def share_images(self) -> bool:
+        """Whether every host that is up gets images from other hosts."""
+        return not nodes_without_image_sharing(self._view)
+
+    def keepers(self) -> list[Node]:
+        """Return the hosts that can keep copies, in the order in which they get one.
+
+        Workers are among them if there are too few managers.
+        """
+        able = [n for n in self._view.nodes() if n.state is NodeState.READY and n.shares_images]
+        managers = [each for each in able if not _is_worker(each)]
+        if len(managers) >= COPIES:
+            return managers
+        return [
+            *managers,
+            *sorted(filter(_is_worker, able), key=lambda n: (n.created_at, n.id)),
+        ]
+
+    def workers_with(self, digest: str) -> list[Node]:
+        """Return some workers that run tasks with an image, had it, or would keep its copy."""
+        running = self._nodes_of(
+            task for task in self._tasks_with(digest) if task.status.state is TaskState.RUNNING
+        )
+        found = {
+            each.id: each
+            for each in (*self.keepers()[:COPIES], *running, *self._nodes_that_had(digest))
+            if _is_worker(each) and each.state is NodeState.READY
+        }
+        return list(found.values())[:_WORKERS]
+
+    async def find_relay(self, reader: Reader, holders: Sequence[Copy]) -> Relay | None:
+        """Return a manager's host that relays for a node, if any does."""
+        addresses = [each.address for each in holders]
+        query = urlencode({**reader.query(), "holder": addresses}, doseq=True)
+        useless = {reader.node, *(each.node for each in holders)}
+        hosts = [each for each in self.managers() if each.id not in useless]
+        # Each node has an order of its own, so that the managers share the traffic.
+        for host in sorted(hosts, key=lambda each: crc32(f"{each.id}{reader.node}".encode())):
+            if (relay := await self._get(host, f"{_RELAY_PATH}?{query}", Relay)) is not None:
+                return msgspec.structs.replace(relay, address=self._address_of(host))
+        return None
+
+    def waiting_for(self, digest: str) -> list[NodeID]:
+        """Return the hosts whose tasks wait for an image, in an order that never changes.
+
+        Who comes later is behind the others, so that two hosts never wait for each other.
+        """
+        since: dict[NodeID, datetime] = {}
+        for task in self._tasks_with(digest):
+            node = self._view.node(task.node_id) if task.node_id is not None else None
+            is_ready = node is not None and node.state is NodeState.READY and bool(node.addr)
+            if is_ready and task.wanted and task.status.state < TaskState.RUNNING:
+                found = cast("NodeID", task.node_id)
+                since[found] = min(task.created_at, since.get(found, task.created_at))
+        return sorted(since, key=lambda node: (since[node], node))
+
+    async def ask_waiting(
+        self, host: NodeID, reference: Reference, reader: Reader
+    ) -> Copy | None:
+        """Return the copy of a host that pulls an image, or soon will."""
+        node = self._view.node(host)
+        return await self._ask(node, reference, reader, soon=True) if node is not None else None
+
+    def services_with(self, digest: str) -> list[str]:
+        """Return the names of the services that need an image, now or after a rollback.
+
+        The history of an app without services does not keep users from removing its images.
+        """
+        names = [
+            service.spec.name
+            for service in self._view.services()
+            if digest in self.digests_of(service)
+        ]
+        names += [
+            spec.name
+            for spec in self._specs_of_apps()
+            if digest in _digests([spec]) and self._view.services_of_app(app_of(spec.labels))
+        ]
+        return list(dict.fromkeys(names))
+
+    async def needed(self, digests: Iterable[str]) -> list[str]:
+        """Return the digests and image ids that a service or a kept version of an app names."""
+        names = {name for spec in await self._all_specs() for name in image_names(spec)}
+        named = {name.partition("@")[2] for name in names}
+        id_prefixes = tuple(
+            f"sha256:{found[1]}" for name in names if (found := _IMAGE_ID.fullmatch(name))
+        )
+        return [each for each in digests if each in named or each.startswith(id_prefixes)]
+
+    async def seeded(self, digests: Collection[str]) -> list[str]:
+        """Return the digests of data images that no volume needs any more."""
+        specs = await self._all_specs() if digests else []
+        images = {
+            digest: name
+            for digest, name in _digests(specs).items()
+            if digest in digests and is_data_image(name)
+        }
+        async with asyncio.TaskGroup() as group:
+            asked = {
+                digest: [
+                    group.create_task(self._seed_state(node, volume))
+                    for node, volume in volumes_to_ask(self._view, specs, name)
+                ]
+                for digest, name in images.items()
+            }
+        return [
+            digest
+            for digest, tasks in asked.items()
+            if tasks and all(is_done_with(task.result(), images[digest]) for task in tasks)
+        ]
+
+    async def _seed_state(self, node: Node, volume: str) -> SeedState | None:
+        query = urlencode({"name": volume, "recorded": 1})  # a scan may take minutes
+        return await self._get(node, f"{SEED_PATH}?{query}", SeedState)
+
+    async def _all_specs(self) -> list[ServiceSpec]:
+        specs = self._specs_of_apps()
+        async for service in paced(self._view.services()):
+            specs += self._specs_of(service)
+        return specs
+
+    def digests_of_apps(self) -> dict[str, str]:
+        """Return the images of all kept versions of apps: digest to name."""
+        return _digests(self._specs_of_apps())
+
+    def _specs_of_apps(self) -> list[ServiceSpec]:
+        versions = self._view.all_keyed(AppVersion)
+        return [spec for version in versions for spec in version.services.values()]
+
+    def digests_of(self, service: Service) -> dict[str, str]:
+        """Return the images that a service names by digest: digest to name."""
+        return _digests(self._specs_of(service))
+
+    def _specs_of(self, service: Service) -> list[ServiceSpec]:
+        """Return the service's spec, its previous spec, and older ones that have tasks."""
+        versions = self._view.versions_of_service(service.id)
+        tasks = self._view.tasks_of_service(service.id) if len(versions) > 1 else ()
+        used = {task.spec_version for task in tasks}
+        older = [each.spec for each in versions if each.number in used]
+        specs = (service.spec, service.previous_spec, *older)
+        return [spec for spec in specs if spec is not None]
+
+    async def ask(
+        self, hosts: Iterable[Node], reference: Reference, reader: Reader = _NO_READER
+    ) -> list[Copy]:
+        """Return the hosts' copies, except the reader's own."""
+        async with asyncio.TaskGroup() as group:
+            asked = [
+                group.create_task(self._ask(each, reference, reader))
+                for each in hosts
+                if each.id != reader.node
+            ]
+        found = [each for task in asked if (each := task.result()) is not None]
+        for copy in found:
+            self._remember(copy)
+        return found
+
+    async def with_layers(
+        self, digests: Sequence[str], reader: NodeID, since: float
+    ) -> list[Copy]:
+        """Return up to two copies of each layer: complete ones, then those of earlier pulls."""
+        ready = [n for n in self._view.nodes() if n.state is NodeState.READY and n.id != reader]
+        digests = digests[:_LAYERS]
+        target = f"{_LAYERS_PATH}?{urlencode({'digests': ','.join(digests)}, safe=':,')}"
+        async with asyncio.TaskGroup() as group:
+            asked = [
+                (host, group.create_task(self._get(host, target, _Layers)))
+                for host in sorted(ready, key=_is_worker)[:_LAYER_HOSTS]
+            ]
+        answers = [(host, told) for host, task in asked if (told := task.result())]
+        found = []
+        for digest in digests:
+            earlier = sorted(
+                (told.since[digest], host.id, self._address_of(host), told.now)
+                for host, told in answers
+                if told.since.get(digest, since) < since
+            )
+            found += [
+                Copy(digest=digest, now=now, node=node, address=address)
+                for _, node, address, now in earlier[:COPIES]
+            ]
+        return found
+
+    async def built_steps(self, reader: NodeID) -> list[BuiltStep]:
+        """Return the build caches of the other managers' hosts.
+
+        Never those of workers: one that was taken over could put its files into every image.
+        """
+        async with asyncio.TaskGroup() as group:
+            asked = [
+                (host, group.create_task(self._get(host, STEPS_PATH, list[BuiltStep])))
+                for host in self.managers()
+                if host.id != reader
+            ]
+        return [
+            msgspec.structs.replace(step, address=self._address_of(host))
+            for host, answer in asked
+            for step in answer.result() or ()
+        ]
+
+    def why_missing(self, reference: Reference) -> str:
+        """Say that no host has an image, and name those that had it or cannot be asked."""
+        text = "no host of the cluster has the image"
+        if lost := self._unreachable(self._nodes_that_had(reference.digest or "")):
+            return f"{text}: {lost} had it and cannot be reached"
+        if unasked := self._unreachable(self.managers()):
+            return f"{text}: {unasked} may have it and cannot be reached"
+        return text
+
+    def _nodes_that_had(self, digest: str) -> list[Node]:
+        """Return the hosts that once said so, and those whose tasks got a container of it."""
+        said = (self._view.node(each) for each in self._had.get(digest, ()))
+        with_container = (
+            task for task in self._tasks_with(digest) if task.status.container is not None
+        )
+        return [*(each for each in said if each), *self._nodes_of(with_container)]
+
+    @staticmethod
+    def _unreachable(nodes: Iterable[Node]) -> str:
+        names = {n.hostname or n.id for n in nodes if n.state is not NodeState.READY}
+        return " and ".join(sorted(names))
+
+    def _remember(self, copy: Copy) -> None:
+        if len(self._had) >= _REMEMBERED_IMAGES and copy.digest not in self._had:
+            self._had.pop(next(iter(self._had)))
+        self._had[copy.digest].add(copy.node)
+
+    def _tasks_with(self, digest: str) -> list[Task]:
+        return [
+            task
+            for service in self._view.services()
+            if digest in self.digests_of(service)
+            for task in self._view.tasks_of_service(service.id)
+            if digest in _digests([task.service_spec])
+        ]
+
+    def _nodes_of(self, tasks: Iterable[Task]) -> Sequence[Node]:
+        ids = dict.fromkeys(task.node_id for task in tasks if task.node_id is not None)
+        return [node for each in ids if (node := self._view.node(each)) is not None]
+
+    async def _ask(
+        self, host: Node, reference: Reference, reader: Reader, *, soon: bool = False
+    ) -> Copy | None:
+        """Ask one host; None if it does not have the image."""
+        query = urlencode({**reader.query(), "image": reference.full, "soon": int(soon)})
+        copy = await self._get(host, f"{_ALLOW_PATH}?{query}", Copy)
+        if copy is None:
+            return None
+        return msgspec.structs.replace(copy, node=host.id, address=self._address_of(host))
+
+    async def _get(self, host: Node, target: str, model: type[T]) -> T | None:
+        """Return a host's answer; None if it refuses or cannot be asked."""
+        if host.state is not NodeState.READY or not host.addr:
+            return None
+        try:
+            async with asyncio.timeout(_ANSWER_SECONDS):
+                status, body = await agent_http.get(self._agents, host.id, target)
+            if status != _OK:  # also from agents of earlier versions
+                _log.debug("a host lacks an image", node=host.id, reason=body.decode())
+                return None
+            return msgspec.json.decode(body, type=model)
+        except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
+            _log.info("a host does not tell its images", node=host.id, reason=str(error))
+            return None
+
+    def _address_of(self, host: Node) -> str:
+        address = f"[{host.addr}]" if ":" in host.addr else host.addr
+        return f"{address}:{self._port}"
+
+
+def _is_worker(node: Node) -> bool:
+    return node.spec.role != NodeRole.MANAGER.value
+
+
+def _digests(specs: Iterable[ServiceSpec]) -> dict[str, str]:
+    names = (name for spec in specs for name in image_names(spec))
+    return {name.partition("@")[2]: name for name in names if "@" in name}

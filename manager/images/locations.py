@@ -1,0 +1,182 @@
+"""Finds the hosts of the cluster that have an image, for a node that lacks it.
+
+The managers' hosts are asked first, then some that run tasks with the image. The node gets a
+ticket for each that has it. What a name without a digest means is decided by the managers'
+hosts alone: a worker that was taken over could otherwise give everybody its `postgres`.
+
+Hosts that start tasks with an image at the same moment form a line: each takes it from one
+before it, while that one still gets it. So a registry is asked once, and nobody sends an image
+to more than two.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
+
+from msgspec.structs import asdict
+from typing_extensions import override
+
+from manager.images.hosts import Copy, ImageHosts, Reader
+from proto import images_pb2, images_pb2_grpc
+from shoal.common.clock import Clock
+from shoal.common.identity import CurrentIdentity
+from shoal.common.image_tickets import Ticket, sign
+from shoal.common.rpc import EVERY_ROLE, MANAGERS, Access
+from shoal.common.tls import peer_of_call
+from shoal.model.errors import NotFound
+from shoal.model.ids import NodeID
+from shoal.model.reference import Reference, parse_reference
+
+ACCESS: Access = {
+    "/shoal.Images/Find": EVERY_ROLE,
+    "/shoal.Images/FindLayers": EVERY_ROLE,
+    "/shoal.Images/FindLastCopies": EVERY_ROLE,
+    "/shoal.Images/FindNeeded": EVERY_ROLE,
+    "/shoal.Images/CheckSharing": EVERY_ROLE,
+    "/shoal.Images/ListBuiltSteps": MANAGERS,
+}
+
+
+class ImageLocations(images_pb2_grpc.ImagesServicer):
+    """Implements the gRPC service `Images`. `catch_up` waits until memory is current."""
+
+    def __init__(
+        self,
+        hosts: ImageHosts,
+        current: CurrentIdentity,
+        clock: Clock,
+        catch_up: Callable[[], Awaitable[object]],
+    ) -> None:
+        self._catch_up = catch_up
+        self._current = current
+        self._clock = clock
+        self._hosts = hosts
+
+    @override
+    async def Find(
+        self, request: images_pb2.FindImageRequest, context: Any
+    ) -> images_pb2.FindImageResponse:
+        reader = Reader(peer_of_call(context).node_id, request.takes_tickets)
+        return await self.find(request, reader)
+
+    async def find(
+        self, request: images_pb2.FindImageRequest, reader: Reader
+    ) -> images_pb2.FindImageResponse:
+        """Return the hosts with an image, and the reader's tickets for them."""
+        reference = parse_reference(request.image).tagged()
+        hosts = self._hosts.managers()
+        if reference.digest is not None:
+            hosts += self._hosts.workers_with(reference.digest)
+        found = await self._hosts.ask(hosts, reference, reader)
+        newest = max(found, key=lambda each: each.tagged_at).digest if found else ""
+        digest = reference.digest or newest  # a worker's answer must not change it
+        copies = [each for each in found if each.digest == digest]
+        sources = await self._in_order(reference, reader, copies)
+        if not sources:
+            raise NotFound(self._hosts.why_missing(reference))
+        relay = await self._hosts.find_relay(reader, sources) if request.needs_relay else None
+        if relay is not None and reader.has_tickets and not relay.takes_tickets:
+            return await self.find(request, Reader(reader.node))  # it would not pass them on
+        return images_pb2.FindImageResponse(
+            digest=digest,
+            addresses=[each.address for each in sources],
+            made_here=bool(copies) and all(each.made_here for each in copies),
+            relay=relay.address if relay is not None else "",
+            are_complete=len(sources) == len(copies),
+            tickets={
+                each.address: self._ticket(reader.node, digest, each)
+                for each in sources
+                if reader.has_tickets
+            },
+        )
+
+    @override
+    async def FindLayers(
+        self, request: images_pb2.FindLayersRequest, context: Any
+    ) -> images_pb2.FindLayersResponse:
+        node, reply = peer_of_call(context).node_id, images_pb2.FindLayersResponse()
+        for copy in await self._hosts.with_layers(request.digests, node, request.since):
+            ticket = self._ticket(node, copy.digest, copy)
+            reply.sources.add(digest=copy.digest, address=copy.address, ticket=ticket)
+            await asyncio.sleep(0)  # hundreds of signatures must not hold the event loop
+        return reply
+
+    def _ticket(self, reader: NodeID, manifest: str, copy: Copy) -> str:
+        ticket = Ticket(
+            reader=reader,
+            manifest=manifest,
+            holder=copy.node,
+            address=copy.address,
+            issued=copy.now or self._clock.now(),
+        )
+        return sign(ticket, self._current.get())
+
+    async def _in_order(
+        self, reference: Reference, reader: Reader, copies: list[Copy]
+    ) -> list[Copy]:
+        """Return whom the node shall ask, the best first."""
+        having = [each.node for each in copies]
+        waiting = self._hosts.waiting_for(reference.digest) if reference.digest else []
+        lacking = [each for each in waiting if each not in having]
+        source = source_in_line(reader.node, having, lacking)
+        if source is None or source in having:
+            return sorted(copies, key=lambda each: each.node != source)
+        ahead = await self._hosts.ask_waiting(source, reference, reader)
+        return [ahead, *copies] if ahead is not None else copies
+
+    @override
+    async def FindLastCopies(
+        self, request: images_pb2.FindLastCopiesRequest, context: Any
+    ) -> images_pb2.FindLastCopiesResponse:
+        node = NodeID(peer_of_call(context).node_id)
+        needed = {each: self._hosts.services_with(each) for each in request.digests}
+        for digest in await self._hosts.seeded([image for image in needed if needed[image]]):
+            del needed[digest]
+        copies = [
+            images_pb2.LastCopy(digest=digest, services=services)
+            for digest, services in needed.items()
+            if services and not await self._is_on_another_host(digest, node)
+        ]
+        return images_pb2.FindLastCopiesResponse(copies=copies)
+
+    @override
+    async def FindNeeded(
+        self, request: images_pb2.FindNeededRequest, context: Any
+    ) -> images_pb2.FindNeededResponse:
+        await self._catch_up()  # the caller deletes the others, so stale memory must not answer
+        needed = await self._hosts.needed(request.digests)
+        return images_pb2.FindNeededResponse(
+            digests=needed, seeded=await self._hosts.seeded(needed), knows_seeds=True
+        )
+
+    @override
+    async def CheckSharing(
+        self, request: images_pb2.CheckSharingRequest, context: Any
+    ) -> images_pb2.CheckSharingResponse:
+        return images_pb2.CheckSharingResponse(by_all=self._hosts.share_images())
+
+    @override
+    async def ListBuiltSteps(
+        self, request: images_pb2.ListBuiltStepsRequest, context: Any
+    ) -> images_pb2.ListBuiltStepsResponse:
+        steps = await self._hosts.built_steps(NodeID(peer_of_call(context).node_id))
+        return images_pb2.ListBuiltStepsResponse(
+            steps=[images_pb2.BuiltStep(**asdict(each)) for each in steps]
+        )
+
+    async def _is_on_another_host(self, digest: str, node: NodeID) -> bool:
+        hosts = [*self._hosts.managers(), *self._hosts.workers_with(digest)]
+        others = [each for each in hosts if each.id != node]
+        return bool(await self._hosts.ask(others, parse_reference(f"image@{digest}")))
+
+
+def source_in_line(
+    node: NodeID, having: Sequence[NodeID], waiting: Sequence[NodeID]
+) -> NodeID | None:
+    """Return from whom a node takes an image; None: from the registry.
+
+    `waiting` are those that lack it, in order. Each host serves two of them, a registry one.
+    """
+    place = waiting.index(node) if node in waiting else len(waiting)
+    sources = [*having, *waiting] if having else [None, *waiting]
+    return sources[place // 2 if having else (place + 1) // 2]

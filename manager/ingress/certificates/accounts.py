@@ -1,0 +1,81 @@
+"""The cluster's account with an ACME authority, which all orders share.
+
+Its key is stored before the authority sees it, so a leader that is lost while it registers
+leaves no second account.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+from manager.ingress.certificates.acme_client import AcmeClient, Busy, Refused, acme_client
+from manager.ingress.certificates.inventory import digest
+from manager.ingress.certificates.names import directory_of
+from manager.ingress.certificates.records import Records
+from manager.store.encryption import Sealer
+from shoal.common.certificates import new_key_pem
+from shoal.common.clock import Clock
+from shoal.model.changes import Create
+from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.certificates import AcmeAccount
+
+ACCOUNT_UNKNOWN = "accountDoesNotExist"
+
+
+class Accounts:
+    """Opens clients with a registered account."""
+
+    def __init__(self, records: Records, sealer: Sealer, clock: Clock) -> None:
+        self._records = records
+        self._sealer = sealer
+        self._clock = clock
+        # Held across requests: of the orders that begin together, one registers.
+        self._registering = asyncio.Lock()
+
+    @asynccontextmanager
+    async def client(self, spec: IngressSpec) -> AsyncIterator[AcmeClient]:
+        """Yield a client once the authority has answered."""
+        directory = directory_of(spec)
+        await self._records.write(lambda: self._create(directory))
+        account = self._account(directory)
+        key_pem = self._sealer.open(account.sealed_key, account.id)
+        async with acme_client(directory, spec.acme_ca, key_pem, self._clock) as client:
+            try:
+                async with self._registering:
+                    await self._register(client, self._account(directory), spec.email)
+                yield client
+            except Refused as error:
+                if error.kind == ACCOUNT_UNKNOWN:
+                    await self._save(directory, url="")
+                raise
+
+    async def _register(self, client: AcmeClient, account: AcmeAccount, email: str) -> None:
+        if self._clock.now() < account.retry_after:
+            raise Busy("it has asked to wait", account.retry_after)
+        client.account_url = account.url
+        try:
+            await client.directory()
+            if not account.url or account.email != email:
+                await client.register(email)
+                await self._save(account.directory, url=client.account_url, email=email)
+        except Busy as error:
+            await self._save(account.directory, retry_after=error.until)
+            raise
+
+    def _create(self, directory: str) -> list[Create]:
+        identity, now = AcmeAccount.id_for(digest(directory)), self._clock.now()
+        if self._records.memory.find(identity) is not None:
+            return []
+        key = self._sealer.seal(new_key_pem(), identity)
+        return [
+            Create(
+                AcmeAccount(id=identity, created_at=now, directory=directory, sealed_key=key)
+            )
+        ]
+
+    def _account(self, directory: str) -> AcmeAccount:
+        return self._records.read(AcmeAccount, digest(directory))
+
+    async def _save(self, directory: str, **fields: Any) -> None:
+        await self._records.update(AcmeAccount, digest(directory), **fields)

@@ -1,0 +1,38 @@
+"""The cluster's own CA for the ingress.
+
+It is not the nodes' CA: whoever can deploy chooses the names that it signs, and must not get a
+certificate that nodes trust; and browsers keep trusting it when the nodes' CA is rotated.
+"""
+
+from datetime import datetime
+
+from manager.ca.authority import IngressAuthority
+from manager.ingress.certificates.inventory import CA_NAME
+from manager.ingress.certificates.names import is_address
+from manager.ingress.certificates.pem_bundle import Bundle
+from manager.store.encryption import Sealer
+from shoal.common.certificates import load_chain, new_key_pem
+from shoal.model.ingress.certificates import Certificate, IngressCA, Source
+
+
+def new_ca(sealer: Sealer, now: datetime) -> IngressCA:
+    """Create the CA. Its name has the time, to tell several clusters apart in a trust store."""
+    authority = IngressAuthority.create(now, f" {now:%Y-%m-%d %H:%M:%S}")
+    identity = IngressCA.id_for(CA_NAME)
+    return IngressCA(
+        id=identity,
+        created_at=now,
+        updated_at=now,
+        certificate=authority.roots_pem.decode(),
+        sealed_key=sealer.seal(authority.key_pem, identity),
+    )
+
+
+def sign(ca: IngressCA, name: str, sealer: Sealer, now: datetime) -> Certificate:
+    """Return a certificate with a new key."""
+    authority = IngressAuthority(ca.certificate.encode(), sealer.open(ca.sealed_key, ca.id))
+    key_pem = new_key_pem()
+    hosts, addresses = ([], [name]) if is_address(name) else ([name], [])
+    chain = load_chain(authority.sign(key_pem, hosts, addresses, now))
+    bundle = Bundle(chain=chain, names=(name,), key_pem=key_pem)
+    return bundle.sealed(Source.CLUSTER, sealer, now)

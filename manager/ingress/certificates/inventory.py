@@ -1,0 +1,87 @@
+"""The names that routes need, and the stored certificate that serves each. Pure.
+
+A certificate belongs to a name, not to a service or a host. So neither a new host nor an app
+that is deployed again is a reason to order one.
+"""
+
+import hashlib
+from collections import defaultdict
+from collections.abc import Iterable
+from datetime import UTC, datetime
+
+from manager.ingress.certificates.names import why_not_acme
+from manager.ingress.claims import names_for_certificates
+from manager.ingress.proxy_service import active_settings
+from manager.view import View
+from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.certificates import (
+    Certificate,
+    CertificateOrder,
+    CertificateRenewal,
+    Source,
+)
+from shoal.model.ingress.host_label import wildcard_of
+
+CA_NAME = "root"
+_PREFERENCE = list(Source)
+_NEVER = datetime.max.replace(tzinfo=UTC)
+
+
+def certificate_id(source: Source, names: Iterable[str]) -> str:
+    return Certificate.id_for(f"{source}/{digest(*sorted(names))}")
+
+
+def renewal_id(certificate: Certificate) -> str:
+    return CertificateRenewal.id_for(certificate.id.partition("/")[2])
+
+
+def digest(*texts: str) -> str:
+    return hashlib.sha256("\0".join(texts).encode()).hexdigest()[:24]
+
+
+class Inventory:
+    """One state of the cluster, indexed by name. No name is needed while ingress is off."""
+
+    def __init__(self, view: View) -> None:
+        settings = active_settings(view)
+        self.spec = settings.spec if settings is not None else IngressSpec()
+        self.names = frozenset(names_for_certificates(view))
+        self.certificates = view.all_keyed(Certificate)
+        self.orders = {order.name: order for order in view.all_keyed(CertificateOrder)}
+        self.renewals = {renewal.id: renewal for renewal in view.all_keyed(CertificateRenewal)}
+        self._by_name: defaultdict[str, list[Certificate]] = defaultdict(list)
+        for certificate in self.certificates:
+            for name in certificate.names:
+                self._by_name[name].append(certificate)
+
+    def covering(self, name: str) -> list[Certificate]:
+        """Return the certificates for a name, also expired ones.
+
+        The cluster's CA signs each name by itself: clients refuse wildcards like `*.localhost`.
+        """
+        wildcards = self._by_name[wildcard_of(name)]
+        return self._by_name[name] + [c for c in wildcards if c.source is not Source.CLUSTER]
+
+    def served(self, name: str) -> Certificate | None:
+        valid = (one for one in self.covering(name) if not one.expired)
+        return max(
+            valid, key=lambda c: (_PREFERENCE.index(c.source), c.updated_at), default=None
+        )
+
+    def requested_renewal(self, certificate: Certificate) -> datetime:
+        """Return when the authority wants a certificate renewed; never if it has not said."""
+        renewal = self.renewals.get(renewal_id(certificate))
+        if renewal is None or renewal.chain_digest != digest(certificate.chain):
+            return _NEVER
+        return renewal.renew_at
+
+    def in_use(self) -> frozenset[str]:
+        """Return the ids of the certificates that serve a name."""
+        return frozenset(one.id for one in map(self.served, self.names) if one is not None)
+
+    def ordered_as(self, name: str) -> str | None:
+        """Return the name to order: the wildcard above it if a route has that, too."""
+        for candidate in (wildcard_of(name), name):
+            if candidate in self.names and not why_not_acme(candidate, self.spec):
+                return candidate
+        return None

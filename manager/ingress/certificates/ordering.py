@@ -1,0 +1,247 @@
+"""One try to get a name's certificate from the ACME authority.
+
+Each step is stored before it is taken, and the next one follows from the stored order and what
+the authority says about it. So a try can end anywhere, and the next leader goes on from there.
+"""
+
+import asyncio
+import re
+import secrets
+from datetime import timedelta
+from typing import Any, TypeVar
+
+import structlog
+from msgspec.structs import replace
+
+from manager.ingress.certificates import schedule
+from manager.ingress.certificates.accounts import ACCOUNT_UNKNOWN, Accounts
+from manager.ingress.certificates.acme_client import (
+    AcmeClient,
+    Authorization,
+    Busy,
+    Challenge,
+    Order,
+    Problem,
+    Refused,
+)
+from manager.ingress.certificates.challenge_check import ChallengeCheck, NotAnswered
+from manager.ingress.certificates.dns_hook import run_dns_hook
+from manager.ingress.certificates.inventory import certificate_id
+from manager.ingress.certificates.names import directory_of, is_wildcard
+from manager.ingress.certificates.pem_bundle import read_bundle
+from manager.ingress.certificates.records import NotStored, Records, put
+from manager.store.encryption import Sealer
+from shoal.common.backoff import Backoff
+from shoal.common.certificates import new_key_pem
+from shoal.common.clock import Clock
+from shoal.common.error_text import printable
+from shoal.model.changes import Change, Delete
+from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.certificates import Certificate, CertificateOrder, Source
+
+_log = structlog.get_logger(__name__)
+
+Polled = TypeVar("Polled", Order, Authorization)
+
+_POLLING = Backoff(first=0.1, cap=5.0)
+_POLL_SECONDS = 120.0
+_ORDER_LIFETIME = timedelta(days=1)  # an authority may never get over one order
+# Tokens become part of the proxy's rules.
+_TOKEN = re.compile(r"[A-Za-z0-9_-]{1,256}")
+
+
+class OrderAttempt:
+    """Ends with a stored certificate, or with the error and the back-off in the order."""
+
+    def __init__(
+        self,
+        name: str,
+        spec: IngressSpec,
+        records: Records,
+        accounts: Accounts,
+        check: ChallengeCheck,
+        sealer: Sealer,
+        clock: Clock,
+    ) -> None:
+        self._name = name
+        self._spec = spec
+        self._records = records
+        self._accounts = accounts
+        self._check = check
+        self._sealer = sealer
+        self._clock = clock
+        self._id = CertificateOrder.id_for(name)
+        self._hook_error = ""
+
+    async def run(self) -> None:
+        """Make the try; raises only `NotStored`."""
+        await self._records.write(self._begin)
+        try:
+            certificate = await self._obtain()
+        except NotStored:
+            raise
+        except (Refused, NotAnswered, ClusterError) as error:
+            await self._fail(error)
+        except Exception as error:  # noqa: BLE001 - a failing duty costs the leadership
+            _log.exception("certificate order crashed", name=self._name)
+            await self._fail(error)
+        else:
+            await self._remove_dns_record()
+            memory = self._records.memory
+            await self._records.write(lambda: [put(memory, certificate), Delete(self._order)])
+            _log.info("certificate issued", name=self._name, until=str(certificate.not_after))
+
+    @property
+    def _order(self) -> CertificateOrder:
+        return self._records.read(CertificateOrder, self._name)
+
+    async def _save(self, **fields: Any) -> None:
+        await self._records.update(CertificateOrder, self._name, **fields)
+
+    def _begin(self) -> list[Change]:
+        memory, now, directory = (
+            self._records.memory,
+            self._clock.now(),
+            directory_of(self._spec),
+        )
+        order = memory.keyed(CertificateOrder, self._name)
+        if order is None or order.directory != directory:
+            order = CertificateOrder(
+                id=self._id, created_at=now, name=self._name, directory=directory
+            )
+        settings = schedule.settings_digest(self._spec)
+        if order.settings != settings:
+            order = replace(order, settings=settings, failures=0, error="")
+        return [put(memory, replace(order, updated_at=now, retry_at=now))]
+
+    async def _obtain(self) -> Certificate:
+        if not self._order.url and not self._spec.dns_hook:
+            await self._publish(secrets.token_urlsafe(), secrets.token_urlsafe())
+        async with self._accounts.client(self._spec) as client:
+            if not self._order.url:
+                await self._place(client)
+            url = self._order.url
+            key_pem = self._sealer.open(self._order.sealed_key, self._id)
+            order = await client.read(url, Order)
+            if order.status in ("pending", "invalid"):  # the reason is in an authorization
+                for authorization in order.authorizations:
+                    await self._authorize(client, authorization)
+                order = await self._poll(client, url, Order, "pending")
+            if order.status == "ready":
+                await client.finalize(order, self._name, key_pem)
+            order = await self._poll(client, url, Order, "ready", "processing")
+            if order.status != "valid":
+                raise Refused(order.error or Problem(detail=f"the order is {order.status}"))
+            return self._certificate(await client.download(order), key_pem)
+
+    async def _place(self, client: AcmeClient) -> None:
+        placed = (*self._order.placed, self._clock.now())[-schedule.ORDERS_PER_HOUR :]
+        await self._save(placed=placed, sealed_key=self._sealer.seal(new_key_pem(), self._id))
+        old = self._records.memory.find(certificate_id(Source.ACME, [self._name]))
+        chain = ""
+        if isinstance(old, Certificate) and old.directory == self._order.directory:
+            chain = old.chain
+        await self._save(url=await client.place_order(self._name, chain))
+
+    async def _authorize(self, client: AcmeClient, url: str) -> None:
+        found = await client.read(url, Authorization)
+        if found.status == "pending":
+            if all(one.status == "pending" for one in found.challenges):
+                challenge = await self._prepare(client, found)
+                # The last write may be minutes old: this one fails if another manager leads.
+                await self._save(placed=(*self._order.placed[:-1], self._clock.now()))
+                await client.accept(challenge)
+            found = await self._poll(client, url, Authorization, "pending")
+        if found.status != "valid":
+            raise Refused(found.error or Problem(detail=f"the authorization is {found.status}"))
+
+    async def _prepare(self, client: AcmeClient, authorization: Authorization) -> Challenge:
+        """Put a response where the authority looks for it, and return its challenge."""
+        if self._spec.dns_hook:
+            challenge = _offered(authorization, "dns-01")
+            await self._remove_dns_record()  # of a lost leader; providers refuse duplicates
+            value = client.dns_response(challenge)
+            await self._save(dns_value=value)
+            try:
+                await run_dns_hook(self._spec.dns_hook, "present", self._name, value)
+            except FailedPrecondition as error:
+                if is_wildcard(self._name):
+                    raise
+                self._hook_error = f"{error}; then over HTTP: "  # perhaps not the hook's zone
+            else:
+                return challenge
+        challenge = _offered(authorization, "http-01")
+        await self._publish(challenge.token, client.http_response(challenge))
+        return challenge
+
+    async def _publish(self, token: str, response: str) -> None:
+        await self._save(challenges={token: response})
+        await self._check.wait_until_answered(
+            self._name, token, response, is_retry=self._order.failed_checks > 0
+        )
+
+    async def _poll(
+        self, client: AcmeClient, url: str, model: type[Polled], *waiting: str
+    ) -> Polled:
+        """Read an object until its status is none of `waiting`."""
+        delays, waited = _POLLING.without_jitter(), 0.0
+        while (found := await client.read(url, model)).status in waiting:
+            if found.error is not None:  # step-ca leaves a failed challenge pending
+                raise Refused(found.error)
+            delay = max(next(delays), (client.retry_after - self._clock.now()).total_seconds())
+            waited += delay
+            if waited > _POLL_SECONDS:
+                raise Busy(f"the order is still {found.status}", client.retry_after)
+            await asyncio.sleep(delay)
+        return found
+
+    def _certificate(self, chain: bytes, key_pem: bytes) -> Certificate:
+        try:
+            bundle = read_bundle((chain + key_pem).decode(errors="replace"))
+        except InvalidArgument as error:
+            raise Refused(Problem(detail=f"what it sent is of no use: {error}")) from error
+        if self._name not in bundle.names:
+            raise Refused(Problem(detail=f"it sent a certificate for {bundle.names[0]}"))
+        certificate = bundle.sealed(Source.ACME, self._sealer, self._clock.now())
+        return replace(certificate, directory=self._order.directory)
+
+    async def _remove_dns_record(self) -> None:
+        value = self._order.dns_value
+        if value and self._spec.dns_hook:
+            try:
+                await run_dns_hook(self._spec.dns_hook, "cleanup", self._name, value)
+            except FailedPrecondition as error:
+                _log.warning("DNS record not removed", name=self._name, reason=str(error))
+
+    async def _fail(self, error: Exception) -> None:
+        order, fields = self._order, dict[str, object]()
+        reason = printable(f"{self._hook_error}{error}")
+        if isinstance(error, NotAnswered):
+            delay = schedule.delay_after(order.failed_checks, schedule.CHECK_DELAYS)
+            fields.update(failed_checks=order.failed_checks + 1)
+        else:
+            is_transient = isinstance(error, ClusterError)
+            delays = schedule.UNAVAILABLE_DELAYS if is_transient else schedule.REFUSED_DELAYS
+            delay = schedule.delay_after(order.failures, delays)
+            is_recent = any(self._clock.now() - at < _ORDER_LIFETIME for at in order.placed)
+            url = order.url if is_transient and is_recent else ""
+            fields.update(failures=order.failures + 1, failed_checks=0, url=url)
+        is_forgotten = isinstance(error, Refused) and error.kind == ACCOUNT_UNKNOWN
+        if is_forgotten and reason != order.error:
+            delay = timedelta()  # the next try registers again
+        if isinstance(error, Busy):
+            fields.update(retry_after=error.until)
+        # An authority that went away in the middle may still come to look for the response.
+        if not (isinstance(error, Unavailable) and order.url):
+            await self._remove_dns_record()
+            fields.update(challenges={}, dns_value="")
+        await self._save(error=reason, retry_at=self._clock.now() + delay, **fields)
+        _log.warning("certificate not issued", name=self._name, reason=reason)
+
+
+def _offered(authorization: Authorization, kind: str) -> Challenge:
+    for challenge in authorization.challenges:
+        if challenge.type == kind and _TOKEN.fullmatch(challenge.token):
+            return challenge
+    raise Refused(Problem(detail=f"it offers no usable {kind} challenge"))

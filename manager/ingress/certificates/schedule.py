@@ -1,0 +1,139 @@
+"""Decides what to sign, order and delete, and when. Pure.
+
+Whatever fails, and whoever asks for another try, a name gets at most `ORDERS_PER_HOUR` orders
+in any hour, and an order fails once at most: authorities stop after five failures an hour.
+"""
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from manager.ingress.certificates.inventory import Inventory, digest, renewal_id
+from manager.ingress.certificates.names import directory_of
+from shoal.model.changes import Change, Delete, Update
+from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.certificates import Certificate, CertificateOrder, Source
+from shoal.model.objects import EPOCH
+
+ORDERS_PER_HOUR = 4
+# The authority counts from the failure, which comes a little after the time that is stored.
+_LIMIT_WINDOW = timedelta(minutes=65)
+_DAY = timedelta(days=1)
+
+# Seconds after the first, second, ... failure in a row; the last one repeats.
+CHECK_DELAYS = (1, 10, 30, 60, 300)
+UNAVAILABLE_DELAYS = (10, 60, 300, 900, 1800)
+REFUSED_DELAYS = (120, 360, 1200, 3600, 3600, 3 * 3600, 6 * 3600)
+
+
+class Plan(Struct, frozen=True, kw_only=True):
+    """Changes to write, names for the cluster's CA, names to order, when to look again."""
+
+    changes: tuple[Change, ...]
+    sign: tuple[str, ...]
+    order: tuple[str, ...]
+    wake_at: datetime | None
+
+
+def plan(inventory: Inventory, now: datetime) -> Plan:
+    """Return what is due. The names that have waited longest are ordered first."""
+    to_order = {name for name in map(inventory.ordered_as, inventory.names) if name}
+    due = {name: renewal_time(inventory, name, now) for name in to_order}
+    orders = {
+        name: max(at, next_try(inventory.orders.get(name), inventory.spec))
+        for name, at in due.items()
+    }
+    signatures = dict(_signatures(inventory, now))
+    changes = list(_clean_up(inventory, set(_due(due, now)), now))
+    orphans = inventory.renewals.keys() - set(map(renewal_id, inventory.certificates))
+    changes += [(Delete(inventory.renewals[key]), EPOCH) for key in sorted(orphans)]
+    times = [*orders.values(), *signatures.values(), *(at for _, at in changes)]
+    return Plan(
+        changes=tuple(change for change, at in changes if at <= now),
+        sign=_due(signatures, now),
+        order=_due(orders, now),
+        wake_at=min((at for at in times if at > now), default=None),
+    )
+
+
+def renewal_time(inventory: Inventory, name: str, now: datetime) -> datetime:
+    """Return when a name needs a new certificate from the current authority."""
+    directory = directory_of(inventory.spec)
+    return max(
+        (
+            min(_replace_at(one, now), inventory.requested_renewal(one))
+            for one in inventory.covering(name)
+            if one.source is Source.OWN or one.directory == directory
+        ),
+        default=EPOCH,
+    )
+
+
+def next_try(order: CertificateOrder | None, spec: IngressSpec) -> datetime:
+    """Return the earliest time at which work on an order may go on."""
+    if order is None or order.directory != directory_of(spec):
+        return EPOCH
+    times = [order.retry_after]
+    if order.settings == settings_digest(spec):
+        times.append(order.retry_at)
+    if not order.url and len(order.placed) >= ORDERS_PER_HOUR:
+        times.append(order.placed[-ORDERS_PER_HOUR] + _LIMIT_WINDOW)
+    return max(times)
+
+
+def delay_after(earlier_failures: int, delays: tuple[int, ...]) -> timedelta:
+    return timedelta(seconds=delays[min(earlier_failures, len(delays) - 1)])
+
+
+def settings_digest(spec: IngressSpec) -> str:
+    return digest(spec.email, spec.acme_ca, spec.dns_hook)
+
+
+def _replace_at(certificate: Certificate, now: datetime) -> datetime:
+    lifetime = certificate.not_after - certificate.not_before
+    if certificate.source is Source.OWN:  # late, because its owner probably brings the next
+        return certificate.not_after - min(lifetime / 10, 7 * _DAY)
+    due = certificate.not_after - lifetime / 3
+    if certificate.updated_at > now:  # the clock has been set back
+        return due
+    # A new certificate may look old, if a clock is wrong; that must not cause a run of orders.
+    return max(due, certificate.updated_at + min(lifetime / 3, 2 * _DAY))
+
+
+def _due(times: dict[str, datetime], now: datetime) -> tuple[str, ...]:
+    due = (name for name, at in times.items() if at <= now)
+    return tuple(sorted(due, key=lambda name: (times[name], name)))
+
+
+def _signatures(inventory: Inventory, now: datetime) -> Iterator[tuple[str, datetime]]:
+    for name in inventory.names:
+        served = inventory.served(name)
+        if served is None:
+            yield name, EPOCH
+        elif served.source is Source.CLUSTER:
+            yield name, _replace_at(served, now) if served.not_before <= now else EPOCH
+
+
+def _clean_up(
+    inventory: Inventory, due: set[str], now: datetime
+) -> Iterator[tuple[Change, datetime]]:
+    """Yield changes with their times. What an app would need if it came back is kept."""
+    in_use = inventory.in_use()
+    needed = {one.id for name in inventory.names for one in inventory.covering(name)}
+    for one in inventory.certificates:
+        if one.source is Source.CLUSTER:
+            if one.id not in in_use:
+                yield Delete(one), EPOCH
+        elif not one.expired:
+            yield Update(replace(one, expired=True)), one.not_after
+        elif now < one.not_after:  # marked by a leader whose clock was wrong
+            yield Update(replace(one, expired=False)), EPOCH
+        elif one.source is Source.ACME and one.id not in needed:
+            yield Delete(one), EPOCH
+    for name, order in inventory.orders.items():
+        if order.updated_at > now + _DAY:  # a wrong clock's back-off would stop the renewal
+            yield Delete(order), EPOCH
+        elif name not in due:
+            yield Delete(order), max(order.updated_at, order.retry_after) + _DAY

@@ -1,0 +1,84 @@
+"""The list of certificates for users: for each name, what is served and what is wrong. Pure."""
+
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from manager.ingress.certificates.inventory import Inventory
+from manager.ingress.certificates.names import why_not_acme
+from manager.ingress.certificates.schedule import next_try, renewal_time
+from shoal.model.ingress.certificates import (
+    Certificate,
+    CertificateState,
+    CertificateStatus,
+    Source,
+)
+
+WARN_BEFORE = timedelta(days=30)
+
+
+def statuses(inventory: Inventory, now: datetime) -> list[CertificateStatus]:
+    """Return the names of routes, then the other names of stored certificates."""
+    in_use = inventory.in_use()
+    others = [
+        _row(name, one, _state_without_route(one, in_use), expiry_warning(one, now))
+        for one in inventory.certificates
+        if one.source is not Source.CLUSTER
+        for name in one.names
+        if name not in inventory.names
+    ]
+    routed = [status_of(inventory, name, now) for name in sorted(inventory.names)]
+    return routed + sorted(others, key=lambda row: row.name)
+
+
+def status_of(inventory: Inventory, name: str, now: datetime) -> CertificateStatus:
+    """Return the status of a route's name."""
+    served = inventory.served(name)
+    if served is None:
+        message = "the leader has not signed it yet"
+        return CertificateStatus(name=name, state=CertificateState.PENDING, message=message)
+    row = _row(name, served, CertificateState.READY, expiry_warning(served, now))
+    is_stand_in = served.source is Source.CLUSTER
+    ordered = inventory.ordered_as(name)
+    if ordered is None and served.source is not Source.OWN:
+        prefix = "" if is_stand_in else "not renewed: "
+        row = replace(row, message=prefix + why_not_acme(name, inventory.spec))
+    elif ordered is not None and renewal_time(inventory, ordered, now) <= now:
+        order = inventory.orders.get(ordered)
+        if order is not None and order.error:
+            at = max(now, next_try(order, inventory.spec))
+            row = replace(row, state=CertificateState.FAILING, message=order.error, retry_at=at)
+        elif is_stand_in:
+            row = replace(row, state=CertificateState.PENDING, message="being ordered")
+    ends = [one.not_after for one in inventory.covering(name) if one.expired]
+    if is_stand_in and ends:
+        message = f"its certificate expired on {max(ends):%Y-%m-%d}; {row.message}"
+        return replace(row, state=CertificateState.EXPIRED, message=message.removesuffix("; "))
+    return row
+
+
+def expiry_warning(certificate: Certificate, now: datetime) -> str:
+    """Return a sentence if a user has to replace this certificate soon, else ""."""
+    end = certificate.not_after
+    if certificate.source is Source.OWN and end - WARN_BEFORE < now < end:
+        return f"it expires on {end:%Y-%m-%d}: add a new one before"
+    return ""
+
+
+def _state_without_route(certificate: Certificate, in_use: frozenset[str]) -> CertificateState:
+    if certificate.expired:
+        return CertificateState.EXPIRED
+    return CertificateState.READY if certificate.id in in_use else CertificateState.UNUSED
+
+
+def _row(
+    name: str, certificate: Certificate, state: CertificateState, message: str
+) -> CertificateStatus:
+    return CertificateStatus(
+        name=name,
+        state=state,
+        source=certificate.source,
+        issuer=certificate.issuer,
+        not_after=certificate.not_after,
+        message=message,
+    )

@@ -1,0 +1,116 @@
+"""Keeps what the hosts that run Traefik are sent, and builds it again only after a change."""
+
+import hashlib
+from collections.abc import Mapping
+
+import msgspec
+import structlog
+from cryptography import x509
+from msgspec.structs import replace
+
+from manager.ingress.certificates.delivery import certificate_delivery
+from manager.ingress.claims import names_for_certificates
+from manager.ingress.proxy_service import is_proxy_spec, proxy_service
+from manager.ingress.table import RoutingTable, routing_table
+from manager.serving import holds_requests, is_down, is_wanted_and_running
+from manager.store.encryption import Sealer
+from manager.view import View
+from shoal.model.assignment import Assignments, Payload
+from shoal.model.changes import Event
+from shoal.model.ids import NodeID
+from shoal.model.ingress.certificates import Certificate, CertificateOrder, KeyPair
+from shoal.model.ingress.delivery import ROUTING_ID, Routing
+from shoal.model.ingress.settings import ExposedPorts, IngressSettings
+from shoal.model.objects import Node, Service, StoredObject, Task
+
+_log = structlog.get_logger(__name__)
+
+
+class IngressDelivery:
+    """Routes, certificates and responses to challenges, as secrets for assignments."""
+
+    def __init__(self, view: View, sealer: Sealer) -> None:
+        self._view = view
+        self._sealer = sealer
+        self._table: RoutingTable | None = None
+        self._names: list[str] | None = None
+        """The names that `_certificates` are for; None if they are out of date."""
+        self._certificates: Mapping[str, Payload] = {}
+        self._challenges: dict[str, str] = {}
+        self._default: int | None = None
+        self._secrets: Mapping[str, Payload] = {}
+
+    def note(self, event: Event) -> bool:
+        """Record a change; return whether hosts that run Traefik may have to be told."""
+        if isinstance(event.object, Certificate | CertificateOrder | IngressSettings):
+            self._names = None
+        if self._table is None or self._matters(event.before) == self._matters(event.after):
+            return False
+        self._table = None
+        return True
+
+    def _matters(self, obj: StoredObject | None) -> object:
+        """Return what the delivery depends on of an object."""
+        match obj:
+            case Task() if self._table is not None and obj.service_id in self._table.used:
+                return obj.status.addresses if is_wanted_and_running(obj) else None
+            case Service():
+                is_used = self._table is not None and obj.id in self._table.used
+                has_sidecars = bool(self._view.sidecars_of(obj.spec.name))
+                return obj.spec, (is_used or has_sidecars) and holds_requests(obj)
+            case Node():
+                return is_down(obj), obj.addr
+            case Certificate() | CertificateOrder() | ExposedPorts() | IngressSettings():
+                return obj
+            case _:
+                return None
+
+    def added_to(self, assignments: Assignments, node: NodeID) -> Assignments:
+        """Return a node's assignments with the delivery, if Traefik runs there or is to."""
+        tasks = self._view.tasks_of_node(node)
+        if not any(is_proxy_spec(task.service_spec) and not task.ended for task in tasks):
+            return assignments
+        if self._table is None:
+            self._table = RoutingTable(routing=Routing(on=False))
+            try:
+                self._build()
+            except Exception:  # noqa: BLE001 - the last routes stay, and tasks are still assigned
+                _log.exception("routes of the ingress not built")
+        # The routes come first: they must be in the first message of a set that is split.
+        return replace(assignments, secrets={**self._secrets, **assignments.secrets})
+
+    def _build(self) -> None:
+        routing = Routing(on=False)
+        if proxy_service(self._view) is not None:
+            self._table = routing_table(self._view)
+            routing = self._table.routing
+        names = names_for_certificates(self._view)
+        if names != self._names:
+            delivery = certificate_delivery(self._view, self._sealer)
+            payloads = (
+                Payload(id=f"ingress/{hashlib.sha256(data).hexdigest()[:32]}", data=data)
+                for data in map(msgspec.json.encode, delivery.certificates)
+            )
+            self._certificates = {each.id: each for each in payloads}
+            for_addresses = (
+                n for n, one in enumerate(delivery.certificates) if _has_address(one)
+            )
+            self._default = next(for_addresses, None)
+            self._names, self._challenges = names, dict(delivery.challenges)
+        routing = replace(
+            routing,
+            certificates=tuple(self._certificates),
+            default_certificate=self._default,
+            challenges=self._challenges,
+        )
+        data = msgspec.json.encode(routing, order="deterministic")
+        self._secrets = {ROUTING_ID: Payload(id=ROUTING_ID, data=data), **self._certificates}
+
+
+def _has_address(pair: KeyPair) -> bool:
+    """Whether a certificate is for an IP address; clients do not send one as server name."""
+    return any(
+        isinstance(each.value, x509.SubjectAlternativeName)
+        and each.value.get_values_for_type(x509.IPAddress)
+        for each in x509.load_pem_x509_certificate(pair.chain.encode()).extensions
+    )

@@ -1,0 +1,106 @@
+"""Stores which ports an image exposes, for routes that name no port. Run by the leader.
+
+Managers know no images, so the leader asks an agent about a task's container. With the answer
+in the store, every manager builds the same routes, also right after its start.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Mapping, Sequence
+from http import HTTPStatus
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from manager.agents.agent_http import get
+from manager.agents.connector import AgentConnector
+from manager.ingress.proxy_service import proxy_service
+from manager.ingress.servers import needs_exposed_ports
+from manager.store.commit import Commit
+from manager.store.memory import Memory
+from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.defaults import image_of
+from shoal.model.errors import ClusterError
+from shoal.model.ingress.host_label import port_number
+from shoal.model.ingress.settings import ExposedPorts
+from shoal.model.objects import Service, Task
+
+_log = structlog.get_logger(__name__)
+
+_ASK_SECONDS, _RETRY_SECONDS, _BATCH_SECONDS = 5.0, 1.0, 0.05
+
+
+class ExposedPortsFinder:
+    """Keeps `ExposedPorts` for the services that need them."""
+
+    def __init__(self, memory: Memory, agents: AgentConnector) -> None:
+        self._memory = memory
+        self._agents = agents
+        self._unanswered = False
+
+    async def run(self, commit: Commit) -> None:
+        while True:
+            is_on = proxy_service(self._memory) is not None
+            with self._memory.woken_by(*((Service, Task) if is_on else (Service,))) as woken:
+                self._unanswered = False
+                services = list(self._memory.services()) if is_on else []
+                if changes := await self._changes(services):
+                    done = await commit.commit([Group((c,), "exposed ports") for c in changes])
+                    await self._memory.wait_for(done.revision)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(_RETRY_SECONDS if self._unanswered else None):
+                        await woken.wait()
+            await asyncio.sleep(_BATCH_SECONDS)
+
+    async def _changes(self, services: Sequence[Service]) -> list[Change]:
+        stored = {each.id: each for each in self._memory.all_keyed(ExposedPorts)}
+        changes: list[Change] = []
+        for service in services:
+            known = stored.pop(ExposedPorts.id_for(service.id), None)
+            if not needs_exposed_ports(service.spec):
+                continue
+            by_image = await self._with_new_images(service, known.by_image if known else {})
+            if by_image and known is not None:
+                changes.append(Update(replace(known, by_image=by_image)))
+            elif by_image:
+                changes.append(
+                    Create(ExposedPorts(id=ExposedPorts.id_for(service.id), by_image=by_image))
+                )
+        return [*changes, *map(Delete, stored.values())]
+
+    async def _with_new_images(
+        self, service: Service, known: Mapping[str, tuple[int, ...]]
+    ) -> dict[str, tuple[int, ...]]:
+        """Return the ports of the images of a service's tasks; nothing if none is new."""
+        tasks = [task for task in self._memory.tasks_of_service(service.id) if not task.ended]
+        new: dict[str, tuple[int, ...]] = {}
+        for task in tasks:
+            image = image_of(task.service_spec)
+            if (
+                image not in known
+                and image not in new
+                and (ports := await self._ask(task)) is not None
+            ):
+                new[image] = ports
+        used = {image_of(task.service_spec) for task in tasks}
+        return new and {image: ports for image, ports in known.items() if image in used} | new
+
+    async def _ask(self, task: Task) -> tuple[int, ...] | None:
+        if task.node_id is None or task.status.container is None:
+            return None
+        path = f"/containers/{task.status.container.container_id}/json"
+        try:
+            async with asyncio.timeout(_ASK_SECONDS):
+                status, body = await get(self._agents, task.node_id, path)
+        except (ClusterError, TimeoutError) as error:
+            _log.info("exposed ports not known yet", task=task.id, reason=str(error))
+            status, body = HTTPStatus.SERVICE_UNAVAILABLE, b""
+        if status != HTTPStatus.OK:
+            self._unanswered = True
+            return None
+        ports = []
+        for key in msgspec.json.decode(body)["Config"].get("ExposedPorts") or ():
+            with contextlib.suppress(ValueError):  # another protocol
+                ports.append(port_number(key.removesuffix("/tcp")))
+        return tuple(sorted(ports))

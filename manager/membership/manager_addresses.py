@@ -1,0 +1,100 @@
+"""Manager addresses: updates them in the store, and tells nodes that cannot find a manager.
+
+A manager whose host got another address writes it to the store. Agents learn it over their
+sessions. An agent without a session, whose managers have all moved, would go on asking at the
+old addresses; so the leader connects to such nodes and sends them the managers' addresses.
+The cluster's incarnation comes with them: an agent leaves managers of an earlier one.
+"""
+
+import asyncio
+
+import msgspec
+import structlog
+
+from manager.agents.agent_http import read_response_head, request_head
+from manager.agents.connector import AgentConnector
+from manager.membership.etcd_flags import peer_url
+from manager.membership.etcd_member import EtcdMembership, manager_info
+from manager.membership.members_service import ManagerList
+from manager.store.commit import Commit
+from manager.store.kv import KV
+from manager.store.memory import Memory
+from manager.view import managers_in
+from shoal.common.config import HostConfig
+from shoal.model.errors import ClusterError
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.spec.cluster import RemoteManager, RemoteManagers
+
+_log = structlog.get_logger(__name__)
+
+SEND_SECONDS = 10.0
+PATH = "/swarm/managers"
+
+
+async def update_own_address(
+    config: HostConfig,
+    me: NodeID,
+    kv: KV,
+    membership: EtcdMembership,
+    manager_list: ManagerList,
+) -> None:
+    """Write this manager's address to etcd's member list and to the list of managers."""
+    member = await membership.find(me)
+    url = peer_url(config.address, config.etcd_port)
+    if url not in member.peer_urls:
+        await kv.member_update(member.id, (url,))
+        _log.info("manager address changed", address=config.address)
+    await manager_list.update_address(me, manager_info(config, member.id))
+
+
+class ManagerAddresses:
+    """Sends the managers' addresses to nodes without a session; run by the leader."""
+
+    def __init__(self, memory: Memory, agents: AgentConnector) -> None:
+        self._memory = memory
+        self._agents = agents
+
+    async def run(self, commit: Commit) -> None:
+        """Send the addresses to nodes without a session, until cancelled."""
+        del commit
+        with self._memory.woken_by(Node) as woken:
+            while True:
+                woken.clear()
+                without_session = [
+                    node.id for node in self._memory.nodes() if _lacks_session(node)
+                ]
+                async with asyncio.TaskGroup() as group:  # lost hosts must not delay the others
+                    for node in without_session:
+                        group.create_task(self._send_addresses(node), name="manager addresses")
+                try:
+                    async with asyncio.timeout(SEND_SECONDS if without_session else None):
+                        await woken.wait()
+                        await asyncio.sleep(SEND_SECONDS)
+                except TimeoutError:
+                    continue
+
+    async def _send_addresses(self, node: NodeID) -> None:
+        managers = tuple(
+            RemoteManager(node_id=each, addr=address)
+            for each, address in managers_in(self._memory).items()
+        )
+        body = msgspec.json.encode(RemoteManagers(remote_managers=managers))
+        headers = {"Content-Type": "application/json", "Content-Length": str(len(body))}
+        cluster = self._memory.cluster()
+        target = f"{PATH}?incarnation={cluster.incarnation if cluster is not None else 0}"
+        try:
+            connection = await self._agents.connect(node)
+            try:
+                connection.writer.write(request_head("POST", target, headers) + body)
+                answer = await read_response_head(connection, node)
+            finally:
+                connection.writer.close()
+        except (ClusterError, OSError) as error:
+            _log.debug("node without a session not reached", node=node, reason=str(error))
+        else:
+            _log.info("manager addresses sent to a node", node=node, status=answer.status)
+
+
+def _lacks_session(node: Node) -> bool:
+    return not node.is_connected and not node.left and bool(node.addr)

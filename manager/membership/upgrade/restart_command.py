@@ -1,0 +1,94 @@
+"""`shoal restart`: restarts this host's daemons, on a manager when it is its turn.
+
+`shoal.cli.__main__` imports it by name. It talks to the host's etcd member itself, because the
+daemons that it ends may be of a version that knows no turns.
+"""
+
+import argparse
+import asyncio
+import signal
+import sys
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+from manager.membership.port_probe import is_listening
+from manager.membership.upgrade.restart_turn import RestartTurn
+from manager.store.etcd import connect
+from manager.store.kv import KV
+from shoal.common.config import HostConfig
+from shoal.common.data_key_files import is_locked, staying_unlocked
+from shoal.common.log import set_up_logging
+from shoal.common.release_files import check_release
+from shoal.common.systemd_unit import (
+    UNIT,
+    has_systemd,
+    main_pid,
+    require_root,
+    systemctl,
+    unit_config,
+)
+from shoal.model.errors import FailedPrecondition, Unavailable
+
+_STATUS_ATTEMPTS = 10
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--now", action="store_true", help="do not wait for other managers")
+
+
+def run(arguments: argparse.Namespace) -> int:
+    require_root()
+    if not has_systemd():
+        raise FailedPrecondition(
+            "systemd does not run here: end `shoal host` and start it again"
+        )
+    set_up_logging("restart")
+    config = unit_config()
+    check_release(config)
+    has_member = (Path(config.state) / "etcd" / "data").exists()
+    try:
+        if arguments.now or not has_member or not main_pid():
+            _restart(config)
+        else:
+            asyncio.run(_restart_in_turn(config))
+    except KeyboardInterrupt:
+        return 128 + signal.SIGINT
+    except ExceptionGroup as group:
+        raise group.exceptions[0] from None
+    return 0
+
+
+async def _restart_in_turn(config: HostConfig) -> None:
+    async with connect(Path(config.state) / "etcd") as kv, AsyncExitStack() as stack:
+        if not await _votes_with_others(kv):
+            await asyncio.to_thread(_restart, config)
+            return
+        turn = RestartTurn(kv, is_listening, _report)
+        try:
+            await stack.enter_async_context(turn.taken())
+        except Unavailable as error:
+            raise Unavailable(
+                f"not restarted: {error}. Try again when `docker node ls` shows all managers"
+                " as reachable, or run `shoal restart --now`"
+            ) from error
+        await asyncio.to_thread(_restart, config)
+        await (turn.wait_for_member() if is_locked(config) else turn.wait_for_host())
+
+
+async def _votes_with_others(kv: KV) -> bool:
+    """False for a member that does not answer: its restart takes nothing from the others."""
+    for _ in range(_STATUS_ATTEMPTS):
+        try:
+            return not (await kv.status()).is_learner and len(await kv.member_list()) > 1
+        except Unavailable:
+            await asyncio.sleep(1)
+    return False
+
+
+def _restart(config: HostConfig) -> None:
+    with staying_unlocked(config):
+        systemctl("restart", UNIT)
+
+
+def _report(obstacle: str) -> None:
+    sys.stderr.write(f"waiting: {obstacle}\n")

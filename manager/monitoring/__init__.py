@@ -1,0 +1,1 @@
+"""Finds problems in the cluster, and sends alerts about them."""

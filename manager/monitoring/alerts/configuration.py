@@ -1,0 +1,187 @@
+"""What users do with alerts: channels, settings and silences."""
+
+import math
+from collections.abc import Callable, Iterable
+from datetime import timedelta
+from typing import Any
+
+from msgspec.structs import replace
+
+from manager.control.operations import Operations
+from manager.ingress.certificates.records import put
+from manager.monitoring.alerts.channel_specs import HTTP, checked, destination_of, parse_url
+from manager.monitoring.alerts.delivery import deliver
+from manager.monitoring.alerts.messages import message_of
+from manager.monitoring.alerts.rules import ALL, settings_of
+from manager.store.codec import encode
+from manager.store.commit import MAX_OPS
+from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import current_caller
+from shoal.model.alert_api import ChannelKind, ChannelSpec, SettingsSpec, SilenceSpec
+from shoal.model.alerts import Alert, AlertChannel, AlertSilence
+from shoal.model.changes import Change, Delete, Group
+from shoal.model.errors import AlreadyExists, InvalidArgument, NotFound, Unavailable
+from shoal.model.problems import ProblemKind, Severity
+from shoal.model.units import parse_duration
+
+_MAX_CHANNELS = 20
+_MAX_COMMENT = 200
+_DAY = 86400
+_MAX_DAYS = 365
+
+
+class Configuration:
+    """Writes what users ask for."""
+
+    def __init__(self, operations: Operations, clock: Clock) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._clock = clock
+
+    async def set_channel(self, given: ChannelSpec) -> None:
+        spec = checked(given)
+        identity = AlertChannel.id_for(spec.name)
+        channel = AlertChannel(
+            id=identity,
+            name=spec.name,
+            kind=spec.kind,
+            severity=spec.severity,
+            destination=destination_of(spec),
+            sealed=self._operations.sealer.seal(encode(spec), identity),
+        )
+
+        def decide() -> Iterable[Change]:
+            others = [one for one in self._memory.all_keyed(AlertChannel) if one.id != identity]
+            if len(others) >= _MAX_CHANNELS:
+                raise InvalidArgument(f"there are {_MAX_CHANNELS} channels: remove one first")
+            if not given.name and self._memory.find(identity) is not None:
+                raise AlreadyExists(
+                    f"there is a channel named {spec.name}: give the new one another name,"
+                    " or this name to replace it"
+                )
+            yield put(self._memory, channel)
+
+        await self._write(decide)
+
+    async def remove_channel(self, name: str) -> None:
+        """Open alerts go with the last channel, because nobody follows them any longer."""
+
+        def decide() -> Iterable[Change]:
+            yield Delete(self._channel(name))
+            if len(self._memory.all_keyed(AlertChannel)) == 1:
+                firing = [one for one in self._memory.all_keyed(Alert) if not one.resolved_at]
+                yield from map(Delete, firing[:MAX_OPS])
+
+        await self._write(decide)
+
+    async def test(self, name: str) -> None:
+        """Send a test message from this manager."""
+        channel, now, operations = self._channel(name), self._clock.now(), self._operations
+        alert = Alert(
+            id=Alert.id_for(f"test-{operations.ids.new()[:7]}"),
+            created_at=now,
+            cause="test",
+            kind="test",
+            severity=Severity.WARNING.value,
+            title="Test of Shoal's alerts",
+            reason=f"{current_caller()} has asked for this message. Nothing is wrong.",
+        )
+        message = message_of(self._memory, operations.me, alert, None)
+        is_heartbeat = channel.kind == ChannelKind.HEARTBEAT
+        await operations.writer.record(channel.table, "test", channel.name)
+        try:
+            await deliver(operations.sealer, channel, None if is_heartbeat else message, now)
+        except Unavailable as error:
+            raise Unavailable(f"channel {channel.name} failed: {error}") from error
+
+    async def change_settings(self, spec: SettingsSpec) -> None:
+        fields: dict[str, Any] = {
+            name: _seconds(text, name.capitalize(), least)
+            for name, least in (("delay", 0), ("repeat", 0), ("heartbeat", 1))
+            if (text := getattr(spec, name)) is not None
+        }
+        if spec.link is not None:
+            fields["link"] = spec.link.strip() and _link(spec.link)
+        await self._write(
+            lambda: [put(self._memory, replace(settings_of(self._memory), **fields))]
+        )
+
+    async def silence(self, spec: SilenceSpec) -> None:
+        until = self._clock.now() + timedelta(seconds=_seconds(spec.duration, "Duration", 1))
+        if len(spec.comment) > _MAX_COMMENT:
+            raise InvalidArgument(
+                f"Comment: give at most {_MAX_COMMENT} characters", field="Comment"
+            )
+
+        def decide() -> Iterable[Change]:
+            match = self._resolve(spec.match)
+            silence = AlertSilence(
+                id=AlertSilence.id_for(match),
+                match=match,
+                until=until,
+                by=current_caller().name,
+                comment=spec.comment,
+            )
+            yield put(self._memory, silence)
+
+        await self._write(decide)
+
+    async def end_silence(self, match: str) -> None:
+        def decide() -> Iterable[Change]:
+            silence = self._memory.keyed(AlertSilence, match) or self._memory.keyed(
+                AlertSilence, self._resolve(match)
+            )
+            if silence is None:
+                raise NotFound(f"there is no silence for {match}: `shoal alerts` lists them")
+            yield Delete(silence)
+
+        await self._write(decide)
+
+    def _resolve(self, text: str) -> str:
+        """Refuse what matches nothing: a typing error would leave the phone ringing."""
+        alerts, text = self._memory.all_keyed(Alert), text.strip()
+        names = (
+            ALL,
+            *map(str, ProblemKind),
+            *(one.cause for one in alerts),
+            *(one.spec.name for one in self._memory.services()),
+            *(one.hostname for one in self._memory.nodes()),
+        )
+        known = {name.lower(): name for name in names} | {one.name: one.cause for one in alerts}
+        if found := text if text in names else known.get(text.lower()):
+            return found
+        raise NotFound(
+            f"{text!r} is no alert, service or host; `{ALL}` and these kinds can be silenced"
+            f" too: {', '.join(ProblemKind)}"
+        )
+
+    def _channel(self, name: str) -> AlertChannel:
+        found = self._memory.keyed(AlertChannel, name.lower())
+        if found is None:
+            raise NotFound(f"channel {name} not found: `shoal alerts` lists them")
+        return found
+
+    async def _write(self, decide: Callable[[], Iterable[Change]]) -> None:
+        await self._operations.writer.write(lambda: (Group(tuple(decide())), None))
+
+
+def _link(text: str) -> str:
+    """Leave out credentials, and the view of an address that was copied from a browser."""
+    url = parse_url(text, HTTP, "Link")
+    return f"{url.origin()}{url.raw_path}".rstrip("/")
+
+
+def _seconds(text: str, field: str, least: int) -> int:
+    refusal = InvalidArgument(
+        f"{field}: give a duration from {least}s to {_MAX_DAYS}d,"
+        f" such as 30s, 1h30m or 7d, not {text!r}",
+        field=field,
+    )
+    days, _, rest = text[:100].strip().lower().rpartition("d")
+    try:
+        seconds = int(days or 0) * _DAY + parse_duration(rest or ("0" if days else "")) / 1e9
+    except ValueError:
+        raise refusal from None
+    if not least <= seconds <= _MAX_DAYS * _DAY:
+        raise refusal
+    return math.ceil(seconds)

@@ -1,0 +1,84 @@
+"""Sends one message to one channel."""
+
+import asyncio
+import contextlib
+from datetime import datetime
+
+import aiohttp
+from yarl import URL
+
+from manager.monitoring.alerts.formats import base64_of, encode_message
+from manager.monitoring.alerts.messages import Message
+from manager.monitoring.alerts.responses import REPORT_ERRORS_IN_BODY, failure_of
+from manager.store.codec import decode
+from manager.store.encryption import Sealer
+from shoal.common.error_text import printable
+from shoal.common.http_client import failure_reason, http_session, send_request
+from shoal.common.late_imports import import_in_thread
+from shoal.model.alert_api import ChannelKind, ChannelSpec
+from shoal.model.alerts import AlertChannel
+from shoal.model.errors import Unavailable
+
+_SECONDS = 15.0
+_BODY_SECONDS = 2.0
+_BODY_BYTES = 16 << 10
+
+
+async def deliver(
+    sealer: Sealer, channel: AlertChannel, message: Message | None, now: datetime
+) -> None:
+    """Send the message, or without one a sign of life.
+
+    Raises:
+        Unavailable: it has not arrived; says why, without the channel's credentials.
+    """
+    spec = decode(sealer.open(channel.sealed, channel.id), ChannelSpec)
+    try:
+        async with asyncio.timeout(_SECONDS):
+            if message is None:
+                await _request(spec, "GET", {}, None)
+            elif spec.kind == ChannelKind.MAIL:
+                await import_in_thread("manager.monitoring.alerts.mail")
+                from manager.monitoring.alerts.mail import (
+                    send_mail,  # its libraries take memory
+                )
+
+                await send_mail(spec, message, now)
+            else:
+                headers, body = encode_message(spec, message)
+                await _request(spec, "POST", {**headers, "X-Shoal-Alert": message.id}, body)
+    except (aiohttp.ClientConnectorError, TimeoutError) as error:
+        raise Unavailable(printable(failure_reason(error))) from error
+    except (aiohttp.ClientError, OSError, ValueError) as error:  # their texts may have the URL
+        raise Unavailable(f"it gives no valid answer ({type(error).__name__})") from error
+
+
+async def _request(
+    spec: ChannelSpec, method: str, headers: dict[str, str], body: bytes | None
+) -> None:
+    if spec.user:
+        headers["Authorization"] = f"Basic {base64_of(f'{spec.user}:{spec.secret}')}"
+    elif spec.secret:
+        headers["Authorization"] = f"Bearer {spec.secret}"
+    url = URL(spec.url, encoded=True)
+    async with http_session(aiohttp.ClientTimeout(), extra_roots=spec.ca) as session:
+        answer = await send_request(
+            session, method, url, headers, follow_redirects=False, data=body
+        )
+        with contextlib.closing(answer):
+            has_details = answer.status // 100 != 2 or spec.kind in REPORT_ERRORS_IN_BODY
+            content = await _beginning_of(answer) if has_details else b""
+    if failure := failure_of(spec, answer.status, content):
+        raise Unavailable(failure)
+
+
+async def _beginning_of(answer: aiohttp.ClientResponse) -> bytes:
+    """Return as much of a body as arrives soon. The status decides if nothing does."""
+    content = b""
+    with contextlib.suppress(aiohttp.ClientError, TimeoutError):
+        async with asyncio.timeout(_BODY_SECONDS):
+            while len(content) < _BODY_BYTES and (
+                chunk := await answer.content.read(_BODY_BYTES)
+            ):
+                content += chunk
+    return content

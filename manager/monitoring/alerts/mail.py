@@ -1,0 +1,76 @@
+"""Sends a message by SMTP."""
+
+import asyncio
+import contextlib
+import os
+import ssl
+from datetime import datetime
+from email.message import EmailMessage
+from email.utils import make_msgid
+
+import aiosmtplib
+from yarl import URL
+
+from manager.monitoring.alerts.messages import Message, PartlyDelivered
+from shoal.common.error_text import printable
+from shoal.common.http_client import public_tls_context
+from shoal.model.alert_api import ChannelSpec
+from shoal.model.errors import Unavailable
+
+_MAX_BYTES = 32 << 10
+
+
+async def send_mail(spec: ChannelSpec, message: Message, now: datetime) -> None:
+    """Use STARTTLS where it is offered, and insist on it before a password is sent."""
+    url = URL(spec.url)
+    is_tls = url.scheme == "smtps"
+    trust = await asyncio.to_thread(public_tls_context, extra_roots=spec.ca)
+    client = aiosmtplib.SMTP(
+        hostname=url.raw_host,
+        port=url.explicit_port or (465 if is_tls else 587 if spec.user else 25),
+        username=spec.user or None,
+        password=spec.secret or None,
+        use_tls=is_tls,
+        start_tls=False if is_tls or spec.no_tls else bool(spec.user) or None,
+        tls_context=trust,
+    )
+    try:
+        await client.connect()
+        refused, _ = await client.send_message(
+            _mail(spec, message, now), sender=spec.sender, recipients=spec.to
+        )
+        with contextlib.suppress(aiosmtplib.SMTPException):  # the server has taken the mail
+            await client.quit()
+    except (aiosmtplib.SMTPException, OSError) as error:
+        raise Unavailable(
+            printable(f"mail server {url.host}:{client.port}: {_reason(error)}")
+        ) from error
+    finally:
+        client.close()
+    if refused:
+        raise PartlyDelivered(f"mail server {url.host} refuses {', '.join(refused)}")
+
+
+def _reason(error: Exception) -> str:
+    if isinstance(error, aiosmtplib.SMTPResponseException):
+        return f"it answers {error.code} {error.message}"
+    match error.__cause__ or error:
+        case ssl.SSLCertVerificationError(verify_message=reason):
+            return f"its certificate is not trusted ({reason}): see --ca and --no-tls"
+        case ConnectionError(errno=int(number)):
+            return os.strerror(number).lower()
+        case _:
+            return str(error)
+
+
+def _mail(spec: ChannelSpec, message: Message, now: datetime) -> EmailMessage:
+    mail, domain = EmailMessage(), spec.sender.rpartition("@")[2]
+    mail["From"], mail["To"], mail["Date"] = spec.sender, ", ".join(spec.to), now
+    # The library would decode an encoded word, line breaks included.
+    mail["Subject"] = message.subject.replace("=?", "= ?")
+    mail["Message-ID"] = make_msgid(domain=domain)
+    mail["References"] = f"<{message.id}@{domain}>"  # makes one thread of an alert's mails
+    mail["X-Shoal-Alert"] = message.id
+    mail["Auto-Submitted"] = "auto-generated"
+    mail.set_content(message.body(_MAX_BYTES), cte="quoted-printable")
+    return mail

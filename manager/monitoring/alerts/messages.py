@@ -1,0 +1,104 @@
+"""What a message about an alert says. Pure."""
+
+from datetime import datetime
+
+from msgspec import Struct
+
+from manager.monitoring.alerts.rules import RESOLVED, settings_of
+from manager.view import View, managers_in
+from shoal.common.error_text import printable
+from shoal.model.access.api import DEFAULT_PORT
+from shoal.model.access.records import SETTINGS_NAME, AccessSettings
+from shoal.model.alerts import Alert
+from shoal.model.errors import Unavailable
+from shoal.model.ids import NodeID
+from shoal.model.problems import Problem
+
+_LOG_LINES = 10
+_LINE_LENGTH = 300
+
+
+class PartlyDelivered(Unavailable):
+    """Some recipients have the message, so it must not be sent again."""
+
+
+class Message(Struct, frozen=True, kw_only=True):
+    """The fields of a webhook's JSON. No text in it has control characters."""
+
+    id: str
+    status: str
+    cause: str
+    kind: str
+    severity: str
+    title: str
+    reason: str
+    services: tuple[str, ...]
+    hosts: tuple[str, ...]
+    exit_code: int | None
+    logs: tuple[str, ...]
+    advice: tuple[str, ...]
+    since: datetime
+    resolved_at: datetime | None
+    link: str
+    cluster: str
+    manager: str
+
+    @property
+    def subject(self) -> str:
+        word = RESOLVED if self.status == RESOLVED else self.severity
+        return f"[{word}] {self.title[:_LINE_LENGTH]}"
+
+    def body(self, max_bytes: int) -> str:
+        """Return the text; a long one loses log lines, but never the link."""
+        ending = f"\n\n{self.link}\nAlert {self.id}, sent by {self.manager}"
+        room, logs = max(0, max_bytes - len(ending.encode())), self.logs
+        while logs and len(self._text(logs).encode()) > room:
+            logs = logs[1:]
+        return self._text(logs).encode()[:room].decode(errors="ignore") + ending
+
+    def _text(self, logs: tuple[str, ...]) -> str:
+        since = f"{self.since:%Y-%m-%d %H:%M:%S} UTC"
+        if self.resolved_at is not None:
+            return f"It lasted from {since} to {self.resolved_at:%Y-%m-%d %H:%M:%S} UTC."
+        lines = [self.reason, "", f"Since: {since}"]
+        if self.hosts:
+            lines.append(f"Hosts: {', '.join(self.hosts)}")
+        if self.exit_code is not None:
+            lines.append(f"Exit code: {self.exit_code}")
+        for heading, items in (("Last log lines:", logs), ("What helps:", self.advice)):
+            if items:
+                lines += ["", heading, *(f"  {item}" for item in items)]
+        return "\n".join(lines)
+
+
+def message_of(view: View, me: NodeID, alert: Alert, problem: Problem | None) -> Message:
+    """Return the message; `problem` is the alert's as it is now, if it still fires."""
+    cluster, node = view.cluster(), view.node(me)
+    logs, actions = (problem.logs[-_LOG_LINES:], problem.actions) if problem else ((), ())
+    return Message(
+        id=alert.name,
+        status="firing" if alert.resolved_at is None else RESOLVED,
+        cause=printable(alert.cause),
+        kind=alert.kind,
+        severity=alert.severity,
+        title=printable(alert.title),
+        reason=printable((problem or alert).reason),
+        services=alert.services,
+        hosts=tuple(map(printable, alert.hosts)),
+        exit_code=problem.exit_code if problem else None,
+        logs=tuple(printable(line[:_LINE_LENGTH]) for line in logs),
+        advice=tuple(printable(f"{one.label}: {one.command}") for one in actions),
+        since=alert.created_at,
+        resolved_at=alert.resolved_at,
+        link=f"{_dashboard(view, me)}/#/alerts?id={alert.name}",
+        cluster=cluster.id if cluster is not None else "",
+        manager=printable(node.hostname) if node is not None else me,
+    )
+
+
+def _dashboard(view: View, me: NodeID) -> str:
+    access = view.keyed(AccessSettings, SETTINGS_NAME)
+    address = managers_in(view).get(me, "").rpartition(":")[0]
+    return (
+        settings_of(view).link or f"https://{address}:{access.port if access else DEFAULT_PORT}"
+    )

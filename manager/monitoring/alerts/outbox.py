@@ -1,0 +1,89 @@
+"""Sends what is due to all channels at once, and leaves one that fails alone for a while."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from datetime import datetime
+
+import structlog
+
+from manager.monitoring.alerts.messages import Message, PartlyDelivered, message_of
+from manager.monitoring.alerts.rules import Tracker, settings_of
+from manager.view import View
+from shoal.common.backoff import Backoff
+from shoal.common.clock import Clock
+from shoal.model.alert_api import ChannelKind
+from shoal.model.alerts import AlertChannel
+from shoal.model.errors import ClusterError
+from shoal.model.ids import NodeID
+
+_log = structlog.get_logger(__name__)
+
+Deliver = Callable[[AlertChannel, Message | None, datetime], Awaitable[None]]
+
+_RETRIES = Backoff(first=5.0, cap=120.0)
+_TURN_SECONDS = 5.0
+"""A channel gets no further message after so long in one round, since the others wait."""
+
+
+class Outbox:
+    """One manager's messages. It knows a channel by its sealed spec, so a mended one is new.
+
+    Attributes:
+        errors: of each channel's last message; empty if that has arrived.
+    """
+
+    def __init__(self, view: View, me: NodeID, deliver: Deliver, clock: Clock) -> None:
+        self.errors: dict[bytes, str] = {}
+        self._view = view
+        self._me = me
+        self._deliver = deliver
+        self._clock = clock
+        self._retries: dict[bytes, tuple[float, Iterator[float]]] = {}
+        self._beats: dict[bytes, float] = {}
+
+    async def send(self, tracker: Tracker) -> None:
+        async with asyncio.TaskGroup() as group:
+            for channel in self._ready():
+                group.create_task(self._send_to(channel, tracker), name="alerts to a channel")
+
+    async def beat(self) -> None:
+        """Call the heartbeat addresses that are due."""
+        now, pause = self._clock.monotonic(), settings_of(self._view).heartbeat
+        for channel in self._ready():
+            last = self._beats.get(channel.sealed)
+            is_due = channel.kind == ChannelKind.HEARTBEAT and (
+                last is None or now - last >= pause
+            )
+            if is_due and await self._try(channel, None):
+                self._beats[channel.sealed] = now
+
+    def _ready(self) -> Iterator[AlertChannel]:
+        for channel in self._view.all_keyed(AlertChannel):
+            retry = self._retries.get(channel.sealed)
+            if retry is None or retry[0] <= self._clock.monotonic():
+                yield channel
+
+    async def _send_to(self, channel: AlertChannel, tracker: Tracker) -> None:
+        end = self._clock.monotonic() + _TURN_SECONDS
+        for alert in tracker.due(self._view, channel, self._clock.now()):
+            problem = None if alert.resolved_at else tracker.problems[alert.cause]
+            if not await self._try(channel, message_of(self._view, self._me, alert, problem)):
+                tracker.failed(alert, channel.name)
+                return
+            tracker.delivered(alert, channel.name, self._clock.now())
+            if self._clock.monotonic() > end:
+                return
+
+    async def _try(self, channel: AlertChannel, message: Message | None) -> bool:
+        key = channel.sealed
+        _, pauses = self._retries.pop(key, (0, _RETRIES.without_jitter()))
+        self.errors[key] = ""
+        try:
+            await self._deliver(channel, message, self._clock.now())
+        except ClusterError as error:
+            _log.warning("alert not delivered", channel=channel.name, reason=str(error))
+            self.errors[key] = str(error)
+            if not isinstance(error, PartlyDelivered):
+                self._retries[key] = self._clock.monotonic() + next(pauses), pauses
+                return False
+        return True

@@ -1,0 +1,57 @@
+"""Decides whether a receiver has accepted a message, and extracts its error. Pure."""
+
+import re
+from typing import Any
+from urllib.parse import unquote
+
+import msgspec
+from yarl import URL
+
+from manager.monitoring.alerts.formats import base64_of
+from shoal.common.error_text import printable
+from shoal.model.alert_api import ChannelKind, ChannelSpec
+
+_MAX_REASON = 300
+_MIN_CREDENTIAL = 4
+_REASON_FIELDS = ("description", "message", "error")
+_TEAMS_FAILURE = re.compile(r"delivery failed|returned HTTP error", re.IGNORECASE)
+
+REPORT_ERRORS_IN_BODY = (ChannelKind.TEAMS, ChannelKind.SLACK, ChannelKind.TELEGRAM)
+"""These may answer a failed delivery with the status 200."""
+
+
+def failure_of(spec: ChannelSpec, status: int, body: bytes) -> str:
+    """Return why the message was not delivered, without credentials; "" if it was."""
+    if status // 100 == 3:
+        return f"it answers with status {status}: give the address that it redirects to"
+    text = body.decode(errors="replace")
+    try:
+        document = msgspec.json.decode(text, type=dict[str, Any])
+    except msgspec.MsgspecError:
+        document = {}
+    has_error = document.get("ok") is False or _TEAMS_FAILURE.search(text)
+    if status // 100 == 2 and not (spec.kind in REPORT_ERRORS_IN_BODY and has_error):
+        return ""
+    reason = _masked(_reason(document) or re.sub(r"<[^<>]*>", " ", text), spec)
+    reason = printable(" ".join(reason.split())[:_MAX_REASON])
+    return f"it answers with status {status}" + (f": {reason}" if reason else "")
+
+
+def _reason(document: dict[str, Any]) -> str:
+    """Google and Microsoft nest the message in `error`."""
+    nested = document.get("error")
+    fields = nested if isinstance(nested, dict) else document
+    return next((fields[key] for key in _REASON_FIELDS if isinstance(fields.get(key), str)), "")
+
+
+def _masked(text: str, spec: ChannelSpec) -> str:
+    """Hide the password and each part of the URL's path and query: viewers see the error."""
+    url = URL(spec.url, encoded=True)
+    parts = [*url.raw_parts, *re.findall(r"=([^&]*)", url.raw_query_string)]
+    parts += [piece for part in parts for piece in re.split(r"[:@]", unquote(part))]
+    secrets = {part for part in parts if len(part) >= _MIN_CREDENTIAL}
+    secrets |= {url.raw_path, url.path, url.raw_query_string, spec.secret}
+    secrets.add(base64_of(f"{spec.user}:{spec.secret}"))
+    for secret in sorted(secrets - {"", "/"}, key=len, reverse=True):
+        text = text.replace(secret, "***")
+    return text

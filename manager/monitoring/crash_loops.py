@@ -1,0 +1,67 @@
+"""Finds when crash loops began. The store keeps few tasks, but the time line has each crash."""
+
+from collections.abc import Iterable
+from datetime import datetime, timedelta
+
+import structlog
+
+from manager.audit.stored_log import KEPT, StoredLog
+from manager.monitoring.problems.standing import Standing
+from manager.store import keys
+from shoal.model.audit import Selection
+from shoal.model.errors import Unavailable
+from shoal.model.ids import ServiceID
+from shoal.model.objects import Service
+
+_log = structlog.get_logger(__name__)
+
+_SERVICES_AT_ONCE = 5
+_LONGEST_GAP = timedelta(minutes=10)
+
+
+class CrashLoops:
+    """Reads the time line once for each loop.
+
+    Attributes:
+        starts: the first crash of each service that keeps crashing.
+    """
+
+    def __init__(self, log: StoredLog) -> None:
+        self._log = log
+        self._known: dict[tuple[ServiceID, datetime], datetime] = {}
+        self.starts: dict[ServiceID, datetime] = {}
+
+    async def update(self, standings: Iterable[Standing], now: datetime) -> None:
+        """Look up new loops, of many only some at each call, and forget those that ended."""
+        loops = {
+            (standing.service.id, _last_rollout(standing.service)): (standing.service, failure)
+            for standing in standings
+            if (failure := standing.failure(now)) is not None and failure.count > 1
+        }
+        self._known = {key: start for key, start in self._known.items() if key in loops}
+        for key in [key for key in loops if key not in self._known][:_SERVICES_AT_ONCE]:
+            service, failure = loops[key]
+            prefix = f"{service.spec.name}."
+            selection = Selection(limit=KEPT[keys.DEATHS], since=key[1], search=prefix)
+            try:
+                entries = await self._log.read(keys.DEATHS, selection)
+            except Unavailable as error:
+                _log.debug("start of a crash loop not read yet", reason=str(error))
+                break
+            crashes = (entry.time for entry in entries if entry.name.startswith(prefix))
+            self._known[key] = _loop_start(failure.since, crashes)
+        self.starts = {service: start for (service, _), start in self._known.items()}
+
+
+def _last_rollout(service: Service) -> datetime:
+    """A new spec ends a loop."""
+    return service.update_status.started_at if service.update_status else service.created_at
+
+
+def _loop_start(known: datetime, crashes: Iterable[datetime]) -> datetime:
+    """Go back from a known crash for as long as the earlier ones follow each other closely."""
+    for crash in sorted(crashes, reverse=True):
+        if known - crash > _LONGEST_GAP:
+            break
+        known = min(known, crash)
+    return known

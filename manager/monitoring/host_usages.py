@@ -1,0 +1,109 @@
+"""Learns from the agents how full their hosts are, and which of them do not answer.
+
+For an open page each host gets one lasting connection: a TLS handshake every few seconds would
+cost more than all the rest.
+"""
+
+import asyncio
+
+import msgspec
+
+from manager.agents.agent_http import read_response_body, read_response_head, request_head
+from manager.agents.connector import AgentConnector
+from manager.serving import is_down
+from manager.view import View
+from shoal.common.engine_http.log_lines import LineSplitter
+from shoal.model.errors import ClusterError
+from shoal.model.host_usage import USAGE_PATH, USAGE_SECONDS, HostUsage
+from shoal.model.ids import NodeID
+
+_OLD_AGENT_SECONDS = 30.0
+_LONG_SILENCE_SECONDS = 15.0
+
+
+class HostUsages:
+    """The last answer of each host. Agents of earlier versions tell no usage.
+
+    `long_silent` hosts have failed every attempt for longer than an agent's restart takes.
+    """
+
+    def __init__(self, view: View, agents: AgentConnector) -> None:
+        self._view = view
+        self._agents = agents
+        self.usages: dict[NodeID, HostUsage] = {}
+        self.silent: set[NodeID] = set()
+        self.long_silent: set[NodeID] = set()
+        self._silent_since: dict[NodeID, float] = {}
+        self.have_answered = asyncio.Event()
+
+    def _hosts(self) -> list[NodeID]:
+        return [node.id for node in self._view.nodes() if not is_down(node)]
+
+    def _hosts_to_read(self) -> list[NodeID]:
+        """Return the hosts that are up; forget the silence of those that went down."""
+        hosts = self._hosts()
+        for node in self._silent_since.keys() - hosts:
+            self._end_silence(node)
+        return hosts
+
+    def _end_silence(self, node: NodeID) -> None:
+        self._silent_since.pop(node, None)
+        self.silent.discard(node)
+        self.long_silent.discard(node)
+
+    async def ask(self) -> None:
+        """Ask each host once."""
+        async with asyncio.TaskGroup() as group:
+            for node in self._hosts_to_read():
+                group.create_task(self._read(node, USAGE_PATH), name="host usage")
+                await asyncio.sleep(0)  # setting up TLS takes a millisecond or two
+
+    async def follow(self) -> None:
+        """Keep the answers current until cancelled."""
+        readers: dict[NodeID, asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as group:
+            while True:
+                for node in self._hosts_to_read():
+                    if node not in readers or readers[node].done():
+                        readers[node] = group.create_task(self._follow(node), name="host usage")
+                        await asyncio.sleep(0)
+                await asyncio.sleep(USAGE_SECONDS)
+
+    async def _follow(self, node: NodeID) -> None:
+        await self._read(node, f"{USAGE_PATH}?follow=1")
+        if node not in self.silent and node not in self.usages:
+            await asyncio.sleep(_OLD_AGENT_SECONDS)
+
+    async def _read(self, node: NodeID, target: str) -> None:
+        loop, lines = asyncio.get_running_loop(), LineSplitter(terminal=True)
+        try:
+            async with asyncio.timeout(USAGE_SECONDS) as patience:
+                connection = await self._agents.connect(node)
+                try:
+                    connection.writer.write(
+                        request_head("GET", target, {"Connection": "close"})
+                    )
+                    response = await read_response_head(connection, node)
+                    self._end_silence(node)
+                    if response.status != 200:
+                        self.usages.pop(node, None)
+                        return
+                    async for data in read_response_body(connection, response):
+                        patience.reschedule(loop.time() + 2 * USAGE_SECONDS)
+                        for _, line in lines.feed(data):
+                            self.usages[node] = msgspec.json.decode(line, type=HostUsage)
+                        self._note_answer()
+                finally:
+                    connection.writer.close()
+        except (ClusterError, OSError, msgspec.MsgspecError):
+            self.silent.add(node)
+            since = self._silent_since.setdefault(node, loop.time())
+            if loop.time() - since >= _LONG_SILENCE_SECONDS:
+                self.long_silent.add(node)
+            self._note_answer()
+
+    def _note_answer(self) -> None:
+        if not self.have_answered.is_set() and all(
+            node in self.usages or node in self.silent for node in self._hosts()
+        ):
+            self.have_answered.set()

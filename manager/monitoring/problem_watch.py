@@ -1,0 +1,178 @@
+"""Gathers what a diagnosis needs, for the dashboard and for alerts; only when asked."""
+
+import asyncio
+import math
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.agents.connector import AgentConnector
+from manager.control.operations import Operations
+from manager.ingress.proxy_service import active_settings
+from manager.ingress.status import ingress_status
+from manager.monitoring.crash_loops import CrashLoops
+from manager.monitoring.host_usages import HostUsages
+from manager.monitoring.problems.diagnosis import diagnose
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.quorum import is_lost
+from manager.monitoring.problems.standing import Standing, standing_of
+from manager.monitoring.task_outputs import TaskOutputs
+from manager.serving import is_wanted_and_running
+from shoal.common.clock import Clock
+from shoal.model.errors import Unavailable
+from shoal.model.ids import ServiceID, TaskID
+from shoal.model.ingress.api import RouteProblem
+from shoal.model.ingress.certificates import CertificateStatus
+from shoal.model.problems import Problem
+
+_MANY_SUSPECTS = 50
+_QUORUM_SECONDS = 1.5
+_USAGE_SECONDS, _INGRESS_USAGE_SECONDS = 30.0, 10.0
+"""`current` asks the hosts at most so often; routes fail faster than disks fill."""
+_INGRESS_SECONDS, _QUIET_INGRESS_SECONDS = 3.0, 60.0
+
+
+class ProblemWatch:
+    """Keeps what has not changed since the last look. For `eager`, see `Facts`."""
+
+    def __init__(
+        self,
+        operations: Operations,
+        agents: AgentConnector,
+        clock: Clock,
+        *,
+        eager: bool = False,
+    ) -> None:
+        self._is_eager = eager
+        self._operations = operations
+        self._view = operations.memory
+        self._clock = clock
+        self._outputs = TaskOutputs(agents, clock, eager=eager)
+        self._loops = CrashLoops(operations.audit)
+        # Held during a look, so that a second caller finds the work done.
+        self._looking = asyncio.Lock()
+        self._sources: dict[ServiceID, object] = {}
+        self._surroundings: object = None
+        self._revision = self._ingress_revision = -1
+        self._asked_at = self._ingress_at = -math.inf
+        self._suspects: Sequence[Standing] = ()
+        self._certificates: Sequence[CertificateStatus] = ()
+        self._routes: Sequence[RouteProblem] = ()
+        self._confirmed_at: datetime | None = None
+        self.knows_quorum = asyncio.Event()
+        self.hosts = HostUsages(self._view, agents)
+        self.standings: Mapping[ServiceID, Standing] = {}
+        self.lost_quorum_at: datetime | None = None
+
+    async def current(self) -> tuple[Problem, ...]:
+        """Ask the store and the hosts, and return the problems."""
+        had_quorum = self.lost_quorum_at is None
+        await self._check_quorum()
+        now = self._clock.monotonic()
+        pause = _INGRESS_USAGE_SECONDS if active_settings(self._view) else _USAGE_SECONDS
+        if now - self._asked_at >= pause or (had_quorum and self.lost_quorum_at):
+            await self.hosts.ask()
+            self._asked_at = now
+        return await self.look()
+
+    async def follow(self) -> None:
+        """Keep up with the store's quorum and the hosts, for `look`, until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self.hosts.follow(), name="host usages")
+            while True:
+                await self._check_quorum()
+                await asyncio.sleep(_QUORUM_SECONDS)
+
+    async def _check_quorum(self) -> None:
+        asked_at = self._clock.now()
+        try:
+            await self._operations.barrier.wait()
+        except Unavailable:
+            self.lost_quorum_at = self.lost_quorum_at or self._last_known(asked_at)
+        else:
+            self.lost_quorum_at, self._confirmed_at = None, asked_at
+        self.knows_quorum.set()
+
+    def _last_known(self, now: datetime) -> datetime:
+        """Nobody may have watched when the quorum went; the last change was made before."""
+        times = [one.updated_at for one in (*self._view.nodes(), *self._view.services())]
+        times += [task.status.timestamp for task in self._view.tasks()]
+        times += [self._confirmed_at] if self._confirmed_at else []
+        return min(max(times, default=now), now)
+
+    async def look(self) -> tuple[Problem, ...]:
+        """Return the problems, with what is known of the quorum and the hosts."""
+        async with self._looking:
+            await self._update_standings()
+            self._update_ingress()
+            now = self.lost_quorum_at or self._clock.now()
+            suspects = self._with_ailing() if self._is_eager else self._suspects
+            witnesses = (one.witness(now) for one in suspects)
+            answering = {n.id for n in self._view.nodes() if not is_lost(n)} - self.hosts.silent
+            await self._outputs.fetch(
+                [task for task in witnesses if task and task.node_id in answering]
+            )
+            await self._loops.update(suspects, now)
+            facts = Facts(
+                now=now,
+                eager=self._is_eager,
+                quorum=self.lost_quorum_at is None,
+                silent=frozenset(self.hosts.silent),
+                long_silent=frozenset(self.hosts.long_silent),
+                usages=dict(self.hosts.usages),
+                stores=dict(self._view.store_usages),
+                outputs=self._outputs.known,
+                loop_starts=self._loops.starts,
+                certificates=self._certificates,
+                routes=self._routes,
+            )
+            if len(suspects) < _MANY_SUSPECTS:
+                return diagnose(self._view, suspects, facts)
+            return await self._view.read_in_thread(
+                lambda: diagnose(self._view, suspects, facts)
+            )
+
+    def _with_ailing(self) -> list[Standing]:
+        """The store learns of a failing health check only when its retries are used up."""
+        found = {one.service.id: one for one in self._suspects}
+        for usage in self.hosts.usages.values():
+            for task in filter(None, map(self._view.task, map(TaskID, usage.failing_tasks))):
+                if task.service_id in self.standings and is_wanted_and_running(task):
+                    found[task.service_id] = replace(
+                        self.standings[task.service_id], ailing=task
+                    )
+        return list(found.values())
+
+    async def _update_standings(self) -> None:
+        view, revision = self._view, self._view.revision
+        if revision == self._revision:
+            return
+        nodes = [
+            (n.id, n.state, n.spec, n.lost_since, n.addr, n.description) for n in view.nodes()
+        ]
+        surroundings = nodes, active_settings(view)
+        known = self._sources if surroundings == self._surroundings else {}
+        standings: dict[ServiceID, Standing] = {}
+        sources: dict[ServiceID, object] = {}
+        for service in filter(None, map(view.service, [one.id for one in view.services()])):
+            sources[service.id] = service, tuple(view.tasks_of_service(service.id))
+            if sources[service.id] == known.get(service.id):
+                standings[service.id] = self.standings[service.id]
+            else:
+                standings[service.id] = standing_of(view, service)
+                await asyncio.sleep(0)  # a large cluster takes longer than others may wait
+        self.standings, self._sources = standings, sources
+        self._revision, self._surroundings = revision, surroundings
+        self._suspects = [one for one in standings.values() if not one.is_calm]
+
+    def _update_ingress(self) -> None:
+        is_quiet, now = self._view.revision == self._ingress_revision, self._clock.monotonic()
+        if active_settings(self._view) is None:
+            self._certificates = self._routes = ()
+        elif now - self._ingress_at >= (
+            _QUIET_INGRESS_SECONDS if is_quiet else _INGRESS_SECONDS
+        ):
+            self._certificates = self._operations.certificates.statuses()
+            self._routes = ingress_status(self._view).problems
+            self._ingress_revision, self._ingress_at = self._view.revision, now

@@ -1,0 +1,193 @@
+"""Chooses the one or two actions that help against the cause of a service's trouble."""
+
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
+from shlex import quote
+
+from manager.apps.readiness import PAUSED, update_state
+from manager.monitoring.problems.causes import Cause, memory_limit
+from manager.monitoring.problems.service_actions import ServiceActions
+from manager.monitoring.problems.standing import Standing
+from manager.monitoring.problems.volumes import volume_actions
+from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
+from manager.orchestration.orchestrator.slots import name_of
+from manager.view import View
+from shoal.model.constraints import first_unmet
+from shoal.model.defaults import Mode, endpoint_of, image_registry, mode_of
+from shoal.model.host_api import NODES_PATH
+from shoal.model.objects import Node, Service, Task
+from shoal.model.problems import Action, Input, ProblemKind, Request
+from shoal.model.resources import reservations_of
+from shoal.model.service_api import successor_name
+from shoal.model.states import NodeState, UpdateState
+
+ADD_HOST = Action(
+    label="Add a host", command="docker swarm join-token worker", link="/hosts?add=1"
+)
+_RECENT_SECONDS = 3600
+_MIB, _CENTI_CPU = 1 << 20, 10**7
+_LEAST_MIB = 6
+"""Specs with less memory are refused."""
+
+
+def advice(
+    view: View, standings: Sequence[Standing], cause: Cause, task: Task | None
+) -> tuple[Action, ...]:
+    """Return the actions for services with one cause, which the first one's `task` shows."""
+    make, first = ServiceActions([one.service.spec.name for one in standings]), standings[0]
+    if cause.kind is ProblemKind.ROLLED_BACK:
+        return make.edit(), make.resume("Dismiss")
+    own = list(islice(_against(view, first, cause, task, make), 2))
+    if all(_follows_update(one.service, task) for one in standings):
+        # No earlier spec has a better password.
+        own.insert(cause.kind is ProblemKind.REGISTRY_LOGIN, make.roll_back())
+    return tuple(own[:2])
+
+
+def _follows_update(service: Service, task: Task | None) -> bool:
+    status = service.update_status
+    if service.previous_spec is None or status is None:
+        return False
+    if status.state is UpdateState.COMPLETED and task is not None:
+        return (task.created_at - status.started_at).total_seconds() < _RECENT_SECONDS
+    return status.state in (UpdateState.UPDATING, UpdateState.PAUSED)
+
+
+def _against(
+    view: View, standing: Standing, cause: Cause, task: Task | None, make: ServiceActions
+) -> Iterator[Action]:
+    service = standing.service
+    match cause.kind:
+        case ProblemKind.REGISTRY_LOGIN:
+            yield make.log_in(cause.subject)
+        case ProblemKind.IMAGE_MISSING:
+            yield make.change_image(cause.subject)
+            if "access denied" in cause.reason:
+                yield make.log_in(image_registry(service.spec))
+        case ProblemKind.PORT_TAKEN:
+            yield other_port(view, service, int(cause.subject))
+            yield from _fewer_replicas(standing, make)
+        case ProblemKind.NO_ROOM:
+            yield from _activations(view, service, task)
+            yield from _fewer_replicas(standing, make)
+            yield from _smaller_reservation(view, standing, make)
+            yield ADD_HOST
+        case ProblemKind.NO_HOST:
+            yield from _activations(view, service, task)
+            yield from volume_actions(view, task)
+            yield make.edit("Edit the placement", "--constraint-rm CONSTRAINT")
+        case ProblemKind.ROLLOUT_STUCK | ProblemKind.BELOW_REPLICAS:
+            yield from _against_delay(service, cause, make)
+        case _:
+            yield from _against_failure(view, standing, cause, task, make)
+
+
+def _against_delay(service: Service, cause: Cause, make: ServiceActions) -> Iterator[Action]:
+    if update_state(service) in PAUSED:
+        yield make.resume("Resume")
+    else:
+        yield make.change_image(cause.subject) if cause.subject else make.edit()
+        yield make.tasks()
+
+
+def _against_failure(
+    view: View, standing: Standing, cause: Cause, task: Task | None, make: ServiceActions
+) -> Iterator[Action]:
+    container = standing.service.spec.task_template.container_spec
+    secrets = {one.secret_name: one for one in container.secrets} if container else {}
+    if cause.kind is ProblemKind.WRONG_SECRET and cause.subject in secrets:
+        successor = successor_name(cause.subject, {one.name for one in view.secrets()})
+        yield make.replace_secret(secrets[cause.subject], successor)
+    elif cause.kind is ProblemKind.WRONG_SECRET:
+        yield make.edit("Add the secret", "--secret-add SECRET")
+    elif cause.kind is ProblemKind.UNHEALTHY:
+        yield make.edit("Edit the health check", "--health-cmd COMMAND")
+    elif cause.kind is ProblemKind.OUT_OF_MEMORY and task and (limit := memory_limit(task)):
+        more = Input(name="LimitMemory", label="Memory limit", value=f"{2 * limit // _MIB}M")
+        yield make.change("Raise the limit", f"--limit-memory {more.value}", more)
+    else:
+        yield make.edit()
+    if standing.tasks.given_up:
+        yield make.restart()
+    yield make.tasks() if cause.kind is ProblemKind.CANNOT_START else make.logs()
+
+
+def other_port(view: View, service: Service, taken: int) -> Action:
+    """Return the action that moves a published port to the next one that seems free."""
+    make = ServiceActions([service.spec.name])
+    used = {port.published_port for one in view.services() for port in one.endpoint.ports}
+    used |= {port.port for node in view.nodes() for port in node.taken_ports}
+    candidates = chain(range(taken + 1, 1 << 16), range(1024, taken))
+    free = next((number for number in candidates if number not in used), 0)
+    for port in endpoint_of(service.spec).ports:
+        if port.published_port == taken:
+            return make.move_port(port, free)
+    return make.edit("Edit the ports", "--publish-rm PORT --publish-add PORT")
+
+
+def would_take(node: Node, service: Service, task: Task | None) -> bool:
+    """Whether the node could run the waiting task if it were available and empty."""
+    error = task.status.err if task is not None else ""
+    if error.startswith(("waits for volume", "waits for host path", "waits for node")):
+        return f" {name_of(node)} (" in error
+    wanted = reservations_of(service.spec.task_template)
+    return (
+        node.description is not None
+        and first_unmet(constraints_of(service.spec) or (), node) is None
+        and wanted.memory_bytes <= node.description.resources.memory_bytes
+        and wanted.nano_cpus <= node.description.resources.nano_cpus
+    )
+
+
+def _activations(view: View, service: Service, task: Task | None) -> Iterator[Action]:
+    for node in view.nodes():
+        is_idle = node.state is NodeState.READY and node.spec.availability != "active"
+        if is_idle and would_take(node, service, task):
+            path = f"{NODES_PATH}/{node.id}/availability"
+            yield Action(
+                label=f"Activate {name_of(node)}",
+                command=f"docker node update --availability active {quote(name_of(node))}",
+                request=Request(path=path, body={"Availability": "active"}),
+            )
+            return
+
+
+def _fewer_replicas(standing: Standing, make: ServiceActions) -> Iterator[Action]:
+    is_replicated = mode_of(standing.service.spec) is Mode.REPLICATED
+    if is_replicated and 0 < standing.serving < standing.tasks.desired:
+        yield make.scale(standing.serving)
+
+
+def _smaller_reservation(
+    view: View, standing: Standing, make: ServiceActions
+) -> Iterator[Action]:
+    """Propose amounts with which all replicas fit."""
+    service, memory, cpus = standing.service, [], []
+    wanted, constraints = (
+        reservations_of(service.spec.task_template),
+        constraints_of(service.spec),
+    )
+    for node in filter(accepts_new_tasks, view.nodes()):
+        if node.description is not None and first_unmet(constraints or (), node) is None:
+            has, used = node.description.resources, view.totals(node.id)
+            own = used.by_service.get(service.id, 0)
+            memory.append(has.memory_bytes - used.memory_bytes + own * wanted.memory_bytes)
+            cpus.append(has.nano_cpus - used.nano_cpus + own * wanted.nano_cpus)
+    inputs, count = {}, standing.tasks.desired
+    if (share := _share(wanted.memory_bytes, memory, count)) < wanted.memory_bytes:
+        value = f"{share // _MIB}M" if share >= _LEAST_MIB * _MIB else "0"
+        inputs["memory"] = Input(
+            name="ReserveMemory", label="Memory for each task", value=value
+        )
+    if (share := _share(wanted.nano_cpus, cpus, count)) < wanted.nano_cpus:
+        value = f"{share // _CENTI_CPU / 100:g}"
+        inputs["cpu"] = Input(name="ReserveCpu", label="CPUs for each task", value=value)
+    flags = " ".join(f"--reserve-{kind} {one.value}" for kind, one in inputs.items())
+    yield make.change("Reserve less", flags, *inputs.values()) if inputs else make.edit()
+
+
+def _share(wanted: int, free: Sequence[int], tasks: int) -> int:
+    """Halve an amount until so many tasks fit into what the hosts have free."""
+    while wanted and sum(max(amount, 0) // wanted for amount in free) < tasks:
+        wanted //= 2
+    return wanted

@@ -1,0 +1,194 @@
+"""Reads the cause of a task's trouble from its error and its output.
+
+Errors are sentences, because the stored status is Docker's and agents of any version write it.
+`tests/e2e/dashboard/test_ten_faults.py` keeps the patterns in step with real daemons.
+"""
+
+import re
+
+from msgspec import Struct
+
+from manager.apps.readiness import trouble_of
+from manager.monitoring.problems.facts import TaskOutput
+from manager.monitoring.problems.wording import capitalized, listed, sentences, size
+from shoal.model.defaults import image_registry
+from shoal.model.ingress.port_readiness import ClosedPort, closed_port_of
+from shoal.model.objects import Task
+from shoal.model.problems import ProblemKind
+from shoal.model.reference import parse_reference
+from shoal.model.resources import reservations_of
+from shoal.model.service_images import image_names
+from shoal.model.sidecars import WAITS_FOR_OWNER
+from shoal.model.states import TaskState
+
+_NO_SPACE = re.compile(r"no space left|disk quota exceeded|disk .{0,200}is full", re.IGNORECASE)
+_PORT = re.compile(r"host-mode port (\d+)|:(\d{1,5})\S{0,64} failed: port is already allocated")
+_SECRET_FILE = re.compile(r"/run/secrets/([\w.-]*\w)")
+_REFUSED = re.compile(
+    r"authentication fail|access denied|unauthorized|wrongpass"
+    r"|(wrong|invalid|incorrect|bad|expired)\b.{0,30}(password|secret|token|credential|api.key)"
+    r"|(password|secret|token|credential).{0,40}(wrong|invalid|incorrect|rejected|expired)",
+    re.IGNORECASE,
+)
+_UNREADABLE = re.compile(
+    r"no such file|not found|not exist|missing|can.?(no)?t ", re.IGNORECASE
+)
+_LAST_WORDS = 5
+"""Earlier log lines are more likely about the program's clients than about its end."""
+_EXIT_CODES = {
+    126: "That usually means that its command is not executable",
+    127: "That usually means that a command was not found",
+    137: "It was killed (SIGKILL)",
+    139: "That is a segmentation fault",
+}
+
+
+class Cause(Struct, frozen=True):
+    """`summary` ends a title. `subject` is the image, registry, port or secret in question."""
+
+    kind: ProblemKind
+    summary: str
+    reason: str
+    subject: str = ""
+
+
+def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
+    """Return None for a task that only takes its time. So many `failures` came in a row."""
+    error = task.status.err
+    if error.endswith("unhealthy container") or (output.is_failing and not task.ended):
+        reason = sentences(f"The health check {output.health or 'has failed too often'}")
+        return Cause(ProblemKind.UNHEALTHY, "its health check fails", reason)
+    may_be_starting = closed_port_of(error) in (ClosedPort.NOT_LISTENING, ClosedPort.OTHER_PORT)
+    may_be_starting |= awaits_owner(task) and task.status.state > TaskState.PENDING
+    if (not error or may_be_starting) and not task.ended:
+        return None
+    if any(map(_NO_SPACE.search, (error, *output.logs[-_LAST_WORDS:]))):
+        reason = sentences(f"A task could not write: {trouble_of(task)}")
+        return Cause(ProblemKind.DISK_FILLING, "a disk is full", reason)
+    if port := _PORT.search(error):
+        number = port[1] or port[2]
+        reason = sentences(
+            f"A task cannot get its port: {error[max(error.find('Bind for'), 0) :]}"
+        )
+        return Cause(ProblemKind.PORT_TAKEN, f"port {number} is taken", reason, number)
+    if task.status.state <= TaskState.PENDING:
+        return _waiting(task)
+    if error.startswith("No such image"):
+        return _image(task)
+    if error and not error.startswith("task:"):
+        return _not_started(task)
+    return _secret(task, output) or _exit(task, failures)
+
+
+def awaits_owner(task: Task) -> bool:
+    """Whether it is a sidecar's task that has nothing to join yet."""
+    return task.status.err.startswith(WAITS_FOR_OWNER)
+
+
+def owner_cause(task: Task, kind: ProblemKind) -> Cause:
+    """Return the cause for such a task."""
+    summary = f"it {task.status.err.partition(',')[0]}"
+    return Cause(kind, summary, sentences(f"A task {task.status.err}"))
+
+
+def _waiting(task: Task) -> Cause:
+    if awaits_owner(task):
+        return owner_cause(task, ProblemKind.CANNOT_START)
+    error = task.status.err
+    said = f"The scheduler says: {error}"
+    if error.startswith(("waits for volume", "no host has all its volumes")):
+        return Cause(ProblemKind.NO_HOST, "it waits for the host of its volume", said)
+    if error.startswith("waits for host path"):
+        return Cause(ProblemKind.NO_HOST, "it waits for the node of its host path", said)
+    if error.startswith("waits for a node: volume"):
+        return Cause(ProblemKind.NO_HOST, "it would get an outdated copy of its volume", said)
+    if "not enough" in error or "max replicas" in error:
+        wanted = reservations_of(task.spec)
+        amounts = [f"{size(wanted.memory_bytes)} of memory"] if wanted.memory_bytes else []
+        amounts += [f"{wanted.nano_cpus / 1e9:g} CPUs"] if wanted.nano_cpus else []
+        reserves = f"Each task reserves {listed(amounts)}" if amounts else ""
+        return Cause(ProblemKind.NO_ROOM, "no host has room", sentences(reserves, said))
+    if task.status.state is TaskState.NEW:
+        return _not_started(task)
+    return Cause(ProblemKind.NO_HOST, "no host is suitable", sentences(said))
+
+
+def _image(task: Task) -> Cause:
+    own, *mounted = image_names(task.service_spec)
+    image = next(
+        (m for m in mounted if task.status.err.startswith(f"No such image: {m}: ")), own
+    )
+    registry = (
+        image_registry(task.service_spec) if image == own else parse_reference(image).domain
+    )
+    detail = task.status.err.removeprefix(f"No such image: {image}: ")
+    name = image.partition("@")[0]
+    if detail.startswith("unauthorized"):
+        reason = sentences(
+            f"The image {name} cannot be pulled: {detail.partition(';')[0]}",
+            "The password may have expired or been changed",
+        )
+        summary = f"registry {registry} refuses the password"
+        return Cause(ProblemKind.REGISTRY_LOGIN, summary, reason, registry)
+    state = "is missing or needs a login" if "access denied" in detail else "is missing"
+    if detail.startswith(f"registry {registry} "):
+        state = "is missing and cannot be pulled"
+    if "manifest unknown" in detail:
+        detail = f"registry {registry} has no such tag{''.join(detail.partition(';')[1:])}"
+    reason = sentences(capitalized(detail))
+    return Cause(ProblemKind.IMAGE_MISSING, f"image {name} {state}", reason, name)
+
+
+def _secret_files(task: Task) -> dict[str, str]:
+    """Return the names of the task's secrets by those of their files."""
+    secrets = task.spec.container_spec.secrets if task.spec.container_spec else ()
+    return {one.file.name.rpartition("/")[2]: one.secret_name for one in secrets if one.file}
+
+
+def _not_started(task: Task) -> Cause:
+    reason = sentences(f"A task could not start: {trouble_of(task)}")
+    for name in _secret_files(task).values():
+        if f"secret {name}:" in task.status.err:
+            return Cause(ProblemKind.WRONG_SECRET, f"secret {name} is unusable", reason, name)
+    return Cause(ProblemKind.CANNOT_START, "its tasks cannot start", reason)
+
+
+def _secret(task: Task, output: TaskOutput) -> Cause | None:
+    """Only the program knows that a secret is wrong, so this is a guess from its last words."""
+    files, ended = _secret_files(task), f"The program {trouble_of(task)}"
+    for line in reversed(output.logs[-_LAST_WORDS:]):
+        path = _SECRET_FILE.search(line)
+        if path and path[1] not in files and _UNREADABLE.search(line):
+            has = f"The service has only {listed(files)}" if files else "The service has none"
+            reason = sentences(f"{ended} after it looked for the secret {path[0]}", has)
+            return Cause(ProblemKind.WRONG_SECRET, f"it lacks the secret {path[1]}", reason)
+        if files and _REFUSED.search(line):
+            names = [name for file, name in files.items() if file in line] or [*files.values()]
+            summary = f"secret {' or '.join(names)} seems to be wrong"
+            reason = sentences(f"{ended} after it wrote: {line}")
+            return Cause(ProblemKind.WRONG_SECRET, summary, reason, names[0])
+    return None
+
+
+def _exit(task: Task, failures: int) -> Cause:
+    trouble = trouble_of(task)
+    ended = f"The program {trouble}" if trouble.startswith("exited") else f"The last {trouble}"
+    if task.status.err.endswith("out of memory"):
+        limit = memory_limit(task)
+        bound = f"Its limit is {size(limit)}" if limit else "It has no limit: the host ran out"
+        return Cause(
+            ProblemKind.OUT_OF_MEMORY, "it runs out of memory", sentences(ended, bound)
+        )
+    code = task.status.container.exit_code if task.status.container else 0
+    reason = sentences(ended, _EXIT_CODES.get(code, ""))
+    if failures > 1:
+        summary = f"it keeps {'crashing' if task.status.err else 'exiting'}"
+        return Cause(ProblemKind.CRASH_LOOP, summary, reason)
+    summary = f"a task has {'crashed' if task.status.err else 'exited'}"
+    return Cause(ProblemKind.TASK_FAILED, summary, reason)
+
+
+def memory_limit(task: Task) -> int:
+    """Return 0 if there is none."""
+    resources = task.spec.resources
+    return resources.limits.memory_bytes if resources and resources.limits else 0

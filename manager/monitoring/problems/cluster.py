@@ -1,0 +1,181 @@
+"""The problems of the cluster as a whole: quorum, store, backup, certificates and routes."""
+
+from collections.abc import Container, Iterator
+from shlex import quote
+from urllib import parse
+
+from manager.backup.status import overdue
+from manager.ingress.certificates.status import WARN_BEFORE
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.hosts import bring_back
+from manager.monitoring.problems.quorum import is_lost, quorum_of
+from manager.monitoring.problems.service_actions import ServiceActions
+from manager.monitoring.problems.wording import capitalized, listed, sentences
+from manager.orchestration.orchestrator.slots import name_of
+from manager.view import View
+from shoal.model.backup import RUN_PATH, BackupSchedule
+from shoal.model.ids import NodeID
+from shoal.model.ingress.certificates import (
+    CERTIFICATES_ROUTE,
+    CertificateState,
+    CertificateStatus,
+    Source,
+)
+from shoal.model.problems import Action, Problem, ProblemKind, Request, Severity
+from shoal.model.store_usage import DATA_LIMIT, store_warning
+
+
+def quorum_problems(view: View, facts: Facts) -> Iterator[Problem]:
+    """A lost manager's own problem tells of the risk that it causes."""
+    quorum = quorum_of(view)
+    if not facts.quorum:
+        yield _lost_quorum(view, facts)
+    elif quorum.managers == quorum.reachable == 2:
+        promote = "docker node promote HOST"
+        yield Problem(
+            id="managers",
+            kind=ProblemKind.QUORUM_AT_RISK,
+            severity=Severity.WARNING,
+            title="The quorum is at risk: there are two managers",
+            reason="If either is lost, nothing can be changed. Of three, one may be lost.",
+            actions=(Action(label="Add a third manager", command=promote, link="/hosts"),),
+        )
+
+
+def _lost_quorum(view: View, facts: Facts) -> Problem:
+    quorum = quorum_of(view)
+    lost = [n for n in view.nodes() if n.manager and (n.id in facts.silent or is_lost(n))]
+    names = sorted(map(name_of, lost))
+    anew = Action(
+        label="If they are gone for good, go on with this manager alone",
+        command="docker swarm init --force-new-cluster",
+    )
+    check = Action(label="Check each manager", command="shoal doctor")
+    return Problem(
+        id="quorum",
+        kind=ProblemKind.QUORUM_LOST,
+        severity=Severity.CRITICAL,
+        title="The managers have no quorum",
+        reason=sentences(
+            f"The cluster needs {quorum.needed} of its {quorum.managers} managers",
+            f"There is no answer from {listed(names) or 'their store'}",
+            "Containers run on, but nothing can be changed and no task is replaced",
+        ),
+        since=facts.now,
+        hosts=tuple(names),
+        actions=(bring_back(lost[0]), anew) if lost else (check,),
+    )
+
+
+def store_problems(
+    view: View, facts: Facts, full_disks: Container[NodeID]
+) -> Iterator[Problem]:
+    """A store that is only short of disk space is part of that disk's problem."""
+    members = [
+        (usage, name_of(node))
+        for identity, usage in facts.stores.items()
+        if (node := view.node(identity)) and identity not in full_disks
+    ]
+    for usage, host in sorted(members, key=lambda one: (one[0].fullness, one[1]))[-1:]:
+        if warning := store_warning(usage, host):
+            yield Problem(
+                id="store",
+                kind=ProblemKind.STORE_FILLING,
+                severity=Severity.ERROR if usage.fullness >= DATA_LIMIT else Severity.WARNING,
+                title=f"The managers' store is {usage.fullness:.0%} full",
+                reason=sentences(capitalized(warning), capitalized(usage.advice)),
+                hosts=(host,),
+                actions=tuple(
+                    Action(
+                        label=f"Remove unused {kind}s",
+                        command=f"docker {kind} rm NAME",
+                        link=f"/{kind}s",
+                    )
+                    for kind in ("config", "secret")
+                ),
+            )
+
+
+def backup_problems(view: View, facts: Facts) -> Iterator[Problem]:
+    if not (reason := overdue(view, facts.now)):
+        return
+    action = Action(label="Make a backup", command="shoal backup FILE")
+    if view.all_keyed(BackupSchedule):
+        action = Action(
+            label="Back up now", command="shoal backup now", request=Request(path=RUN_PATH)
+        )
+    yield Problem(
+        id="backup",
+        kind=ProblemKind.BACKUP_OVERDUE,
+        severity=Severity.WARNING,
+        title="A backup is overdue",
+        reason=sentences(capitalized(reason)),
+        actions=(action,),
+    )
+
+
+def certificate_problems(facts: Facts) -> Iterator[Problem]:
+    """Names with the same trouble, such as those of one certificate, make one problem."""
+    groups: dict[str, list[CertificateStatus]] = {}
+    for one in facts.certificates:
+        is_ending = one.state is CertificateState.READY and _ends_soon(one, facts)
+        if is_ending or one.state in (CertificateState.FAILING, CertificateState.EXPIRED):
+            groups.setdefault(one.message, []).append(one)
+    for group in groups.values():
+        first = group[0]
+        severity, state = Severity.WARNING, f"ends on {first.not_after:%Y-%m-%d}"
+        if first.state is CertificateState.EXPIRED:
+            is_served = first.source is Source.CLUSTER
+            severity, state = Severity.CRITICAL if is_served else severity, "has expired"
+        elif first.source is Source.CLUSTER:
+            severity, state = Severity.ERROR, "cannot be obtained"
+        yield Problem(
+            id=f"certificate/{first.name}",
+            kind=ProblemKind.CERTIFICATE,
+            severity=severity,
+            title=f"The certificate for {listed(one.name for one in group)} {state}",
+            reason=sentences(f"{first.name}: {first.message or 'no route uses it'}"),
+            actions=tuple(_certificate_actions(first)),
+        )
+
+
+def _ends_soon(status: CertificateStatus, facts: Facts) -> bool:
+    """A certificate that is renewed by itself has no message."""
+    if status.source is Source.CLUSTER or status.not_after is None:
+        return False
+    return bool(status.message) and status.not_after - facts.now < WARN_BEFORE
+
+
+def _certificate_actions(status: CertificateStatus) -> Iterator[Action]:
+    path, name = f"{CERTIFICATES_ROUTE}/{parse.quote(status.name)}", quote(status.name)
+    if status.retry_at is not None:
+        command, request = (
+            f"shoal ingress certificates retry {name}",
+            Request(path=f"{path}/retry"),
+        )
+        yield Action(label="Try again now", command=command, request=request)
+    elif status.state is CertificateState.EXPIRED:
+        command, request = (
+            f"shoal ingress certificates rm {name}",
+            Request(method="DELETE", path=path),
+        )
+        yield Action(label="Remove the expired one", command=command, request=request)
+    yield Action(label="Add a certificate", command="shoal ingress certificates add CHAIN KEY")
+
+
+def route_problems(facts: Facts, troubled: Container[str]) -> Iterator[Problem]:
+    """Yield what the ingress says about services that have no other trouble."""
+    messages: dict[str, list[str]] = {}
+    for one in facts.routes:
+        if one.service not in troubled:
+            messages.setdefault(one.service, []).append(one.message)
+    for name, said in messages.items():
+        yield Problem(
+            id=f"route/{name}",
+            kind=ProblemKind.ROUTE,
+            severity=Severity.ERROR,
+            title=f"A route to {name} does not work",
+            reason=sentences(f"The ingress says: {'; '.join(said)}"),
+            services=(name,),
+            actions=(ServiceActions([name]).edit("Edit the labels", "--label-add KEY=VALUE"),),
+        )

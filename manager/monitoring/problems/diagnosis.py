@@ -1,0 +1,79 @@
+"""Makes the list of problems: one for each cause, the worst first."""
+
+from collections import defaultdict
+from collections.abc import Container, Iterable, Sequence
+
+from manager.monitoring.problems import cluster, hosts, ingress, volumes
+from manager.monitoring.problems.advice import would_take
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.quorum import is_lost, quorum_of
+from manager.monitoring.problems.services import Trouble, service_problem, trouble_of_service
+from manager.monitoring.problems.standing import Standing
+from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
+from manager.view import View
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.problems import Problem, ProblemKind, Severity
+from shoal.model.states import TaskState
+
+_RANKS: dict[str, int] = {one: rank for rank, one in enumerate((*Severity, *ProblemKind))}
+
+
+def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[Problem, ...]:
+    """Return all problems; `standings` may leave out the services that are calm."""
+    lost = [node for node in view.nodes() if is_lost(node)]
+    filling = {
+        node.id: (node, usage)
+        for node in view.nodes()
+        if (usage := facts.usages.get(node.id)) and not is_lost(node)
+        if hosts.disk_fullness(usage) >= hosts.DISK_WARNING
+    }
+    troubles = [found for one in standings if (found := trouble_of_service(one, facts))]
+    by_host: dict[NodeID, list[Trouble]] = defaultdict(list)
+    by_id: dict[str, list[Trouble]] = defaultdict(list)
+    for trouble in sorted(troubles, key=lambda one: one.name):
+        host = _host_to_blame(trouble, lost, filling)
+        (by_host[host] if host else by_id[trouble.problem_id]).append(trouble)
+    full = {node.id for node, usage in filling.values() if usage.is_disk_full}
+    quorum = quorum_of(view, () if facts.quorum else facts.silent)
+    broken = {trouble.name for trouble in troubles if trouble.severity != Severity.WARNING}
+    problems = [
+        *cluster.quorum_problems(view, facts),
+        *(
+            hosts.lost_host(view, quorum, node, by_host[node.id])
+            for node in lost
+            if facts.quorum or node.manager is None or by_host[node.id]
+        ),
+        *(
+            hosts.filling_disk(node, usage, by_host[node.id])
+            for node, usage in filling.values()
+        ),
+        *unreachable_nodes(view, facts),
+        *hosts.taken_ports(view),
+        *volumes.left_behind(view, facts),
+        *(service_problem(view, group, facts) for group in by_id.values()),
+        *cluster.store_problems(view, facts, full),
+        *cluster.backup_problems(view, facts),
+        *cluster.certificate_problems(facts),
+        *cluster.route_problems(facts, broken),
+        *ingress.missing_ingress(view),
+        *ingress.failing_routes(
+            view, facts, broken | {route.service for route in facts.routes}
+        ),
+    ]
+    return tuple(sorted(problems, key=lambda p: (_RANKS[p.severity], _RANKS[p.kind], p.id)))
+
+
+def _host_to_blame(
+    trouble: Trouble, lost: Sequence[Node], filling: Container[NodeID]
+) -> NodeID | None:
+    task, standing = trouble.task, trouble.standing
+    if task is not None and task.status.state > TaskState.PENDING:
+        is_full = trouble.cause.kind is ProblemKind.DISK_FILLING and task.node_id in filling
+        is_cut_off = not task.ended and any(node.id == task.node_id for node in lost)
+        return task.node_id if is_full or is_cut_off else None
+    if standing.tasks.lacks_nodes or (task and task.status.state is TaskState.PENDING):
+        return next(
+            (node.id for node in lost if would_take(node, standing.service, task)), None
+        )
+    return None

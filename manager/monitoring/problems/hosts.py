@@ -1,0 +1,154 @@
+"""The problems of hosts: lost ones, full disks, and ports that other programs hold."""
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from shlex import quote
+
+from manager.ingress.proxy_service import proxy_service
+from manager.monitoring.problems.advice import other_port
+from manager.monitoring.problems.quorum import Quorum, is_lost
+from manager.monitoring.problems.services import Trouble, worst
+from manager.monitoring.problems.volumes import volume_actions
+from manager.monitoring.problems.wording import listed, sentences, size
+from manager.orchestration.orchestrator.node_health import MASS_SILENCE_MESSAGE
+from manager.orchestration.orchestrator.slots import name_of
+from manager.view import View
+from shoal.model.defaults import ingress_ports, protocol_of
+from shoal.model.host_api import NODES_PATH
+from shoal.model.host_usage import HostUsage
+from shoal.model.objects import Node
+from shoal.model.problems import Action, Problem, ProblemKind, Request, Severity
+from shoal.model.states import Availability, NodeState
+
+DISK_WARNING = 0.9
+
+
+def on_host(node: Node, command: str) -> str:
+    """Return a command line that runs a command on the node."""
+    return f"ssh {quote(f'root@{node.addr or node.joined_from}')} {command}"
+
+
+def bring_back(node: Node) -> Action:
+    command = on_host(node, "systemctl restart shoal")
+    return Action(label=f"Switch {name_of(node)} on, or restart Shoal there", command=command)
+
+
+def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble]) -> Problem:
+    """Return the problem of a lost host, which has caused these troubles."""
+    name = name_of(node)
+    risk = quorum.sentence if node.manager is not None else ""
+    state, cause = (
+        "is down",
+        "Its agent does not answer: it is off, cut off, or Shoal has stopped",
+    )
+    outlook = "" if troubles else "No service waits for it"
+    if node.left:
+        state, cause = "has left the cluster", "It stays in the list until it is removed"
+    elif node.state is not NodeState.DOWN:
+        state, outlook = "does not answer", "Its tasks move unless it is back within seconds"
+        if node.message == MASS_SILENCE_MESSAGE:
+            outlook = node.message.capitalize()
+    is_planned = (node.left or node.spec.availability == Availability.DRAIN) and not risk
+    own = Severity.WARNING if is_planned else Severity.ERROR
+    demote = f"docker node demote {quote(name)} && " if risk else ""
+    remove = Action(
+        label="Remove the host",
+        command=f"{demote}docker node rm --force {quote(name)}",
+        request=Request(path=f"{NODES_PATH}/{node.id}/remove"),
+        confirm=f"{name} can come back only by joining again. Its volumes stay on its disk.",
+    )
+    restores = [first for t in troubles for first in islice(volume_actions(view, t.task), 1)]
+    at_risk = ": the quorum is at risk" if risk and not quorum.spare else ""
+    return Problem(
+        id=f"host/{node.id}",
+        kind=ProblemKind.HOST_LOST,
+        severity=worst(own, *(one.severity for one in troubles)),
+        title=f"Host {name} {state}{at_risk}",
+        reason=sentences(cause, risk, _effects(troubles), outlook),
+        since=node.lost_since or node.down_since,
+        services=tuple(one.name for one in troubles),
+        hosts=(name,),
+        actions=(*restores, remove) if node.left else (bring_back(node), *restores, remove),
+    )
+
+
+def _effects(troubles: Sequence[Trouble]) -> str:
+    return f"As a result: {listed(one.effect for one in troubles)}" if troubles else ""
+
+
+def _used(free: int, total: int) -> float:
+    return 1 - free / total if total else 0
+
+
+def disk_fullness(usage: HostUsage) -> float:
+    """Return the used part of the bytes or of the inodes, whichever is larger."""
+    inodes = _used(usage.free_inodes, usage.inodes)
+    return max(inodes, _used(usage.free_disk_bytes, usage.disk_bytes))
+
+
+def filling_disk(node: Node, usage: HostUsage, troubles: Sequence[Trouble]) -> Problem:
+    """Return the problem of a disk, which has caused these troubles."""
+    name, fullness = name_of(node), disk_fullness(usage)
+    left = f"{size(usage.free_disk_bytes)} of {size(usage.disk_bytes)}"
+    if fullness > _used(usage.free_disk_bytes, usage.disk_bytes):
+        left = f"{usage.free_inodes} of {usage.inodes} inodes"
+    own = Severity.ERROR if usage.is_disk_full else Severity.WARNING
+    prune = Action(
+        label="Remove unused images",
+        command=on_host(node, "'docker image prune -af && docker builder prune -af'"),
+        request=Request(path=f"{NODES_PATH}/{node.id}/prune"),
+        confirm=f"This removes the build cache of {name} and the images that it does not use."
+        " Those that no registry has would have to be built again.",
+    )
+    disk = f'"$(stat -c %m {quote(usage.directory)})"'
+    look = on_host(node, quote(f"du -xah {disk} | sort -h | tail -30"))
+    return Problem(
+        id=f"disk/{node.id}",
+        kind=ProblemKind.DISK_FILLING,
+        severity=worst(own, *(one.severity for one in troubles)),
+        title=f"The disk of {name} is {'' if usage.is_disk_full else f'{fullness:.0%} '}full",
+        reason=sentences(
+            f"{left} are free for {usage.directory}",
+            "On a full disk no task starts, no image is pulled and no volume grows",
+            _effects(troubles),
+        ),
+        services=tuple(one.name for one in troubles),
+        hosts=(name,),
+        actions=(
+            prune,
+            Action(
+                label="If that is not enough, find what is largest and remove it", command=look
+            ),
+        ),
+    )
+
+
+def taken_ports(view: View) -> Iterator[Problem]:
+    """Yield a problem for each port of the routing mesh that some hosts cannot open."""
+    nodes = [node for node in view.nodes() if not is_lost(node)]
+    taken: dict[tuple[int, str], list[tuple[Node, str]]] = {}
+    for node in nodes:
+        for one in node.taken_ports:
+            taken.setdefault((one.port, one.protocol), []).append((node, one.reason))
+    for service in view.services() if taken else ():
+        for port in ingress_ports(service.endpoint.ports):
+            number, protocol, name = port.published_port, protocol_of(port), service.spec.name
+            if not (holders := taken.get((number, protocol))):
+                continue
+            hosts, (node, why) = sorted(name_of(node) for node, _ in holders), holders[0]
+            find = on_host(node, f"ss -lnp --{protocol} sport = :{number}")
+            stop = Action(label="Find the other program and stop it", command=find)
+            is_fixed = service is proxy_service(view)
+            yield Problem(
+                id=f"port/{number}/{protocol}",
+                kind=ProblemKind.PORT_TAKEN,
+                severity=Severity.CRITICAL if len(hosts) == len(nodes) else Severity.ERROR,
+                title=f"{name} cannot be reached on {listed(hosts)}: port {number} is taken",
+                reason=sentences(
+                    f"Something else has port {number}/{protocol} on {name_of(node)}: {why}",
+                    "The service gets the port as soon as it is free",
+                ),
+                services=(name,),
+                hosts=tuple(hosts),
+                actions=(stop,) if is_fixed else (other_port(view, service, number), stop),
+            )

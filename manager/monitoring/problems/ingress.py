@@ -1,0 +1,138 @@
+"""The problems that visitors see although all tasks run: no ingress, and server errors."""
+
+from collections import defaultdict
+from collections.abc import Container, Iterator, Sequence
+from datetime import datetime
+
+from manager.ingress.proxy_service import proxy_service
+from manager.ingress.web_ports import web_ports
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.quorum import is_lost
+from manager.monitoring.problems.service_actions import ServiceActions
+from manager.monitoring.problems.wording import listed, sentences
+from manager.orchestration.orchestrator.slots import name_of
+from manager.serving import gets_requests
+from manager.view import View
+from shoal.model.host_usage import FailingRoute
+from shoal.model.ingress.api import INGRESS_PATH
+from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.routes import routes_of
+from shoal.model.ingress.settings import SETTINGS, IngressSettings
+from shoal.model.objects import Service
+from shoal.model.problems import Action, Problem, ProblemKind, Request, Severity
+
+_CAUSES = {
+    502: "The ingress cannot connect to its tasks, or gets no HTTP response. Check that the"
+    " program listens on 0.0.0.0, at the port that the route names",
+    503: "The program answers so itself, or the ingress has no healthy task for the route",
+    504: "Its tasks do not answer the ingress in time",
+}
+_PROGRAM_ERROR = "The program answers so itself; its logs may say why"
+
+
+def missing_ingress(view: View) -> Iterator[Problem]:
+    """Yield a problem if services have domains, but the ingress is off.
+
+    `traefik.*` labels count only if the ingress was on before, and no service has taken its
+    ports: they may be for a Traefik of the user's own.
+    """
+    if proxy_service(view) is not None:
+        return
+    holders = sorted(
+        service.spec.name for service in view.services() if web_ports(service.spec)
+    )
+    was_on = view.keyed(IngressSettings, SETTINGS) is not None
+    domains = {
+        service.spec.name: hosts
+        for service in view.services()
+        if HOST_LABEL in service.spec.labels or (was_on and not holders)
+        if (hosts := routes_of(service.spec).hosts)
+    }
+    if not domains:
+        return
+    names = sorted({host for hosts in domains.values() for host in hosts})
+    yield Problem(
+        id="ingress",
+        kind=ProblemKind.ROUTE,
+        severity=Severity.CRITICAL,
+        title=f"{listed(names)} cannot be reached: the ingress is off",
+        reason=sentences(
+            "The ingress serves all domains, on ports 80 and 443 of every node",
+            f"First remove these ports from {listed(holders)}" if holders else "",
+            "If you no longer need a domain, remove it from its service",
+        ),
+        services=tuple(sorted(domains)),
+        actions=(
+            Action(
+                label="Turn the ingress on",
+                command="shoal ingress on",
+                request=Request(path=f"{INGRESS_PATH}?keep=1"),
+            ),
+        ),
+    )
+
+
+def failing_routes(view: View, facts: Facts, troubled: Container[str]) -> Iterator[Problem]:
+    """Yield a problem for each untroubled service with a route that answers mostly 5xx."""
+    reports: dict[str, list[tuple[str, FailingRoute]]] = defaultdict(list)
+    for node in view.nodes() if proxy_service(view) is not None else ():
+        if (usage := facts.usages.get(node.id)) and node.id not in facts.silent:
+            for route in () if is_lost(node) else usage.failing_routes:
+                reports[route.service].append((name_of(node), route))
+    for name, found in reports.items():
+        if name in troubled or (service := view.service_named(name)) is None:
+            continue
+        changed_at = _last_change(view, service)
+        current = [
+            (host, route)
+            for host, route in found
+            if route.last_error_at > changed_at and _addresses(service, route)
+        ]
+        if current:
+            yield _failing_service(view, service, current)
+
+
+def _last_change(view: View, service: Service) -> datetime:
+    """Errors from before an update or a new task say nothing about the present."""
+    tasks = (task for task in view.tasks_of_service(service.id) if gets_requests(view, task))
+    return max([service.updated_at, *(task.status.timestamp for task in tasks)])
+
+
+def _addresses(service: Service, route: FailingRoute) -> list[str]:
+    """Return the URLs of a router, or its rule; nothing if the service no longer has it."""
+    return [
+        address
+        for router in routes_of(service.spec).routers
+        if router.name.replace("@", "%40") == route.router
+        for address in router.urls or (router.rule.text,)
+    ]
+
+
+def _failing_service(
+    view: View, service: Service, reports: Sequence[tuple[str, FailingRoute]]
+) -> Problem:
+    name, routes = service.spec.name, [route for _, route in reports]
+    errors, requests = sum(r.errors for r in routes), sum(r.requests for r in routes)
+    status = max(routes, key=lambda route: route.errors).status
+    addresses = sorted({url for route in routes for url in _addresses(service, route)})
+    make = ServiceActions([name])
+    edit = make.edit("Edit the route", f"--label-add {HOST_LABEL}=DOMAIN:PORT")
+    actions = (edit, make.logs()) if status == 502 else (make.logs(), make.edit())
+    severity = Severity.CRITICAL if errors == requests else Severity.ERROR
+    cause = _CAUSES.get(status, _PROGRAM_ERROR)
+    if not any(task.wanted for task in view.tasks_of_service(service.id)):
+        severity, cause = Severity.WARNING, "The service is stopped, but still has this route"
+        actions = (make.tasks(), make.edit())
+    return Problem(
+        id=f"requests/{name}",
+        kind=ProblemKind.ROUTE,
+        severity=severity,
+        title=f"Requests to {listed(addresses)} fail with status {status}",
+        reason=sentences(
+            f"{errors} of the last {requests} requests to {name} have failed", cause
+        ),
+        since=min(route.since for route in routes),
+        services=(name,),
+        hosts=tuple(sorted({host for host, _ in reports})),
+        actions=actions,
+    )

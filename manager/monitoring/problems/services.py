@@ -1,0 +1,165 @@
+"""The troubles of services: what is wrong with each, and the problem that says so."""
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+
+from msgspec import Struct
+
+from manager.apps.readiness import NO_NODE, PAUSED, update_state
+from manager.monitoring.problems.advice import advice
+from manager.monitoring.problems.causes import Cause, cause_of
+from manager.monitoring.problems.facts import Facts, TaskOutput
+from manager.monitoring.problems.slowness import SLOW, slowness
+from manager.monitoring.problems.standing import Standing, exit_code_of, was_rolled_back
+from manager.monitoring.problems.wording import listed, sentences
+from manager.orchestration.orchestrator.slots import name_of
+from manager.view import View
+from shoal.model.defaults import is_job
+from shoal.model.objects import Task
+from shoal.model.problems import Problem, ProblemKind, Severity
+
+_ROLLBACK_SHOWN = timedelta(days=1)
+_SHARED = {ProblemKind.IMAGE_MISSING: "image", ProblemKind.REGISTRY_LOGIN: "registry"}
+_NO_OUTPUT = TaskOutput()
+
+
+class Trouble(Struct, frozen=True):
+    """What is wrong with one service, and the task that shows it.
+
+    What `is_early` may still be an ordinary start.
+    """
+
+    standing: Standing
+    cause: Cause
+    task: Task | None
+    since: datetime
+    is_early: bool = False
+
+    @property
+    def name(self) -> str:
+        return self.standing.service.spec.name
+
+    @property
+    def problem_id(self) -> str:
+        shared = _SHARED.get(self.cause.kind)
+        return f"{shared}/{self.cause.subject}" if shared else f"service/{self.name}"
+
+    @property
+    def serving(self) -> int:
+        """Tasks that run between two crashes do not count, or the list would jump about."""
+        standing = self.standing
+        looping = (
+            one
+            for one in standing.failures
+            if one.over_at and self.task and one.over_at > self.task.status.timestamp
+            if one.task.status.timestamp - one.task.created_at < SLOW
+        )
+        return max(standing.serving - sum(1 for _ in looping), 0)
+
+    @property
+    def severity(self) -> Severity:
+        if self.is_early:
+            return Severity.WARNING
+        if is_job(self.standing.service.spec):
+            return Severity.ERROR
+        if self.serving and self.cause.kind in (
+            ProblemKind.ROLLED_BACK,
+            ProblemKind.ROLLOUT_STUCK,
+        ):
+            return Severity.WARNING
+        return Severity.ERROR if self.serving else Severity.CRITICAL
+
+    @property
+    def effect(self) -> str:
+        """What users notice, as the beginning of a title."""
+        standing, desired = self.standing, self.standing.tasks.desired
+        if self.is_early:
+            return (
+                f"The rollout of {self.name} waits"
+                if standing.is_rolling_out
+                else f"{self.name} is still starting"
+            )
+        if is_job(standing.service.spec):
+            return f"Job {self.name} does not complete"
+        if self.cause.kind is ProblemKind.ROLLED_BACK:
+            return f"The update of {self.name} was rolled back"
+        if not self.serving:
+            return f"{self.name} is down"
+        if (
+            self.cause.kind is ProblemKind.ROLLOUT_STUCK
+            and update_state(standing.service) not in PAUSED
+        ):
+            return f"The rollout of {self.name} is slow"
+        if standing.is_rolling_out:
+            return f"The rollout of {self.name} is stuck"
+        if self.serving < desired:
+            return f"{self.name} runs {self.serving} of {desired} tasks"
+        return f"{self.name} is unstable"
+
+
+def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
+    """Return None if the service is well, or on its way there."""
+    service, task, now = standing.service, standing.witness(facts.now), facts.now
+    failure, status = standing.failure(now), service.update_status
+    output = facts.outputs.get(task.id, _NO_OUTPUT) if task else _NO_OUTPUT
+    cause = cause_of(task, output, failure.count if failure else 0) if task else None
+    if task and cause and task is not standing.undone:
+        since = facts.loop_starts.get(service.id, failure.since) if failure else task.created_at
+        return Trouble(standing, cause, task, since)
+    if standing.tasks.lacks_nodes:
+        cause = Cause(
+            ProblemKind.NO_HOST, "no host is suitable", sentences(NO_NODE.capitalize())
+        )
+        return Trouble(standing, cause, None, service.updated_at)
+    if status and update_state(service) in PAUSED:
+        reason = sentences(f"Its status is: {status.message}")
+        cause = Cause(ProblemKind.ROLLOUT_STUCK, "it is paused", reason)
+        return Trouble(standing, cause, task, service.updated_at)
+    if (slow := standing.slowest) and (delay := slowness(standing, slow, facts)):
+        return Trouble(standing, delay, slow, slow.created_at, now - slow.created_at < SLOW)
+    if status and was_rolled_back(service) and now - status.started_at < _ROLLBACK_SHOWN:
+        if standing.undone and task is not standing.undone:
+            cause = cause_of(standing.undone, _NO_OUTPUT, 0)
+        summary = cause.summary if cause else "a new task did not come to run"
+        reason = sentences(
+            cause.reason if cause else "", "The service has its earlier spec again"
+        )
+        cause = Cause(ProblemKind.ROLLED_BACK, summary, reason)
+        return Trouble(standing, cause, standing.undone, status.started_at)
+    return None
+
+
+def worst(*severities: Severity) -> Severity:
+    return min(severities, key=list(Severity).index)
+
+
+def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Problem:
+    """Return the problem of services whose troubles have one `problem_id`."""
+    first, names = troubles[0], tuple(one.name for one in troubles)
+    task, cause = first.task, first.cause
+    effect = first.effect if len(troubles) == 1 else f"{listed(names)} cannot start tasks"
+    nodes = (view.node(one.task.node_id) for one in troubles if one.task and one.task.node_id)
+    return Problem(
+        id=first.problem_id,
+        kind=cause.kind,
+        severity=worst(*(one.severity for one in troubles)),
+        title=f"{effect}: {cause.summary}",
+        reason=f"{cause.reason} {_outlook(first)}".strip(),
+        since=min(one.since for one in troubles),
+        services=names,
+        hosts=tuple(dict.fromkeys(name_of(node) for node in nodes if node)),
+        task_id=task.id if task else "",
+        exit_code=exit_code_of(task) if task else None,
+        logs=facts.outputs.get(task.id, _NO_OUTPUT).logs if task else (),
+        actions=advice(view, [one.standing for one in troubles], cause, task),
+    )
+
+
+def _outlook(trouble: Trouble) -> str:
+    standing, tasks = trouble.standing, trouble.standing.tasks
+    state = "is paused" if update_state(standing.service) in PAUSED else "waits"
+    rollout = f"The rollout {state} with {tasks.ready} of {tasks.desired} tasks updated"
+    return sentences(
+        rollout if standing.is_rolling_out else "",
+        "The restart policy allows no further try" if tasks.given_up else "",
+    )

@@ -1,0 +1,161 @@
+"""How a service stands, and the task that shows what is wrong with it.
+
+A `Standing` takes a look at every task but not at the clock, so callers keep it until the
+service, its tasks or the nodes change.
+"""
+
+from collections.abc import Container, Iterator, Sequence
+from datetime import datetime, timedelta
+
+from msgspec import Struct
+
+from manager.apps.readiness import IN_PROGRESS, PAUSED, Readiness, readiness_of, update_state
+from manager.orchestration.orchestrator.slots import by_slot, creation_order, ended_by_itself
+from manager.serving import gets_requests, is_wanted_and_running
+from manager.view import View
+from shoal.model.objects import Service, Task
+from shoal.model.states import TaskState, UpdateState
+
+SETTLING = timedelta(seconds=2)
+"""Tasks wait so long in the ordinary course of things, as for the port of the one before."""
+_LEAST_CALM, _MOST_CALM = timedelta(seconds=30), timedelta(minutes=30)
+
+
+class Failure(Struct, frozen=True, kw_only=True):
+    """The last of the `count` tasks that have failed in a row in one slot.
+
+    `over_at` is None while nothing runs there.
+    """
+
+    task: Task
+    count: int
+    since: datetime
+    over_at: datetime | None
+
+
+class Standing(Struct, frozen=True, kw_only=True):
+    """A service and its tasks.
+
+    Attributes:
+        serving: how many tasks run, of whichever spec.
+        failures: the most telling first.
+        blocked: the oldest task that says why it cannot go on.
+        slowest: the task that has been on its way for longest; last those that wait their turn.
+        undone: the task for which an update was rolled back.
+        ailing: a task that runs, but whose last health check has failed.
+    """
+
+    service: Service
+    tasks: Readiness
+    serving: int
+    failures: Sequence[Failure]
+    blocked: Task | None
+    slowest: Task | None
+    undone: Task | None
+    ailing: Task | None = None
+
+    @property
+    def is_rolling_out(self) -> bool:
+        return update_state(self.service) in (*IN_PROGRESS, *PAUSED)
+
+    @property
+    def is_calm(self) -> bool:
+        """Whether it has no problem, whatever the time is."""
+        is_updated = not self.is_rolling_out and not was_rolled_back(self.service)
+        return self.tasks.is_ready and is_updated and not self.failures
+
+    def failure(self, now: datetime) -> Failure | None:
+        current = (one for one in self.failures if one.over_at is None or now < one.over_at)
+        return next(current, None)
+
+    def witness(self, now: datetime) -> Task | None:
+        """Return the task to look at for a cause."""
+        if self.blocked is not None and now - self.blocked.created_at >= SETTLING:
+            return self.blocked
+        if (failure := self.failure(now)) is not None:
+            return failure.task
+        is_slow = self.slowest is not None and now - self.slowest.created_at >= SETTLING
+        return (self.slowest if is_slow else None) or self.ailing or self.undone
+
+
+def standing_of(view: View, service: Service) -> Standing:
+    """Look at all tasks of a service."""
+    everyone, tasks = view.tasks_of_service(service.id), readiness_of(view, service)
+    coming = [task for task in tasks.coming if task.status.state < TaskState.RUNNING]
+    blocked = (
+        task
+        for task in coming
+        if task.status.err and not task.status.err.startswith("waits for task")
+    )
+    undone = (
+        task
+        for task in (everyone if was_rolled_back(service) else ())
+        if task.spec_version == service.spec_version - 1 and ended_by_itself(task)
+    )
+    return Standing(
+        service=service,
+        tasks=tasks,
+        serving=sum(gets_requests(view, task) for task in everyone),
+        failures=sorted(
+            _failures(everyone, tasks),
+            key=lambda one: (one.count > 1, one.task.status.timestamp),
+            reverse=True,
+        ),
+        blocked=min(blocked, key=creation_order, default=None),
+        slowest=min(
+            coming,
+            key=lambda one: (one.status.state is TaskState.READY, creation_order(one)),
+            default=None,
+        ),
+        undone=max(undone, key=creation_order, default=None),
+    )
+
+
+def was_rolled_back(service: Service) -> bool:
+    """Whether the updater has undone the last update; a user's rollback leaves a spec."""
+    states = (UpdateState.ROLLBACK_STARTED, UpdateState.ROLLBACK_COMPLETED)
+    return update_state(service) in states and service.previous_spec is None
+
+
+def exit_code_of(task: Task) -> int | None:
+    """Return None unless the task's program has run and ended."""
+    container, state = task.status.container, task.status.state
+    if container is None or not container.container_id or not task.ended:
+        return None
+    is_known = container.exit_code or state in (TaskState.COMPLETE, TaskState.SHUTDOWN)
+    return container.exit_code if is_known else None
+
+
+def _failures(everyone: Sequence[Task], tasks: Readiness) -> Iterator[Failure]:
+    crashed = {task.id for task in (*tasks.crashed, *tasks.given_up)}
+    running = {one.id for one in (*tasks.running, *tasks.coming) if is_wanted_and_running(one)}
+    for slot in by_slot(everyone if crashed else ()).values():
+        if not (row := _last_in_a_row(slot, crashed)):
+            continue
+        last, over_at = row[0], None
+        if any(task.id in running for task in slot):
+            if len(row) == 1 or not _has_run(last):
+                continue
+            # A loop is over when a task has clearly outlived the one before it.
+            life = last.status.timestamp - last.created_at
+            over_at = last.status.timestamp + min(max(2 * life, _LEAST_CALM), _MOST_CALM)
+        since = row[-1].status.timestamp
+        yield Failure(task=last, count=len(row), since=since, over_at=over_at)
+
+
+def _last_in_a_row(slot: Sequence[Task], crashed: Container[str]) -> list[Task]:
+    """Return the slot's last ended tasks as far as they have crashed, the newest first."""
+    row: list[Task] = []
+    for task in (one for one in reversed(slot) if one.ended):
+        is_long_ago = (
+            bool(row) and row[-1].status.timestamp - task.status.timestamp > _MOST_CALM
+        )
+        if task.id not in crashed or is_long_ago:
+            break
+        row.append(task)
+    return row
+
+
+def _has_run(task: Task) -> bool:
+    error = task.status.err
+    return not error or error.startswith("task:") or error.endswith("unhealthy container")

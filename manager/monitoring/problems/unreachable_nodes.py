@@ -1,0 +1,92 @@
+"""Nodes that are `Ready`, but that others cannot reach: behind NAT, or behind a firewall."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from shlex import quote
+
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.hosts import on_host
+from manager.monitoring.problems.quorum import is_lost
+from manager.monitoring.problems.wording import listed, sentences
+from manager.orchestration.orchestrator.slots import name_of
+from manager.view import View
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.problems import Action, Problem, ProblemKind, Severity
+from shoal.model.states import NodeState
+
+
+def unreachable_nodes(view: View, facts: Facts) -> Iterator[Problem]:
+    """Yield a problem for as few nodes as explain all broken paths."""
+    if not facts.quorum:
+        return
+    nodes = {n.id: n for n in view.nodes() if n.state is NodeState.READY and not is_lost(n)}
+    broken = _broken_paths(nodes, facts)
+    suspects = {node for node in nodes if broken[node] or node in facts.long_silent}
+    while suspects:
+        node = max(
+            (nodes[suspect] for suspect in sorted(suspects)),
+            key=lambda n: (
+                n.id in facts.silent,
+                len(broken[n.id]),
+                not n.manager,
+                n.created_at,
+            ),
+        )
+        peers = broken.pop(node.id)
+        for peer in peers:
+            broken[peer].discard(node.id)
+        suspects = {s for s in suspects - {node.id} if broken[s] or s in facts.long_silent}
+        names = sorted(name_of(nodes[peer]) for peer in peers)
+        yield _problem(node, names, is_silent=node.id in facts.silent)
+
+
+def _broken_paths(nodes: Mapping[NodeID, Node], facts: Facts) -> dict[NodeID, set[NodeID]]:
+    """Return each node's peers without a VXLAN path.
+
+    Both ends must report it, unless one cannot be asked: a single report may be from the time
+    when the other node was down.
+    """
+    reports = {
+        node: {NodeID(peer) for peer in usage.unreachable_nodes}
+        for node, usage in facts.usages.items()
+        if node in nodes and node not in facts.silent
+    }
+    broken: dict[NodeID, set[NodeID]] = {node: set() for node in nodes}
+    for node, peers in reports.items():
+        for peer in peers & nodes.keys():
+            if node in reports.get(peer, ()) or peer in facts.silent:
+                broken[node].add(peer)
+                broken[peer].add(node)
+    return broken
+
+
+def _problem(node: Node, peers: Sequence[str], *, is_silent: bool) -> Problem:
+    name = name_of(node)
+    no_api = f"Managers cannot connect to its agent at {node.addr}, so logs and exec fail there"
+    no_vxlan = (
+        f"No VXLAN traffic passes between it and {listed(peers)}, so published ports and"
+        " overlay networks do not reach its tasks from there"
+    )
+    return Problem(
+        id=f"unreachable/{node.id}",
+        kind=ProblemKind.NODE_UNREACHABLE,
+        severity=Severity.ERROR,
+        title=f"Node {name} is ready, but other nodes cannot reach it",
+        reason=sentences(
+            no_api if is_silent else "",
+            no_vxlan if peers else "",
+            "Open the cluster's ports between the nodes (by default 7946/tcp and 4789/udp)",
+            "A host behind NAT must leave and join again with --advertise-addr set to an"
+            " address that all nodes reach: a VPN's, or the public one with 1:1 NAT",
+        ),
+        hosts=(name,),
+        actions=(
+            Action(
+                label="Check its firewall and its paths", command=on_host(node, "shoal doctor")
+            ),
+            Action(
+                label="Until then, move its tasks away; those with local volumes stop",
+                command=f"docker node update --availability drain {quote(name)}",
+            ),
+        ),
+    )

@@ -1,0 +1,75 @@
+"""Problems and advice about volumes. The actions are commands only: they decide about data."""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from datetime import timedelta
+from shlex import join
+
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.wording import listed, sentences
+from manager.orchestration.scheduler.path_pins import leave_command, pins_of
+from manager.orchestration.scheduler.volume_hosts import VolumeHosts, current_spec
+from manager.view import View
+from shoal.model.objects import Task
+from shoal.model.problems import Action, Problem, ProblemKind, Severity
+from shoal.model.volume_locations import OutdatedCopy
+
+_SHOWN_FOR = timedelta(days=7)
+
+
+def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
+    """Yield the ways on for a task that waits for its volumes; the first keeps the data."""
+    if task is not None and task.status.err.startswith("waits for host path"):
+        spec = current_spec(view, task)
+        for pin in pins_of(view, spec)[:1]:
+            label = f"Start on another node: copy {pin.path} there first, or it starts empty"
+            yield Action(label=label, command=leave_command(spec, pin))
+    waits = ("waits for volume", "no host has all its volumes")
+    if task is None or not task.status.err.startswith(waits):
+        return
+    hosts = VolumeHosts(view)
+    if not (required := hosts.required(task, spreads=False)):
+        return
+    advice = hosts.advice(task, required)
+    if advice.move:
+        yield Action(label=f"Move volume {listed(required)} with its data", command=advice.move)
+    if advice.restore:
+        label = f"Restore volume {listed(required)} from a backup"
+        yield Action(label=label, command=advice.restore)
+    yield Action(label="Start elsewhere with an empty volume", command=advice.abandon)
+
+
+def left_behind(view: View, facts: Facts) -> Iterator[Problem]:
+    """Yield a warning for each service that has lost its anonymous volumes on a host."""
+    groups = defaultdict[tuple[str, str], list[OutdatedCopy]](list)
+    for copy in view.all_keyed(OutdatedCopy):
+        is_recent = facts.now - copy.created_at < _SHOWN_FOR
+        if copy.path and is_recent and view.service_named(copy.service) is not None:
+            groups[copy.service, copy.hostname].append(copy)
+    for (service, host), copies in groups.items():
+        newest = {c.path: c for c in sorted(copies, key=lambda copy: copy.created_at)}
+        last = [copy.volume for copy in newest.values()]
+        every = [copy.volume for copy in copies]
+        yield Problem(
+            id=f"volume/{service}/{host}",
+            kind=ProblemKind.VOLUME_LEFT,
+            severity=Severity.WARNING,
+            title=f"{service} runs without its earlier data in {listed(newest)}",
+            reason=sentences(
+                f"That data is in an anonymous volume on {host}, which is kept: {listed(last)}",
+                "A named volume would keep the service with its data",
+            ),
+            since=max(copy.created_at for copy in copies),
+            services=(service,),
+            hosts=(host,),
+            actions=(
+                Action(
+                    label="Return to the earlier data, and leave the newer data behind",
+                    command=f"shoal volume use {join((*last, '--node', host))}",
+                ),
+                Action(
+                    label="Delete the earlier data",
+                    command=f"shoal volume rm {join((*every, '--node', host))}",
+                ),
+            ),
+        )

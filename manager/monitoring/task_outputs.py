@@ -1,0 +1,119 @@
+"""Fetches the last log lines and the last health check of the tasks that show a problem."""
+
+import asyncio
+import math
+import re
+from collections.abc import Sequence
+
+import msgspec
+import structlog
+
+from manager.agents import agent_http
+from manager.agents.connector import AgentConnector
+from manager.monitoring.problems.facts import TaskOutput
+from shoal.common.clock import Clock
+from shoal.common.engine_http.log_lines import LineSplitter
+from shoal.model.errors import ClusterError
+from shoal.model.host_usage import HEALTH_TRIAL_PATH, HealthCheck
+from shoal.model.ids import NodeID, TaskID
+from shoal.model.json_names import SwarmJSON
+from shoal.model.objects import Task
+
+_log = structlog.get_logger(__name__)
+
+LINES, LINE_LENGTH = 20, 500
+_AT_ONCE = 12
+_ANSWER_SECONDS = 1.5
+_STARTING_SECONDS, _RETRY_SECONDS = 2.0, 10.0
+_CONTROL = re.compile(r"\x1b\[[0-9;?]*[a-zA-Z]|[\x00-\x08\x0a-\x1f\x7f]")
+
+
+class _Health(SwarmJSON, frozen=True):
+    failing_streak: int = 0
+    log: tuple[HealthCheck, ...] | None = None
+
+
+class _State(SwarmJSON, frozen=True):
+    health: _Health | None = None
+
+
+class _Container(SwarmJSON, frozen=True):
+    state: _State = _State()
+
+
+class TaskOutputs:
+    """Asks once about a task that has ended, and again and again about one that starts."""
+
+    def __init__(self, agents: AgentConnector, clock: Clock, *, eager: bool) -> None:
+        self._is_eager = eager
+        self._agents = agents
+        self._clock = clock
+        self._next_at: dict[tuple[TaskID, bool], float] = {}
+        self.known: dict[TaskID, TaskOutput] = {}
+
+    async def fetch(self, tasks: Sequence[Task]) -> None:
+        """Learn about these tasks, of many only some at each call, and forget all others."""
+        self.known = {task.id: self.known[task.id] for task in tasks if task.id in self.known}
+        self._next_at = {_key(task): self._next_at.get(_key(task), 0) for task in tasks}
+        due = [
+            (task, task.node_id, task.status.container.container_id)
+            for task in sorted(
+                tasks, key=lambda task: (self._next_at[_key(task)], not task.ended)
+            )
+            if self._next_at[_key(task)] <= self._clock.monotonic()
+            if task.node_id and task.status.container and task.status.container.container_id
+        ]
+        async with asyncio.TaskGroup() as group:
+            for task, node, container in due[:_AT_ONCE]:
+                group.create_task(self._fetch(task, node, container), name="task output")
+                await asyncio.sleep(0)  # setting up TLS takes a millisecond or two
+
+    async def _fetch(self, task: Task, node: NodeID, container: str) -> None:
+        pause = math.inf if task.ended else _STARTING_SECONDS
+        try:
+            async with asyncio.timeout(_ANSWER_SECONDS):
+                self.known[task.id] = await self._ask(task, node, container)
+        except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
+            _log.debug("no output of a task", task=task.id, reason=str(error))
+            pause = _STARTING_SECONDS if self._next_at[_key(task)] == 0 else _RETRY_SECONDS
+        self._next_at[_key(task)] = self._clock.monotonic() + pause
+
+    async def _ask(self, task: Task, node: NodeID, identity: str) -> TaskOutput:
+        health, path = None, f"/containers/{identity}"
+        if not task.ended or "unhealthy" in task.status.err:
+            _, body = await agent_http.get(self._agents, node, f"{path}/json")
+            health = msgspec.json.decode(body, type=_Container).state.health
+        check = health.log[-1] if health and health.log else None
+        if health and check is None and self._is_eager:
+            status, body = await agent_http.get(
+                self._agents, node, f"{HEALTH_TRIAL_PATH}/{identity}"
+            )
+            check = msgspec.json.decode(body, type=HealthCheck) if status == 200 else None
+        target = f"{path}/logs?stdout=1&stderr=1&tail={LINES}"
+        status, body = await agent_http.get(self._agents, node, target)
+        container = task.spec.container_spec
+        splitter = LineSplitter(terminal=container is not None and container.tty)
+        lines = [*splitter.feed(body), *splitter.last_line()] if status == 200 else []
+        return TaskOutput(
+            logs=tuple(_plain(line.decode(errors="replace")) for _, line in lines[-LINES:]),
+            health=_failure(check) if check else "",
+            is_failing=health is not None and health.failing_streak > 0,
+            is_passing=check is not None and not check.exit_code,
+            has_check=health is not None,
+        )
+
+
+def _key(task: Task) -> tuple[TaskID, bool]:
+    return task.id, task.ended
+
+
+def _failure(check: HealthCheck) -> str:
+    if not check.exit_code:
+        return ""
+    ended = f"exits with status {check.exit_code}" if check.exit_code > 0 else "fails"
+    return f"{ended}: {_plain(' '.join(check.output.split()))}".removesuffix(": ")
+
+
+def _plain(line: str) -> str:
+    """Shorten a line, and remove colours and other control characters."""
+    return _CONTROL.sub("", line[:LINE_LENGTH])

@@ -1,0 +1,108 @@
+"""Node subnets: part of the ingress network's pool for each node's task addresses. Pure.
+
+A subnet has room for 1,000 tasks (a bridge has no more ports) if the pool is large, otherwise
+for 250. It overlaps no network and, where possible, nothing that a host routes outside of
+Shoal; so a node gets none before its agent has reported the host's routes.
+
+A node keeps its subnet; guard keys in the store prevent that a second node gets it. If the
+ingress network was created again with another pool, a node gets a new subnet as soon as it has
+no task. A node without a subnet takes no tasks, and the scheduler's message says so.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+from ipaddress import IPv4Network
+from itertools import islice
+
+import msgspec
+
+from manager.orchestration.allocator.addresses import ingress_service_range
+from manager.orchestration.allocator.pools import (
+    Span,
+    free_subnets,
+    held_by_networks,
+    held_by_nodes,
+    routes_of,
+    span_of,
+)
+from manager.view import View, ingress_of
+from shoal.model.addresses import AnyNetwork, network_of
+from shoal.model.changes import NOTHING, Decision, Group, Update
+from shoal.model.ids import IdSource
+from shoal.model.objects import Node
+from shoal.model.routes import find_avoiding_routes
+
+LARGE_PREFIX, SMALL_PREFIX = 22, 24
+"""Prefix lengths of a node's subnet: in a large pool, and in a small one."""
+SUBNET_COUNT_BITS = 8
+"""Subnets are larger than usual only if 2 to the power of this many of them fit in the pool."""
+MANY_NODES = 5000
+"""If fewer large subnets than this fit in the pool, its second half gets small ones."""
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Assign a subnet to every node that has none, until the pool is used up."""
+    del key, ids
+    pool = _pool(view)
+    if pool is None:
+        return NOTHING
+    without_subnet = [node for node in view.nodes() if _needs(view, node, pool)]
+    if not without_subnet:
+        return NOTHING
+    groups = [
+        Group(
+            (Update(msgspec.structs.replace(node, subnet=subnet, updated_at=now)),),
+            reason=f"subnet {subnet} for the node's tasks",
+        )
+        for node, subnet in zip(
+            without_subnet, _free_subnets(view, pool, len(without_subnet)), strict=False
+        )
+    ]
+    return Decision(groups=tuple(groups)) if groups else NOTHING
+
+
+def _pool(view: View) -> str | None:
+    """Return the ingress network's pool, or the cluster's node pool if there is none."""
+    ingress = ingress_of(view)
+    if ingress is not None and ingress.allocated:
+        return ingress.pools[0].subnet
+    cluster = view.cluster()
+    return cluster.node_pool if cluster is not None else None
+
+
+def _needs(view: View, node: Node, pool: str) -> bool:
+    if not node.subnet:
+        return node.description is not None
+    if network_of(node.subnet).overlaps(network_of(pool)):
+        return False
+    return all(task.ended for task in view.tasks_of_node(node.id))
+
+
+def _free_subnets(view: View, pool: str, count: int) -> list[str]:
+    """Return `count` free subnets of the pool, or as many as there are."""
+    pool_network = network_of(pool)
+    if not isinstance(pool_network, IPv4Network) or pool_network.prefixlen > SMALL_PREFIX:
+        return []
+    others = (one for one in view.networks() if not one.spec.ingress)
+    held = (*held_by_networks(others), *held_by_nodes(view.nodes()))
+    taken = [span_of(network_of(each)) for each in (ingress_service_range(pool), *dict(held))]
+    found: list[str] = []
+
+    def find(routes: Iterable[AnyNetwork]) -> bool | None:
+        spans = sorted([*taken, *map(span_of, [*routes, *map(network_of, found)])])
+        found.extend(islice(_split_pool(pool_network, spans), count - len(found)))
+        return len(found) == count or None
+
+    find_avoiding_routes(routes_of(view, 4), find)
+    return found
+
+
+def _split_pool(pool: IPv4Network, spans: Sequence[Span]) -> Iterator[str]:
+    """Yield a pool's free subnets, large ones first; see `MANY_NODES`."""
+    size = min(max(pool.prefixlen + SUBNET_COUNT_BITS, LARGE_PREFIX), SMALL_PREFIX)
+    if size == SMALL_PREFIX or pool.num_addresses >= MANY_NODES << 32 - size:
+        yield from free_subnets(pool, size, spans)
+        return
+    first, second = pool.subnets()
+    yield from free_subnets(first, size, spans)
+    yield from free_subnets(second, SMALL_PREFIX, spans)

@@ -1,0 +1,137 @@
+"""Subnets: which ones are taken, and free ones for networks whose user chose none. Pure.
+
+IPv4: the first free subnet of the cluster's address pools. It must not overlap another network,
+the address of a node or the nodes' pool. IPv6: a unique local /64 made from the network's id.
+Both avoid subnets that hosts route outside of Shoal, where that is possible
+(`shoal.model.routes`).
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from hashlib import blake2b
+from ipaddress import IPv4Network, IPv6Network
+
+from manager.orchestration.allocator.addresses import ingress_service_range
+from manager.view import View
+from shoal.model.addresses import AnyNetwork, address_to_int, network_of
+from shoal.model.ids import NetworkID
+from shoal.model.objects import Cluster, Network, Node
+from shoal.model.routes import find_avoiding_routes
+
+Span = tuple[int, int]
+
+NODE_POOLS = ("10.64.0.0/11", "10.32.0.0/11", "10.96.0.0/11", "10.192.0.0/11")
+"""Pools for the subnets of a new cluster's nodes; the first that is free is used (ADR 14)."""
+_ATTEMPTS = 64
+
+
+def span_of(subnet: AnyNetwork) -> Span:
+    """Return the first and last address as numbers."""
+    return int(subnet.network_address), int(subnet.broadcast_address)
+
+
+def first_free(pools: Sequence[str], size: int, taken: Iterable[Span]) -> str | None:
+    """Return the first subnet with prefix length `size` that overlaps nothing taken."""
+    spans = sorted(taken)
+    for pool in pools:
+        found = _first_free(network_of(pool), size, spans)
+        if found is not None:
+            return found
+    return None
+
+
+def _first_free(pool: AnyNetwork, size: int, spans: Sequence[Span]) -> str | None:
+    if not isinstance(pool, IPv4Network) or size < pool.prefixlen:
+        return None
+    return next(free_subnets(pool, size, spans), None)
+
+
+def free_subnets(pool: IPv4Network, size: int, spans: Sequence[Span]) -> Iterator[str]:
+    """Yield the subnets of a pool that overlap none of the spans, which must be sorted."""
+    begin, end = span_of(pool)
+    step = 1 << (pool.max_prefixlen - size)
+    start = begin
+    for first, last in (*spans, (end + 1, end + 1)):
+        while start + step <= min(first, end + 1):
+            yield str(IPv4Network((start, size)))
+            start += step
+        if last >= start:
+            start = begin + ((last + 1 - begin) + step - 1) // step * step
+
+
+def unique_local(network: NetworkID, taken: Collection[Span]) -> str | None:
+    """Return a /64 below fd00::/8 made from the network's id; tries others if it is taken."""
+    for attempt in range(_ATTEMPTS):
+        digest = blake2b(f"{network}/{attempt}".encode(), digest_size=7).digest()
+        subnet = IPv6Network((b"\xfd" + digest + bytes(8), 64))
+        first, last = span_of(subnet)
+        if all(last < low or first > high for low, high in taken):
+            return str(subnet)
+    return None
+
+
+def pool_of_nodes(avoided: Iterable[str]) -> str:
+    """Return the pool for node subnets of a new cluster that avoids its pools and routes."""
+
+    def find(avoided_subnets: Iterable[AnyNetwork]) -> str | None:
+        taken = [each for each in avoided_subnets if each.version == 4]
+        clear = (p for p in NODE_POOLS if not any(e.overlaps(network_of(p)) for e in taken))
+        return next(clear, None)
+
+    return find_avoiding_routes(map(network_of, avoided), find) or NODE_POOLS[0]
+
+
+def routes_of(view: View, family: int) -> list[AnyNetwork]:
+    """Return the subnets that the cluster's hosts route outside of Shoal."""
+    routes = {route for node in view.nodes() for route in node.routes}
+    return [each for each in map(network_of, sorted(routes)) if each.version == family]
+
+
+def subnets_of(network: Network) -> Iterable[str]:
+    """Return the subnets that a network has, or that its user asked for."""
+    if network.pools:
+        return [pool.subnet for pool in network.pools]
+    return [config.subnet for config in network.spec.ipam.config if config.subnet]
+
+
+def held_by_networks(networks: Iterable[Network]) -> Iterator[tuple[str, str]]:
+    """Yield the networks' subnets, each with its owner for messages.
+
+    Of the `ingress` network only the part for services counts.
+    """
+    for one in networks:
+        owner = f"network {one.name}"
+        if one.pending_delete:
+            owner += ", which is being removed"
+        for subnet in subnets_of(one):
+            yield (ingress_service_range(subnet) if one.spec.ingress else subnet), owner
+
+
+def held_by_nodes(nodes: Iterable[Node]) -> Iterator[tuple[str, str]]:
+    """Yield the nodes' subnets, each with its owner for messages."""
+    for node in nodes:
+        if node.subnet:
+            yield node.subnet, f"the containers of host {node.hostname or node.id}"
+
+
+def taken_by_others(view: View, network: NetworkID, cluster: Cluster) -> list[Span]:
+    """Return the addresses that an automatically chosen subnet must not overlap."""
+    spans = [
+        span_of(network_of(subnet))
+        for other in view.networks()
+        if other.id != network
+        for subnet in subnets_of(other)
+    ]
+    spans.append(span_of(network_of(cluster.node_pool)))
+    spans.extend(_addresses_of(view.nodes()))
+    return spans
+
+
+def _addresses_of(nodes: Iterable[Node]) -> Iterable[Span]:
+    """Yield the nodes' addresses. Agents report them, so they may not be IP addresses."""
+    for node in nodes:
+        for text in {node.addr, node.data_path_addr}:
+            try:
+                number = address_to_int(text)
+            except ValueError:
+                continue
+            yield number, number

@@ -1,0 +1,147 @@
+"""Assigns network addresses to new tasks: from NEW to PENDING. Pure.
+
+Called for a service when it or one of its new tasks changes, and when an address is released
+that they wait for; before the scheduler. If ports, a subnet or an address are missing, the
+tasks stay NEW and say why. A task keeps its addresses until it has ended.
+"""
+
+from collections.abc import Sequence
+from datetime import datetime
+from ipaddress import ip_address
+
+import msgspec
+
+from manager.orchestration.allocator import networks, ports, virtual_ips
+from manager.orchestration.allocator.addresses import (
+    AddressAllocator,
+    no_free_address,
+    pools_by_family,
+)
+from manager.orchestration.allocator.fixed_addresses import describe_holder, holders_of
+from manager.serving import is_on_down_node
+from manager.view import View
+from shoal.model.addresses import family_of, network_of
+from shoal.model.changes import NOTHING, Decision, Group, Update
+from shoal.model.defaults import is_on_host_network
+from shoal.model.endpoint_options import fixed_addresses
+from shoal.model.ids import IdSource, NetworkID, ServiceID
+from shoal.model.objects import (
+    Network,
+    NetworkAttachment,
+    NetworkPool,
+    Service,
+    Task,
+    TaskStatus,
+)
+from shoal.model.states import TaskState
+
+MESSAGE = "pending task scheduling"
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Make the new tasks of one service PENDING, or write what they wait for."""
+    del ids
+    service = view.service(ServiceID(key))
+    if service is None:
+        return NOTHING
+    new = [
+        task
+        for task in view.tasks_of_service(service.id)
+        if task.status.state is TaskState.NEW and task.wanted
+    ]
+    if not new:
+        return NOTHING
+    why = _why_unallocated(view, service)
+    allocator = AddressAllocator(view)
+    groups = []
+    for task in new:
+        found = why or allocate_addresses(view, allocator, task)
+        changed = _with_addresses(task, found, now)
+        if changed is not None:
+            reason = found if isinstance(found, str) else "nothing to wait for"
+            groups.append(Group((Update(changed),), reason=reason))
+    return Decision(groups=tuple(groups)) if groups else NOTHING
+
+
+def _why_unallocated(view: View, service: Service) -> str | None:
+    """Return what all tasks of the service wait for; None if nothing."""
+    why = ports.why_unallocated(view, service)
+    if why is not None:
+        return why
+    if is_on_host_network(service.spec.task_template):
+        return None
+    for one in service.spec.task_template.networks:
+        network = view.network(NetworkID(one.target))
+        why = networks.why_unallocated(view, network, one.target)
+        if why is not None:
+            return why
+    return virtual_ips.why_unallocated(view, service)
+
+
+def allocate_addresses(
+    view: View, allocator: AddressAllocator, task: Task
+) -> tuple[NetworkAttachment, ...] | str:
+    """Return the task's addresses on each network, or why a network has none left."""
+    if is_on_host_network(task.spec):
+        return ()
+    found: list[NetworkAttachment] = []
+    for one in task.requested_networks:
+        network = view.network(NetworkID(one.target))
+        why = networks.why_unallocated(view, network, one.target)
+        if network is None or why is not None:
+            return why or f"network {one.target} was removed"
+        addresses: list[str] = []
+        fixed = {family_of(text): text for text in fixed_addresses(task.spec, network.id)}
+        for pools in pools_by_family(network):
+            if address := fixed.get(family_of(pools[0].subnet)):
+                if why := _why_in_use(view, network, address, task):
+                    return why
+                addresses.append(_with_prefix(address, pools))
+            elif address := allocator.allocate(network, pools):
+                addresses.append(address)
+            else:
+                return no_free_address(network, pools)
+        found.append(
+            NetworkAttachment(
+                network_id=network.id, addresses=tuple(addresses), aliases=one.aliases
+            )
+        )
+    return tuple(found)
+
+
+def _why_in_use(view: View, network: Network, address: str, task: Task) -> str | None:
+    """Return who keeps a task from its fixed address.
+
+    It may share it with a task that it waits for, so that its image is pulled meanwhile, and
+    with one on a node that is down. The dispatcher sends only one of them to the nodes.
+    """
+    awaited = task.replaces if task.desired_state is TaskState.READY else None
+    for holder in holders_of(view, network, address):
+        if not isinstance(holder, Task) or not (
+            holder.id == awaited or is_on_down_node(view, holder)
+        ):
+            return (
+                f"fixed address {address} of network {network.name} is still in use by"
+                f" {describe_holder(holder)}"
+            )
+    return None
+
+
+def _with_prefix(address: str, pools: Sequence[NetworkPool]) -> str:
+    subnets = [network_of(pool.subnet) for pool in pools]
+    subnet = next(
+        (candidate for candidate in subnets if ip_address(address) in candidate), subnets[0]
+    )
+    return f"{address}/{subnet.prefixlen}"
+
+
+def _with_addresses(
+    task: Task, found: tuple[NetworkAttachment, ...] | str, now: datetime
+) -> Task | None:
+    if not isinstance(found, str):
+        status = TaskStatus(state=TaskState.PENDING, timestamp=now, message=MESSAGE)
+        return msgspec.structs.replace(task, networks=found, status=status, updated_at=now)
+    if task.status.err == found:
+        return None
+    status = TaskStatus(state=TaskState.NEW, timestamp=now, message=found, err=found)
+    return msgspec.structs.replace(task, status=status, updated_at=now)

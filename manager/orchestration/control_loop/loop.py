@@ -1,0 +1,316 @@
+"""The only control loop: it waits for changes, runs the deciders, and commits what they decide.
+
+A pass calls the rows of the table in order, each for its dirty keys. All decide on one draft,
+so that a later decider sees the changes of an earlier one, and one commit writes everything.
+Work beyond the limit of a pass is left to the next one. A pass begins when memory has reached
+the revision of the last commit. After a write conflict the draft is dropped and the conflicting
+keys stay dirty. Delays are the `wake_at` of a decision, never a sleep in a decider, so a new
+leader loses nothing: it begins with every key dirty.
+
+If a decider raises an error for a key, or its decision cannot be written, only that key fails
+(`failing_keys`): the error is logged, shown in the object if it has a field for it, and the key
+is tried again later.
+
+`manager.leader` runs the loop while this manager leads, and cancels it afterwards.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime
+from functools import partial
+from typing import Protocol
+
+import msgspec
+import structlog
+
+from manager.orchestration.control_loop.failing_keys import (
+    NO_ERROR_FIELD,
+    ErrorField,
+    FailingKeys,
+    error_message,
+    show_error,
+)
+from manager.orchestration.control_loop.statistics import LoopStatistics
+from manager.orchestration.control_loop.timers import Timers
+from manager.orchestration.control_loop.wake_rules import FindKeys, WakeRule, rules_for
+from manager.store.commit import Outcome
+from manager.store.draft import Draft
+from manager.store.memory import Memory
+from manager.view import View
+from shoal.common.clock import Clock
+from shoal.common.pacing import Pace
+from shoal.common.uninterrupted import uninterrupted
+from shoal.model.changes import Decision, Event, Group
+from shoal.model.defaults import replicas_of
+from shoal.model.errors import Unavailable
+from shoal.model.ids import IdSource, ServiceID
+
+_log = structlog.get_logger(__name__)
+
+RETRY_SECONDS = 0.2
+_MANY_TASKS = 1000
+"""A decision on so many takes 20 ms, and is made in a thread."""
+MAX_GROUPS = 250
+"""The most that one pass decides on. Every manager takes them in without a pause."""
+BUSY_PASSES, BUSY_SECONDS, REST_SECONDS = 8, 0.25, 0.02
+"""After so many passes in so little time the loop rests after each. Changes that come in a
+stream then share passes and commits, which costs far less; a single one never waits."""
+
+
+class Row(msgspec.Struct, frozen=True):
+    """One decider and the keys it is called with.
+
+    Attributes:
+        all_keys: every key, for a new leader.
+        error_field: where users see that the decider fails.
+    """
+
+    name: str
+    keys_to_wake: WakeRule
+    all_keys: Callable[[View], Iterable[str]]
+    decide: Callable[[View, str, datetime, IdSource], Decision]
+    error_field: ErrorField = NO_ERROR_FIELD
+
+
+class Committer(Protocol):
+    """Writes groups if their objects are unchanged and this manager still leads."""
+
+    async def commit(self, groups: Sequence[Group]) -> Outcome:
+        """Write the groups. Raises `Unavailable` unless all are known to be written."""
+        ...
+
+
+class ControlLoop:
+    """Runs the deciders of a table until cancelled."""
+
+    def __init__(
+        self,
+        table: Sequence[Row],
+        memory: Memory,
+        committer: Committer,
+        clock: Clock,
+        ids: IdSource,
+        statistics: LoopStatistics | None = None,
+    ) -> None:
+        self._statistics = statistics or LoopStatistics()
+        self._table = tuple(table)
+        self._memory = memory
+        self._committer = committer
+        self._clock = clock
+        self._ids = ids
+        self._dirty: tuple[dict[str, None], ...] = tuple({} for _ in self._table)
+        self._rules: dict[type, dict[FindKeys, list[int]]] = {}
+        self._timers = Timers()
+        self._last_time = clock.now()
+        self._woken = asyncio.Event()
+        self._passes_without_write = 0
+        self._pass_starts: deque[float] = deque(maxlen=BUSY_PASSES)
+        self._failing_keys = FailingKeys()
+
+    async def run(self) -> None:
+        stop_listening = self._memory.listen(self._on_events)
+        try:
+            self._mark_all_dirty()
+            for position, row in enumerate(self._table):
+                for key in row.error_field.keys_with_error(self._memory):
+                    self._failing_keys.add_earlier(position, key)
+            self._woken.set()
+            while True:
+                await self._wait()
+                started = self._clock.monotonic()
+                await self._pass()
+                self._statistics.add_pass(self._clock.monotonic() - started)
+                await self._rest_if_busy(started)
+        finally:
+            stop_listening()
+
+    async def _rest_if_busy(self, started: float) -> None:
+        self._pass_starts.append(started)
+        is_full = len(self._pass_starts) == BUSY_PASSES
+        if is_full and started - self._pass_starts[0] < BUSY_SECONDS:
+            await asyncio.sleep(REST_SECONDS)
+
+    def _mark_all_dirty(self) -> None:
+        for dirty, row in zip(self._dirty, self._table, strict=True):
+            dirty.update(dict.fromkeys(row.all_keys(self._memory)))
+
+    def _on_events(self, events: Sequence[Event]) -> None:
+        for event in events:
+            self._wake_rows(event, self._memory, first=0)
+        self._woken.set()
+
+    def _wake_rows(self, event: Event, view: View, *, first: int) -> None:
+        """Mark the keys that an event wakes; all keys of a row whose rule fails."""
+        kind = type(event.object)
+        if kind not in self._rules:
+            self._rules[kind] = rules_for(kind, [row.keys_to_wake for row in self._table])
+        for find_keys, positions in self._rules[kind].items():
+            if positions[-1] < first:
+                continue
+            try:
+                for key in find_keys(event, view):
+                    for position in positions:
+                        if position >= first:
+                            self._dirty[position][key] = None
+            except Exception as error:  # noqa: BLE001 - one object's error must not stop others
+                for position in (each for each in positions if each >= first):
+                    row = self._table[position]
+                    about = {"row": row.name, "object": event.object.id}
+                    _log.error("cannot find the keys to wake", **about, exc_info=error)
+                    self._dirty[position].update(dict.fromkeys(row.all_keys(view)))
+
+    async def _wait(self) -> None:
+        """Wait until a key is dirty or the earliest `wake_at` is reached."""
+        while True:
+            now = self._clock.now()
+            if now < self._last_time:  # the clock was set back, so every timer is too late
+                self._mark_all_dirty()
+            self._last_time = now
+            self._mark_dirty(self._timers.take_due(now))
+            if any(self._dirty):
+                return
+            self._woken.clear()
+            try:
+                async with asyncio.timeout(self._timers.seconds_until_next(now)):
+                    await self._woken.wait()
+            except TimeoutError:
+                continue
+
+    async def _pass(self) -> None:
+        async with self._memory.changing:
+            groups, origins, woken = await self._decide()
+        self._woken.clear()
+        if not groups:
+            return
+        try:
+            outcome = await self._committer.commit(groups)
+        except Unavailable as error:
+            _log.warning("commit not known to be written", reason=str(error))
+            self._mark_dirty(woken)
+            await asyncio.sleep(RETRY_SECONDS)
+            return
+        except Exception as error:  # noqa: BLE001 - one object's error must not stop others
+            _log.warning("commit failed, writing each key separately", reason=repr(error))
+            await self._commit_by_key(groups, origins)
+            return
+        for position in sorted(outcome.conflicts):
+            row, key = origins[position]
+            self._dirty[row][key] = None
+        if outcome.conflicts:
+            self._statistics.conflicts += len(outcome.conflicts)
+            _log.info("write conflicts", conflicts=len(outcome.conflicts), groups=len(groups))
+        await self._memory.wait_for(outcome.revision)
+        await self._pause_after_repeated_conflicts(
+            nothing_written=len(outcome.conflicts) == len(groups)
+        )
+
+    async def _commit_by_key(
+        self, groups: Sequence[Group], origins: Sequence[tuple[int, str]]
+    ) -> None:
+        """Commit each key's groups separately, to find the key that cannot be written."""
+        for origin in dict.fromkeys(origins):
+            own = [group for group, of in zip(groups, origins, strict=True) if of == origin]
+            try:
+                outcome = await self._committer.commit(own)
+            except Unavailable as error:
+                _log.warning("commit not known to be written", reason=str(error))
+                self._mark_dirty([origin])
+                await asyncio.sleep(RETRY_SECONDS)
+            except Exception as error:  # noqa: BLE001 - one object's error must not stop others
+                self._failed(origin, self._clock.now(), error)
+            else:
+                if outcome.conflicts:
+                    self._mark_dirty([origin])
+                await self._memory.wait_for(outcome.revision)
+
+    async def _pause_after_repeated_conflicts(self, *, nothing_written: bool) -> None:
+        """Pause if several passes in a row wrote nothing.
+
+        That happens to a manager that no longer leads but has not noticed yet. Without a pause
+        it would send requests to the store all the time.
+        """
+        self._passes_without_write = self._passes_without_write + 1 if nothing_written else 0
+        if self._passes_without_write > 1:
+            await asyncio.sleep(RETRY_SECONDS)
+
+    def _mark_dirty(self, keys: Iterable[tuple[int, str]]) -> None:
+        for position, key in keys:
+            self._dirty[position][key] = None
+
+    async def _decide(self) -> tuple[list[Group], list[tuple[int, str]], list[tuple[int, str]]]:
+        """Return the groups, the (row, key) of each, and every (row, key) decided on."""
+        draft, pace = Draft(self._memory), Pace()
+        now = self._clock.now()
+        groups: list[Group] = []
+        origins: list[tuple[int, str]] = []
+        visited: list[tuple[int, str]] = []
+        is_slow: dict[str, bool] = {}
+        for position, row in enumerate(self._table):
+            dirty = self._dirty[position]
+            for key in tuple(dirty):
+                if len(groups) == MAX_GROUPS:
+                    return groups, origins, visited
+                del dirty[key]
+                visited.append((position, key))
+                if key not in is_slow:
+                    is_slow[key] = _tasks_behind(self._memory, key) >= _MANY_TASKS
+                if is_slow[key]:  # memory has to stand still until the thread has ended
+                    decide = partial(self._decide_key, (position, key), draft, now)
+                    decision = await uninterrupted(asyncio.to_thread(decide))
+                else:
+                    decision = self._decide_key((position, key), draft, now)
+                if decision.wake_at is not None:
+                    self._timers.set((position, key), decision.wake_at)
+                room = MAX_GROUPS - len(groups)
+                if len(decision.groups) > room:
+                    dirty[key] = None  # the next pass decides on the rest
+                for group in decision.groups[:room]:
+                    groups.append(group)
+                    origins.append((position, key))
+                    for event in draft.apply(group.changes):
+                        self._wake_rows(event, draft, first=position + 1)
+                    self._statistics.decisions[row.name] += 1
+                    _log.info("decided", row=row.name, key=key, reason=group.reason)
+                    await pace.pause()
+                await pace.pause()
+        return groups, origins, visited
+
+    def _decide_key(self, of: tuple[int, str], draft: Draft, now: datetime) -> Decision:
+        """Return a row's decision on a key, or the changes that show its error if it raises."""
+        position, key = of
+        row = self._table[position]
+        try:
+            decision = row.decide(draft, key, now, self._ids)
+            for failure in decision.failures:
+                self._failed(of, now, failure.error, about=failure.object_id)
+            if decision.failures or not self._failing_keys.remove(position, key):
+                return decision
+            groups = (*decision.groups, *row.error_field.set_error(draft, key, "", now))
+            return Decision(groups=groups, wake_at=decision.wake_at)
+        except Exception as error:  # noqa: BLE001 - one object's error must not stop others
+            self._failed(of, now, error)
+            sentence = error_message(row.name, error)
+            return Decision(groups=show_error(row.error_field, draft, key, sentence, now))
+
+    def _failed(
+        self, of: tuple[int, str], now: datetime, error: Exception, *, about: str = ""
+    ) -> None:
+        """Log the error and schedule the next try."""
+        position, key = of
+        wake = self._failing_keys.record_failure(position, key, now)
+        if wake is None:
+            return  # an event woke the key early; the next try is scheduled already
+        self._timers.set(of, wake, is_retry=True)
+        name = self._table[position].name
+        self._statistics.errors += 1
+        _log.error("decider failed", row=name, key=about or key, again=wake, exc_info=error)
+
+
+def _tasks_behind(memory: Memory, key: str) -> int:
+    """Estimate how many tasks a decider looks at, or creates."""
+    if not key:
+        return len(tuple(memory.pending_tasks()))
+    service = memory.service(ServiceID(key))
+    wanted = replicas_of(service.spec) if service is not None else 0
+    return max(wanted, len(memory.tasks_of_service(ServiceID(key))))

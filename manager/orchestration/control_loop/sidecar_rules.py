@@ -1,0 +1,43 @@
+"""Wake rules for services that share namespaces: a change of one concerns the others."""
+
+from collections.abc import Iterable, Sequence
+
+from manager.orchestration.control_loop.wake_rules import on_change_of
+from manager.sidecars import linked_services, shares_namespaces
+from manager.view import View
+from shoal.model.changes import Event
+from shoal.model.objects import Service, Task
+from shoal.model.sidecars import NamespaceOwners
+
+
+def affected_services(event: Event, view: View) -> Sequence[str]:
+    """Return the services that share namespaces with one whose spec or task has changed."""
+    if not isinstance(event.object, Service | Task):
+        return ()
+    changed = event.object
+    spec = changed.service_spec if isinstance(changed, Task) else changed.spec
+    if not shares_namespaces(view, spec) or _progress(event.before) == _progress(event.after):
+        return ()
+    return [service.id for service in linked_services(view, spec)]
+
+
+def _progress(stored: object) -> object:
+    match stored:
+        case Task():
+            return stored.status.state, stored.desired_state, stored.moves, stored.status.err
+        case Service():
+            return stored.spec_version
+        case _:
+            return None
+
+
+def tasks_with_records(view: View) -> Iterable[str]:
+    """The ids of the tasks that have a `NamespaceOwners`."""
+    return [record.id.partition("/")[2] for record in view.all_keyed(NamespaceOwners)]
+
+
+@on_change_of(Task)
+def deleted_task(event: Event, view: View) -> Iterable[str]:
+    """A task that was deleted and has a record."""
+    is_left = event.after is None and view.keyed(NamespaceOwners, event.object.id) is not None
+    return (event.object.id,) if is_left else ()

@@ -1,0 +1,82 @@
+"""Wake rules and initial keys of the rows that keep records about volumes."""
+
+from collections.abc import Iterable
+
+from manager.orchestration.control_loop.wake_rules import on_change_of
+from manager.view import View
+from shoal.model.app_placement import AppPlacement
+from shoal.model.apps import AppVersion, app_of
+from shoal.model.changes import Event
+from shoal.model.local_volumes import volume_mounts
+from shoal.model.objects import Node, Service, Task
+from shoal.model.volume_locations import (
+    AnonymousVolumes,
+    NodeVolumeDetails,
+    NodeVolumes,
+    OutdatedCopy,
+    VolumeClaim,
+)
+
+_ALL = ("",)
+
+
+def anonymous_volume_owners(view: View) -> Iterable[str]:
+    """The services of apps, and deleted services that still have a record."""
+    recorded = (record.id.partition("/")[2] for record in view.all_keyed(AnonymousVolumes))
+    return (*(each.id for each in view.services() if app_of(each.spec.labels)), *recorded)
+
+
+@on_change_of(Service, Task, NodeVolumeDetails, AppVersion)
+def anonymous_volumes(event: Event, view: View) -> Iterable[str]:
+    """The services of apps whose spec, tasks or reported volumes have changed."""
+    match event.object:
+        case Task() as task:
+            return (task.service_id,) if app_of(task.service_spec.labels) else ()
+        case NodeVolumeDetails(details=details):
+            tasks = (view.task(each.task_id) for each in details.tasks) if details else ()
+            return [task.service_id for task in tasks if task is not None]
+        case AppVersion() as version:
+            return [service.id for service in view.services_of_app(version.app)]
+        case service:
+            return (service.id,)
+
+
+@on_change_of(OutdatedCopy, VolumeClaim, NodeVolumes, Service, Node)
+def outdated_copies(event: Event, view: View) -> Iterable[str]:
+    """The one key, if there are records; of services and nodes only the removal counts."""
+    is_relevant = event.after is None or not isinstance(event.object, Service | Node)
+    return _ALL if is_relevant and view.all_keyed(OutdatedCopy) else ()
+
+
+@on_change_of(Service, NodeVolumeDetails)
+def host_mounts(event: Event, view: View) -> Iterable[str]:
+    """The one key, if a service's volumes or a node's host mounts have changed."""
+    del view
+    return _ALL if _volumes(event.before) != _volumes(event.after) else ()
+
+
+def placed_apps(view: View) -> Iterable[str]:
+    return [record.app for record in view.all_keyed(AppPlacement)]
+
+
+@on_change_of(Service, Task, AppVersion)
+def app_placements(event: Event, view: View) -> Iterable[str]:
+    """The app of a service or task that has changed, or of a deleted version."""
+    match event.object:
+        case Task(service_spec=spec) | Service(spec=spec):
+            app = app_of(spec.labels)
+        case AppVersion(app=app) if event.after is None:
+            pass
+        case _:
+            return ()
+    return (app,) if app and view.keyed(AppPlacement, app) is not None else ()
+
+
+def _volumes(stored: object) -> tuple[object, ...]:
+    match stored:
+        case Service():
+            return tuple(volume_mounts(stored.spec))
+        case NodeVolumeDetails() if stored.details is not None:
+            return stored.details.host_mounts
+        case _:
+            return ()

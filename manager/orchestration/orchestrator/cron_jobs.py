@@ -1,0 +1,147 @@
+"""Cron jobs: start the runs of a job service that has the label `shoal.job.schedule`.
+
+Pure. Keyed by service; called when the service or one of its tasks changes, after `job_modes`,
+which creates the tasks of the run that is started here. Runs never overlap: the next one starts
+at the first scheduled time after the last one ended. If runs were missed while no manager led,
+one is made up for. The time of the next run is the message of the service's update status, with
+a state that tells clients not to wait for it.
+"""
+
+import re
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.orchestration.orchestrator.new_tasks import iteration_of
+from manager.view import View
+from shoal.model.changes import NOTHING, Decision, Group, Update
+from shoal.model.defaults import is_job, job_schedule
+from shoal.model.ids import IdSource, ServiceID
+from shoal.model.objects import JobStatus, Service, UpdateStatus
+from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import UpdateState
+from shoal.model.validate.spec_errors import invalid
+
+_ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)")
+_NICKNAMES = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+
+
+def next_run(schedule: str, after: datetime) -> datetime | None:
+    """Return when a schedule is due next; None if never again.
+
+    Takes `0 3 * * *`, `CRON_TZ=Europe/Berlin 30 2 * * MON-FRI` and `@daily`; times are UTC
+    unless the schedule names a time zone. Changes to and from summer time work as in Debian's
+    cron.
+
+    Raises:
+        ValueError: the schedule cannot be parsed.
+    """
+    from zoneinfo import ZoneInfo  # imported late: with cronsim it takes 300 kB of memory
+
+    from cronsim import CronSim, CronSimError
+
+    with_zone = _ZONE.fullmatch(schedule.strip())
+    zone, text = (
+        (with_zone[1], with_zone[2]) if with_zone is not None else ("UTC", schedule.strip())
+    )
+    try:
+        local_time = after.astimezone(ZoneInfo(zone))
+    except (OSError, KeyError, ValueError) as error:
+        raise ValueError(f"there is no time zone {zone!r}") from error
+    try:
+        due = next(CronSim(_NICKNAMES.get(text, text), local_time), None)
+    except CronSimError as error:
+        raise ValueError(str(error)) from error
+    return due.astimezone(after.tzinfo) if due is not None else None
+
+
+def check_schedule(spec: ServiceSpec, now: datetime) -> None:
+    """Refuse a schedule that is invalid, never due, or on a service that is not a job."""
+    schedule = spec.labels.get(JOB_SCHEDULE)
+    if schedule is None:
+        return
+    path = f"Labels.{JOB_SCHEDULE}"
+    if not is_job(spec):
+        raise invalid(
+            path, "only jobs run by the clock: take the mode replicated-job or global-job"
+        )
+    if schedule != AT_UPDATES and (why := why_no_schedule(schedule, now)):
+        raise invalid(path, why)
+
+
+def why_no_schedule(schedule: str, now: datetime) -> str:
+    """Return why a text is invalid or never due; "" for a good schedule."""
+    wanted = "give minute, hour, day of month, month and day of week, such as '0 3 * * *'"
+    try:
+        due = next_run(schedule, now)
+    except ValueError as error:
+        return f"{schedule!r} is no schedule ({error}): {wanted}"
+    return f"{schedule!r} is never due: {wanted}" if due is None else ""
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Start one job's next run if it is due; otherwise return when it will be."""
+    del ids
+    service = view.service(ServiceID(key))
+    schedule = job_schedule(service.spec) if service is not None else ""
+    if service is None or not schedule:
+        return NOTHING
+    if _is_under_way(view, service):
+        return NOTHING
+    if schedule == AT_UPDATES:
+        has_run = (service.job_status or JobStatus()).last_execution is not None
+        return NOTHING if has_run else _write_message(service, "runs at its next update", now)
+    due = next_run(schedule, _last_end_or_change(view, service, now))
+    if due is None:
+        return _write_message(service, f"{schedule} is never due again", now)
+    if due > now:
+        written = _write_message(service, f"runs next at {due:%Y-%m-%d %H:%M:%S} UTC", now)
+        return Decision(groups=written.groups, wake_at=due)
+    before = service.job_status or JobStatus()
+    begun = JobStatus(iteration=before.iteration + 1, last_execution=now)
+    status = _status("runs as scheduled", now)
+    changed = replace(service, job_status=begun, update_status=status, updated_at=now)
+    return Decision(groups=(Group((Update(changed),), reason=f"{schedule} is due"),))
+
+
+def _is_under_way(view: View, service: Service) -> bool:
+    return any(
+        task.wanted and not task.ended and task.job_iteration == iteration_of(service)
+        for task in view.tasks_of_service(service.id)
+    )
+
+
+def _last_end_or_change(view: View, service: Service, now: datetime) -> datetime:
+    """Return the time after which the next run is looked for.
+
+    That is the end of the last run, or the user's last change of the service if that is later.
+    A change by the user clears the update status; `decide` writes it again at once.
+    """
+    if service.update_status is None:
+        return now
+    ends = [task.status.timestamp for task in view.tasks_of_service(service.id) if task.ended]
+    return max(service.update_status.started_at, max(ends, default=service.created_at))
+
+
+def _write_message(service: Service, message: str, now: datetime) -> Decision:
+    """Write the message into the service's update status, unless it is there already."""
+    status = service.update_status
+    if status is not None and status.message == message:
+        return NOTHING
+    changed = replace(service, update_status=_status(message, now), updated_at=now)
+    return Decision(groups=(Group((Update(changed),), reason=message),))
+
+
+def _status(message: str, now: datetime) -> UpdateStatus:
+    return UpdateStatus(
+        state=UpdateState.COMPLETED, started_at=now, completed_at=now, message=message
+    )

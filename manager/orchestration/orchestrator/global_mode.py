@@ -1,0 +1,109 @@
+"""Global services: one task on each node that fits. Pure.
+
+Called when the service, its tasks or a node changes. A paused node keeps its task but gets no
+new one; a drained node, or one that no longer matches the constraints, loses its task. The task
+of a node that is down is left alone: it could run nowhere else, and still runs when the node
+returns.
+"""
+
+from collections.abc import Sequence
+from datetime import datetime
+
+from manager.orchestration.orchestrator import one_shots, waivers
+from manager.orchestration.orchestrator.new_tasks import TaskMaker
+from manager.orchestration.orchestrator.restart import heal
+from manager.orchestration.orchestrator.slots import (
+    OutdatedTasks,
+    SlotKey,
+    by_slot,
+    is_finished,
+)
+from manager.view import View
+from shoal.model.changes import NOTHING, Change, Decision, Group
+from shoal.model.constraints import Constraint, first_unmet, parse_all
+from shoal.model.defaults import Mode, mode_of
+from shoal.model.errors import InvalidArgument
+from shoal.model.ids import IdSource, ServiceID
+from shoal.model.objects import Node, Task
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import Availability, NodeState
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Give each node that fits a task of one global service, and replace tasks that ended."""
+    service = view.service(ServiceID(key))
+    if service is None or mode_of(service.spec) is not Mode.GLOBAL:
+        return NOTHING
+    if (converted := one_shots.conversion(view, service, now)) is not None:
+        return converted
+    make = TaskMaker(view, service, now, ids)
+    tasks_by_slot = by_slot(view.tasks_of_service(service.id))
+    constraints = constraints_of(service.spec)
+    groups: list[Group] = []
+    for node in view.nodes():
+        slot_key = (0, str(node.id))
+        groups.extend(_for_node(make, node, tasks_by_slot.pop(slot_key, []), constraints))
+    for tasks in tasks_by_slot.values():  # the remaining slots are of nodes that were removed
+        groups.extend(stop_wanted(make, tasks, "its node was removed"))
+    return Decision(groups=tuple(groups)) if groups else NOTHING
+
+
+def constraints_of(spec: ServiceSpec) -> tuple[Constraint, ...] | None:
+    """Return the parsed constraints; None if one is invalid, so that no node matches."""
+    placement = spec.task_template.placement
+    if placement is None:
+        return ()
+    try:
+        return parse_all(placement.constraints)
+    except InvalidArgument:
+        return None
+
+
+def _for_node(
+    make: TaskMaker,
+    node: Node,
+    tasks: Sequence[Task],
+    constraints: tuple[Constraint, ...] | None,
+) -> list[Group]:
+    if node.state is NodeState.DOWN:
+        return []
+    if constraints is None or (
+        first_unmet(constraints, node) is not None and not _are_waived(make, node, tasks)
+    ):
+        return stop_wanted(make, tasks, "node does not match the constraints")
+    if node.spec.availability == Availability.DRAIN:
+        return stop_wanted(make, tasks, "node is drained")
+    slot_key: SlotKey = (0, str(node.id))
+    if any(task.wanted for task in tasks):
+        return heal(make, slot_key, tasks)
+    if accepts_new_tasks(node) and not is_finished(tasks):
+        created = make.create(slot_key, make.predecessor(tasks), reason="wanted on each node")
+        return [Group((created,), reason="a task for the node")]
+    return []
+
+
+def _are_waived(make: TaskMaker, node: Node, tasks: Sequence[Task]) -> bool:
+    """An outdated task is not: the updater passes over nodes that do not match."""
+    wanted, outdated = (
+        [one for one in tasks if one.wanted],
+        OutdatedTasks(make.view, make.service),
+    )
+    return bool(wanted) and all(
+        waivers.may_stay(make.view, task, make.service.spec, node)
+        and not outdated.includes(task)
+        for task in wanted
+    )
+
+
+def accepts_new_tasks(node: Node) -> bool:
+    """Whether a node gets new tasks: ready, active and with a session."""
+    heard = node.state is NodeState.READY and node.lost_since is None
+    return heard and node.spec.availability == Availability.ACTIVE
+
+
+def stop_wanted(make: TaskMaker, tasks: Sequence[Task], reason: str) -> list[Group]:
+    """Stop all tasks of a node's slot that are still wanted."""
+    changes: tuple[Change, ...] = tuple(
+        make.stop(task, reason) for task in tasks if task.wanted
+    )
+    return [Group(changes, reason=reason)] if changes else []

@@ -1,0 +1,102 @@
+"""Replicas on a node that is down: they are stopped only when a successor runs. Pure.
+
+The node may merely be unreachable. If it returns first, its task runs on, and the successor is
+stopped (`start_first_pairs`). A successor with local volumes takes over earlier, when it gets
+a node (`manager.orchestration.scheduler.schedule`). Called by `restart.heal`.
+"""
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime, timedelta
+
+from manager.orchestration.orchestrator.clock_skew import is_in_future
+from manager.orchestration.orchestrator.new_tasks import TaskMaker
+from manager.orchestration.orchestrator.slots import (
+    SlotKey,
+    creation_order,
+    is_finished,
+    why_it_must_leave,
+)
+from manager.orchestration.orchestrator.start_first_pairs import can_stay, is_running
+from manager.serving import awaits_successor
+from manager.view import View
+from shoal.model.changes import Change, Group
+from shoal.model.objects import Node, Task
+from shoal.model.states import Availability, TaskState
+
+REPORT_TIME = timedelta(seconds=2)
+"""How long an agent may take, after it has connected, to report the tasks that have ended."""
+
+
+def lost_task_to_keep(make: TaskMaker, tasks: Sequence[Task]) -> Task | None:
+    """Return the slot's task that may still run on a node that is down, if no other runs."""
+    lost = [task for task in tasks if _may_still_run(make.view, task)]
+    if not lost or any(task.wanted and is_running(make, task) for task in tasks):
+        return None
+    return min(
+        lost,
+        key=lambda task: (-task.status.state, make.is_outdated(task), creation_order(task)),
+    )
+
+
+def has_successor(make: TaskMaker, lost: Task, others: Sequence[Task]) -> bool:
+    """Whether another task of the slot is wanted; one of a cancelled update does not count."""
+    return any(
+        task.wanted and (make.is_outdated(lost) or not make.is_outdated(task))
+        for task in others
+    )
+
+
+def create_successor(
+    make: TaskMaker, slot_key: SlotKey, lost: Task, others: Sequence[Task]
+) -> list[Group]:
+    """Create a task for another node, unless the restart policy has given up on that."""
+    since = _node_of(make.view, lost).down_since or lost.created_at
+    tried = [task for task in others if task.created_at >= since and not make.is_outdated(task)]
+    why = why_it_must_leave(make.view, lost) or ""
+    changes: list[Change] = [
+        make.stop(task, "its update was cancelled") for task in others if task.wanted
+    ]
+    if not is_finished(tried):
+        changes.append(make.create(slot_key, lost, reason=f"replaces task {lost.id}: {why}"))
+    return [Group(tuple(changes), why)] if changes else []
+
+
+def awaits_report_until(make: TaskMaker, tasks: Sequence[Task]) -> datetime | None:
+    """Return until when a slot keeps a task whose node has just returned, and its successor.
+
+    After a reboot the old task only seems to run, and the successor may be almost healthy.
+    """
+    living = [task for task in tasks if task.wanted and not task.ended]
+    if (
+        len(living) != 2
+        or not living[1].slot
+        or living[1].status.state is not TaskState.STARTING
+    ):
+        return None
+    if not is_running(make, living[0]) or not all(can_stay(make, task) for task in living):
+        return None
+    session = _node_of(make.view, living[0]).session
+    if session is None or is_in_future(session.since, make.now):
+        return None
+    return session.since + REPORT_TIME if make.now < session.since + REPORT_TIME else None
+
+
+def next_report_deadline(make: TaskMaker, slots: Iterable[Sequence[Task]]) -> datetime | None:
+    """Return when a mode has to heal these slots again, although no event comes."""
+    return min(
+        filter(None, (awaits_report_until(make, tasks) for tasks in slots)), default=None
+    )
+
+
+def _may_still_run(view: View, task: Task) -> bool:
+    """Whether the task has started, and could stay if its node returned."""
+    if task.status.state < TaskState.STARTING or not awaits_successor(view, task):
+        return False
+    node = _node_of(view, task)
+    return not (node.left or task.moves or node.spec.availability == Availability.DRAIN)
+
+
+def _node_of(view: View, task: Task) -> Node:
+    node = view.node(task.node_id) if task.node_id is not None else None
+    assert node is not None  # noqa: S101 - callers ask only for tasks whose node exists
+    return node

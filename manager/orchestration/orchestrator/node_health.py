@@ -1,0 +1,173 @@
+"""Node states: ready with a session, down after too long without one. Pure.
+
+Called when a node changes. The dispatcher deletes the session key of a silent node; then the
+grace period starts here. A node that never had a session stays UNKNOWN. A doubted session does
+not count, even if its key exists until a dead manager's lease ends: the agent of a living host
+opens another one at once. A host that answers although its daemons do not
+(`manager.membership.restart_grace` asks it) gets more time; a node that left gets none.
+If most nodes fall silent together, the leader's own network is the likelier cause: they get
+`MASS_SILENCE_LIMIT` instead of the grace period.
+"""
+
+from datetime import datetime, timedelta
+
+import msgspec
+
+from manager.orchestration.orchestrator.clock_skew import is_in_future
+from manager.view import View
+from shoal.model.changes import NOTHING, Decision, Group, Update
+from shoal.model.defaults import DEFAULT_HEARTBEAT, heartbeat_interval
+from shoal.model.ids import IdSource, NodeID
+from shoal.model.objects import Node
+from shoal.model.states import NodeState
+
+RECONNECT_MARGIN = timedelta(seconds=1.5)
+"""Added to two heartbeats (then an agent leaves a silent manager) it makes the grace period.
+
+Together, 3.5 s with the default heartbeat of 1 s, it is longer than a restart of the daemons
+takes (one or two seconds on a busy machine). The loss of a host is noticed after two
+heartbeats, or after 3 s when its manager's lease ends. So its node is down after 5.5 to 7 s;
+its tasks are to run elsewhere after 8 s. A new leader notices the loss of the old leader's host
+at once (`manager.membership.leader_failover`)."""
+FORCED_CLUSTER_GRACE = timedelta(seconds=20)
+"""Minimum time, after a forced new cluster, before a node without a session is down. Agents
+that had no manager for long ask rarely, and some of the managers that they ask no longer
+exist."""
+ANSWERING_HOST_LIMIT = timedelta(seconds=15)
+"""How long a node may be without a session while its host still answers, or twice the grace
+period if that is longer. Its containers run on while its daemons restart, are upgraded, or have
+not noticed yet that their manager is gone."""
+MASS_SILENCE_LIMIT = timedelta(seconds=60)
+"""How long nodes may be without a session while more than half of them are, and at least two.
+Otherwise a leader that is cut off would move all tasks to its own node."""
+MASS_SILENCE_MESSAGE = (
+    "most nodes lost their sessions at once, so the managers may be cut off; "
+    f"its tasks are replaced after {MASS_SILENCE_LIMIT.seconds} s"
+)
+RECONNECT_SPREAD = timedelta(seconds=15)
+"""How long after the first agents the last ones may reconnect, since all of them back off."""
+LATE_RETURN = timedelta(seconds=0.5)
+"""A network that returns this close to the end of the grace period has missed the last probe of
+`manager.membership.restart_grace`."""
+SAME_PROBE = timedelta(seconds=0.1)
+"""Hosts whose sessions ended this close together are probed at the same time."""
+GRACE_GROWS_ABOVE_NODES = 500
+"""With more nodes than this, the grace period grows in proportion to their number."""
+
+
+def grace_period(nodes: int, heartbeat: timedelta = DEFAULT_HEARTBEAT) -> timedelta:
+    """Return how long a node may be without a session before it is down."""
+    return (2 * heartbeat + RECONNECT_MARGIN) * max(1.0, nodes / GRACE_GROWS_ABOVE_NODES)
+
+
+def cluster_grace_period(view: View) -> timedelta:
+    """Return the grace period for the cluster's size and heartbeat setting."""
+    return grace_period(len(tuple(view.nodes())), heartbeat_interval(view.cluster()))
+
+
+def in_grace_period(node: Node) -> bool:
+    """Whether the node has lost its session and its grace period runs."""
+    return (
+        node.state is NodeState.READY and not node.is_connected and node.lost_since is not None
+    )
+
+
+def last_heard(node: Node) -> datetime:
+    """Return when a node without a session, or its host, last gave a sign of life."""
+    assert node.lost_since is not None  # noqa: S101 - callers ask only for lost nodes
+    return max(node.lost_since, node.answered_at or node.lost_since)
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Set one node's state from its session, or return when to look again."""
+    del ids
+    node = view.node(NodeID(key))
+    if node is None:
+        return NOTHING
+    if node.left:
+        return _down(node, now, "left the cluster")
+    if node.is_connected:
+        if node.state is NodeState.READY and node.lost_since is None and not node.doubted:
+            return NOTHING
+        return _becomes(
+            node,
+            now,
+            state=NodeState.READY,
+            message="",
+            down_since=None,
+            lost_since=None,
+            answered_at=None,
+            doubted="",
+        )
+    if node.state in (NodeState.UNKNOWN, NodeState.DOWN):
+        return NOTHING
+    if node.lost_since is None or is_in_future(last_heard(node), now):
+        decision = _becomes(node, now, lost_since=now, answered_at=None)
+        return msgspec.structs.replace(decision, wake_at=_due(view, now, now))
+    due = _due(view, node.lost_since, last_heard(node))
+    if now < due:
+        return Decision(wake_at=due)
+    limit = node.lost_since + MASS_SILENCE_LIMIT
+    if now < limit and _are_most_nodes_silent(view, node.lost_since, now):
+        wake_at = min(now + cluster_grace_period(view), limit)
+        if node.message == MASS_SILENCE_MESSAGE:
+            return Decision(wake_at=wake_at)
+        waiting = msgspec.structs.replace(node, updated_at=now, message=MASS_SILENCE_MESSAGE)
+        return Decision(
+            groups=(Group((Update(waiting),), "most nodes are silent"),), wake_at=wake_at
+        )
+    return _down(node, now, f"no session for {(now - node.lost_since).total_seconds():.1f} s")
+
+
+def _are_most_nodes_silent(view: View, lost_at: datetime, now: datetime) -> bool:
+    """Whether most nodes that were up are without a session, or were until a moment ago.
+
+    Agents that only had to change their manager are back early in the grace period, and do not
+    count; nor do restarting agents whose hosts answer. After a forced new cluster the cause is
+    known: the other managers are gone.
+    """
+    cluster = view.cluster()
+    if cluster and cluster.forced_at and lost_at < cluster.forced_at + FORCED_CLUSTER_GRACE:
+        return False
+    late = max(lost_at + cluster_grace_period(view) - LATE_RETURN, now - RECONNECT_SPREAD)
+    up = [node for node in view.nodes() if node.state is NodeState.READY]
+    due = lost_at + cluster_grace_period(view)
+    silent = sum(
+        _connected_between(node, late, now)
+        if node.is_connected
+        else not _has_answered_first_probe(node, lost_at, due)
+        for node in up
+    )
+    return silent >= 2 and 2 * silent > len(up)
+
+
+def _has_answered_first_probe(node: Node, lost_at: datetime, due: datetime) -> bool:
+    """Whether its host answered while that of a node lost at `lost_at` did not."""
+    if node.lost_since is None or node.lost_since > lost_at + SAME_PROBE:
+        return False
+    return node.lost_since < last_heard(node) <= due
+
+
+def _connected_between(node: Node, start: datetime, end: datetime) -> bool:
+    return node.session is not None and start < node.session.since <= end
+
+
+def _due(view: View, lost_at: datetime, heard_at: datetime) -> datetime:
+    """Return when a node is down that lost its session and was last heard at these times."""
+    cluster, allowed = view.cluster(), cluster_grace_period(view)
+    due = min(heard_at + allowed, lost_at + max(ANSWERING_HOST_LIMIT, 2 * allowed))
+    if cluster is None or cluster.forced_at is None:
+        return due
+    return max(due, cluster.forced_at + FORCED_CLUSTER_GRACE)
+
+
+def _down(node: Node, now: datetime, message: str) -> Decision:
+    if node.state is NodeState.DOWN:
+        return NOTHING
+    return _becomes(node, now, state=NodeState.DOWN, message=message, down_since=now)
+
+
+def _becomes(node: Node, now: datetime, **fields: object) -> Decision:
+    changed = msgspec.structs.replace(node, updated_at=now, **fields)
+    reason = f"node {changed.state.value}" if "state" in fields else "node lost its session"
+    return Decision(groups=(Group((Update(changed),), reason=reason),))

@@ -1,0 +1,190 @@
+"""The task reaper: deletes old tasks, unused spec versions, replaced secrets and configs. Pure.
+
+The task history limit is per slot (per node for global services), also for jobs, and includes
+the slot's living task. If the restart policy has `max_attempts`, enough ended tasks are kept to
+count them. `decide` is keyed by service; `orphan_tasks`, keyed by node, marks tasks that no
+agent will report any more; `replaced_secret_or_config` is keyed by the secret's or config's id,
+`removed_app` by the app's name, `unowned_files` by their owner.
+"""
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime, timedelta
+
+import msgspec
+
+from manager.orchestration.orchestrator.slots import by_slot, ended_by_itself
+from manager.view import View
+from shoal.model.address_plan import AddressPlan
+from shoal.model.app_records import AppEdits, AppOrigin
+from shoal.model.apps import ENGINE_API, AppVersion
+from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
+from shoal.model.compose_files import ComposeFiles
+from shoal.model.defaults import history_limit, restart_rule, secret_and_config_ids
+from shoal.model.ids import ConfigID, IdSource, NodeID, SecretID, ServiceID
+from shoal.model.objects import Service, Task, TaskStatus
+from shoal.model.states import NodeState, TaskState
+
+KEPT_SPECS = 10
+"""A service's last specs stay without tasks, so that users can go back to them."""
+ORPHANED_AFTER = timedelta(hours=24)
+KEPT_STACKS = 50
+"""So many removed apps that only the Engine API has deployed keep their history."""
+CHECK_INTERVAL = timedelta(seconds=10)
+"""How often to look at a replaced secret or config that only tasks of an older spec still use:
+their end does not call the decider."""
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Delete a service's removed tasks that stopped, old history and unused spec versions."""
+    del now, ids
+    service_id = ServiceID(key)
+    service = view.service(service_id)
+    tasks = view.tasks_of_service(service_id)
+    deletable = {task.id: task for task in tasks if _is_deletable(view, task)}
+    if service is not None:
+        limit = history_limit(view.cluster())
+        for slot in by_slot(tasks).values():
+            for task in _history(slot, service, limit):
+                deletable[task.id] = task
+    groups = [
+        Group((Delete(task),), reason="the task is over")
+        for _, task in sorted(deletable.items())
+    ]
+    used = {task.spec_version for task in tasks if task.id not in deletable}
+    for version in view.versions_of_service(service_id):
+        recent = service is not None and version.number > service.spec_version - KEPT_SPECS
+        if version.number not in used and not recent:
+            groups.append(Group((Delete(version),), reason="no task has this spec"))
+    return Decision(groups=tuple(groups)) if groups else NOTHING
+
+
+def _is_deletable(view: View, task: Task) -> bool:
+    """Whether to delete a task that is not wanted: it never reached a node, or was removed."""
+    if task.wanted:
+        return False
+    if task.status.state < TaskState.ASSIGNED:
+        return True
+    gone = task.node_id is None or view.node(task.node_id) is None
+    return task.desired_state is TaskState.REMOVE and (task.ended or gone)
+
+
+def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Task]:
+    """Return the slot's oldest ended tasks beyond the limit.
+
+    The last task of a finished slot is kept, or the slot would look as if it never had a task.
+    So is a successor that has failed beside a living task, or it would be tried again at once.
+    """
+    if limit < 0:
+        return ()
+    attempts = restart_rule(service.spec).max_attempts
+    keep = max(limit, attempts + 1) if attempts else limit
+    living = sum(1 for task in slot if task.wanted or not task.ended)
+    ended = [task for task in slot if not task.wanted and task.ended]
+    keeps_last = not living or (not slot[-1].wanted and ended_by_itself(slot[-1]))
+    room = max(keep - living, int(keeps_last))
+    return ended[: max(len(ended) - room, 0)]
+
+
+def orphan_tasks(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Mark the tasks of a node that was removed, or down for a day, as ORPHANED.
+
+    Records of containers that users attached to its networks are deleted when the node is
+    removed.
+    """
+    del ids
+    node_id = NodeID(key)
+    node = view.node(node_id)
+    if node is not None:
+        if node.state is not NodeState.DOWN or node.down_since is None:
+            return NOTHING
+        if now < node.down_since + ORPHANED_AFTER:
+            return Decision(wake_at=node.down_since + ORPHANED_AFTER)
+    why = "its node was removed" if node is None else "its node has been down for a day"
+    groups: list[Group] = []
+    for task in view.tasks_of_node(node_id):
+        if task.attached is None:
+            if not task.ended:
+                groups.append(Group((Update(_orphaned(task, why, now)),), reason=why))
+        elif node is None:
+            groups.append(Group((Delete(task),), reason=why))
+    return Decision(groups=tuple(groups)) if groups else NOTHING
+
+
+def replaced_secret_or_config(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Delete a replaced secret or config that no service spec, rollback or task needs."""
+    del ids
+    found = view.secret(SecretID(key)) or view.config(ConfigID(key))
+    if found is None or not found.replaced:
+        return NOTHING
+    # `docker stack rm` removes the current secrets, and its users expect the others to go too.
+    kept = (
+        spec
+        for version in view.all_keyed(AppVersion)
+        if version.source != ENGINE_API or view.services_of_app(version.app)
+        for spec in version.services.values()
+    )
+    if any(key in secret_and_config_ids(spec.task_template) for spec in kept):
+        return NOTHING
+    for service in view.services():
+        specs = [spec for spec in (service.spec, service.previous_spec) if spec is not None]
+        if any(key in secret_and_config_ids(spec.task_template) for spec in specs):
+            return NOTHING
+        tasks = view.tasks_of_service(service.id)
+        if any(not task.ended and key in secret_and_config_ids(task.spec) for task in tasks):
+            return Decision(wake_at=now + CHECK_INTERVAL)
+    return Decision(groups=(Group((Delete(found),), reason="it was replaced"),))
+
+
+def removed_app(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Delete records of apps that are gone, and the history of the oldest removed stacks.
+
+    An app without services keeps its history until `shoal app rm`. Users of `docker stack`
+    never run that, so only the newest of their stacks keep theirs.
+    """
+    del now, ids
+    if view.services_of_app(key):
+        return NOTHING
+    if not view.all_keyed(AppVersion, key):
+        records = (
+            view.keyed(AppOrigin, key),
+            view.keyed(AppEdits, key),
+            view.keyed(AddressPlan, key),
+        )
+        changes = tuple(Delete(record) for record in records if record is not None)
+        return Decision(groups=(Group(changes, "the app was removed"),)) if changes else NOTHING
+    histories: dict[str, list[AppVersion]] = {}
+    for version in view.all_keyed(AppVersion):
+        if not view.services_of_app(version.app):
+            histories.setdefault(version.app, []).append(version)
+    stacks = [
+        versions
+        for versions in histories.values()
+        if all(version.source == ENGINE_API for version in versions)
+    ]
+    stacks.sort(key=lambda old: (old[0].app == key, max(version.updated_at for version in old)))
+    groups = tuple(
+        Group(tuple(map(Delete, versions)), "too many removed stacks")
+        for versions in stacks[:-KEPT_STACKS]
+    )
+    return Decision(groups=groups) if groups else NOTHING
+
+
+def unowned_files(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Delete the Compose files of an app or a service that is gone."""
+    del now, ids
+    files, (kind, _, name) = view.keyed(ComposeFiles, key), key.partition("/")
+    if kind == "app":
+        is_owned = bool(view.services_of_app(name) or view.all_keyed(AppVersion, name))
+    else:
+        is_owned = view.service(ServiceID(name)) is not None
+    if files is None or is_owned:
+        return NOTHING
+    return Decision(groups=(Group((Delete(files),), f"their {kind} was removed"),))
+
+
+def _orphaned(task: Task, why: str, now: datetime) -> Task:
+    status = msgspec.structs.replace(
+        task.status, state=TaskState.ORPHANED, timestamp=now, message=why, err=why
+    )
+    assert isinstance(status, TaskStatus)  # noqa: S101 - narrows a type that the row's selection guarantees
+    return msgspec.structs.replace(task, status=status, updated_at=now)

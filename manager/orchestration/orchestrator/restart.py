@@ -1,0 +1,273 @@
+"""Restarts: replace tasks of a slot that ended, or whose node is lost or drained. Pure.
+
+Each service mode calls `heal` for every slot that it keeps. `decide` is the decider that starts
+held tasks: their restart delay must be over, and the task that they replace must have stopped.
+That one gets the stop grace period that its user set; if its node is down, nobody waits for it.
+"""
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+
+import msgspec
+
+from manager.orchestration.orchestrator.clock_skew import is_in_future
+from manager.orchestration.orchestrator.lost_tasks import (
+    awaits_report_until,
+    create_successor,
+    has_successor,
+    lost_task_to_keep,
+)
+from manager.orchestration.orchestrator.new_tasks import TaskMaker, final_desired_state
+from manager.orchestration.orchestrator.sidecar_pairs import sidecars_stop_time
+from manager.orchestration.orchestrator.slots import (
+    SlotKey,
+    creation_order,
+    ended_by_itself,
+    ended_with_owner,
+    is_finished,
+    may_restart,
+    stopping,
+    unreachable,
+    why_it_must_leave,
+)
+from manager.orchestration.orchestrator.start_first_pairs import is_running, tasks_to_stop
+from manager.orchestration.orchestrator.update_rules import starts_first
+from manager.sidecars import why_owner_is_gone
+from manager.view import View
+from shoal.model.changes import NOTHING, Change, Decision, Group, Update
+from shoal.model.defaults import longest_stop_time, moves_start_first, restart_rule
+from shoal.model.ids import IdSource, ServiceID
+from shoal.model.objects import Task
+from shoal.model.states import Availability, TaskState, ended_with_host
+
+STOP_MARGIN = timedelta(seconds=45)
+"""How long after its stop grace period a task may take to end: until no host sends it requests,
+until SIGKILL has worked, and until a busy agent has reported the end."""
+TOO_MANY = "one task too many in its slot"
+
+
+def heal(make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]) -> list[Group]:
+    """Return the changes that a slot needs now so that it has a running task; often none."""
+    if awaits_report_until(make, tasks) is not None:
+        return []
+    lost = lost_task_to_keep(make, tasks)
+    others = [task for task in tasks if task is not lost]
+    if lost is None or has_successor(make, lost, others):
+        return _heal_tasks(make, slot_key, others)
+    return create_successor(make, slot_key, lost, others)
+
+
+def _heal_tasks(make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]) -> list[Group]:
+    delayed = [task for task in tasks if _is_in_restart_delay(task, make.now)]
+    if any(task.wanted and not task.ended for task in tasks):
+        # An outdated one is not tried again while another task of the slot lives.
+        delayed = [task for task in delayed if not make.is_outdated(task)]
+    tasks = [task for task in tasks if task not in delayed]
+    to_stop = tasks_to_stop(make, tasks)
+    stops = tuple(make.stop(task, to_stop[task.id]) for task in tasks if task.id in to_stop)
+    rest = [task for task in tasks if task.id not in to_stop]
+    kept = _replace_ended_or_lost(make, slot_key, rest, delayed)
+    return [Group(stops, TOO_MANY), *kept] if stops else kept
+
+
+def _replace_ended_or_lost(
+    make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task], delayed: Sequence[Task]
+) -> list[Group]:
+    """Replace the slot's tasks that ended, or whose node cannot keep them."""
+    wanted = [task for task in tasks if task.wanted]
+    leaving = [task for task in wanted if _must_leave_node(make.view, task)]
+    dead = [task for task in wanted if task.ended and task not in leaving]
+    if not dead and not leaving:
+        return []
+    if any(not task.ended and task not in leaving for task in wanted):
+        return _finish_replacement(make, slot_key, tasks)
+    if not leaving:
+        return _restart(make, slot_key, tasks, dead)
+    running = _task_to_keep_meanwhile(make, leaving)
+    if running is None:
+        return _move_to_other_node(make, slot_key, leaving, dead)
+    return _replace_start_first(make, slot_key, tasks, running, delayed)
+
+
+def _is_in_restart_delay(task: Task, now: datetime) -> bool:
+    """Whether the task failed before its restart delay was over; the rest of the delay is kept.
+
+    Otherwise a task that fails already while it is prepared would be tried again without delay.
+    """
+    held = task.desired_state is TaskState.READY and task.ended
+    return held and _end_of_delay(task, now) > now
+
+
+def _end_of_delay(task: Task, now: datetime) -> datetime:
+    if task.start_after is None or is_in_future(task.created_at, now):
+        return now
+    return task.start_after
+
+
+def _must_leave_node(view: View, task: Task) -> bool:
+    """Whether the task must leave its node, or was lost with it."""
+    lost = not task.ended or task.status.state is TaskState.ORPHANED
+    return lost and why_it_must_leave(view, task) is not None
+
+
+def _finish_replacement(
+    make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]
+) -> list[Group]:
+    """Clear ended tasks beside a living one; if that is outdated, try its replacement again."""
+    dead = [task for task in tasks if task.wanted and task.ended]
+    if not dead:
+        return []
+    changes: list[Change] = [make.stop(task, "ended") for task in dead]
+    living = [task for task in tasks if task.wanted and not task.ended]
+    last = max(dead, key=creation_order)
+    due = len(living) == 1 and make.is_outdated(living[0]) and not make.is_outdated(last)
+    if due and starts_first(make.view, make.service, slot_key) and may_restart(last, tasks):
+        delay = restart_rule(last.service_spec).delay
+        created = make.create(
+            slot_key, living[0], start_first=True, delay=delay, reason=_restart_reason(last)
+        )
+        changes.append(created)
+    return [Group(tuple(changes), "finish the replacement of a task")]
+
+
+def _move_to_other_node(
+    make: TaskMaker, slot_key: SlotKey, leaving: Sequence[Task], dead: Sequence[Task]
+) -> list[Group]:
+    """Replace tasks on another node at once.
+
+    The restart policy does not apply, since no task ended by itself.
+    """
+    newest = max(leaving, key=creation_order)
+    why = why_it_must_leave(make.view, newest) or ""
+    changes: list[Change] = [
+        make.stop(task, why_it_must_leave(make.view, task) or "ended")
+        for task in (*leaving, *dead)
+    ]
+    if not slot_key[1]:
+        reason = f"replaces task {newest.id}: {why}"
+        changes.append(make.create(slot_key, make.task_to_wait_for(newest), reason=reason))
+    return [Group(tuple(changes), reason=why)]
+
+
+def _replace_start_first(
+    make: TaskMaker,
+    slot_key: SlotKey,
+    tasks: Sequence[Task],
+    running: Task,
+    delayed: Sequence[Task],
+) -> list[Group]:
+    """Replace a task that has to leave its node, but let it run until the new one does.
+
+    If a replacement has failed before, the restart policy decides and its delay applies.
+    Otherwise replacements would follow each other as fast as they fail.
+    """
+    why = why_it_must_leave(make.view, running) or ""
+    changes: list[Change] = [
+        make.stop(task, why_it_must_leave(make.view, task) or "ended")
+        for task in tasks
+        if task.wanted and task is not running
+    ]
+    ends = [
+        task
+        for task in tasks
+        if task.replaces == running.id and ended_by_itself(task) and not make.is_outdated(task)
+    ]
+    if not delayed and (not ends or may_restart(ends[-1], tasks)):
+        delay = restart_rule(ends[-1].service_spec).delay if ends else timedelta()
+        reason = f"replaces task {running.id}: {why}"
+        changes.append(
+            make.create(slot_key, running, start_first=True, delay=delay, reason=reason)
+        )
+    return [Group(tuple(changes), reason=why)] if changes else []
+
+
+def _task_to_keep_meanwhile(make: TaskMaker, leaving: Sequence[Task]) -> Task | None:
+    """Return the task that runs until its replacement does, if the order is start-first."""
+    if not moves_start_first(make.service.spec):
+        return None
+    running = [
+        task
+        for task in leaving
+        if task.slot and is_running(make, task) and not why_owner_is_gone(make.view, task)
+    ]
+    return max(running, key=creation_order, default=None)
+
+
+def _restart(
+    make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task], dead: Sequence[Task]
+) -> list[Group]:
+    """Replace the last ended task after the restart delay, if the restart policy allows it.
+
+    The last one is the newest, but an up-to-date task comes before an outdated one.
+    """
+    newest = max(dead, key=lambda task: (not make.is_outdated(task), creation_order(task)))
+    changes: list[Change] = [make.stop(task, "ended") for task in dead]
+    if may_restart(newest, tasks):
+        delay = restart_rule(newest.service_spec).delay
+        # The delay slows crash loops down; after a reboot there is none.
+        has_rebooted = (
+            ended_with_host(newest.status.err) and newest.created_at + delay <= make.now
+        )
+        if has_rebooted or ended_with_owner(newest) or _is_on_drained_node(make.view, newest):
+            delay = timedelta()
+        changes.append(
+            make.create(
+                slot_key,
+                make.task_to_wait_for(newest),
+                delay=delay,
+                reason=_restart_reason(newest),
+            )
+        )
+    elif not is_finished(tasks):
+        # It has outlived its successors. As the slot's last tasks, they would cause a restart.
+        changes.extend(
+            make.remove(task, "the task that it was to replace has ended")
+            for task in tasks
+            if not task.wanted and creation_order(task) > creation_order(newest)
+        )
+    return [Group(tuple(changes), reason=_restart_reason(newest))]
+
+
+def _restart_reason(task: Task) -> str:
+    """Return the reason to show for the replacement of an ended task."""
+    said = f": {task.status.err}" if task.status.err else ""
+    return f"replaces task {task.id}, which is {task.status.state.api_name}{said}"
+
+
+def _is_on_drained_node(view: View, task: Task) -> bool:
+    node = view.node(task.node_id) if task.node_id is not None else None
+    return node is not None and node.spec.availability == Availability.DRAIN
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Start the service's held tasks that are due, or return when the next one is."""
+    del ids
+    service = ServiceID(key)
+    groups: list[Group] = []
+    wakes: list[datetime] = []
+    for task in view.tasks_of_service(service):
+        if task.desired_state is not TaskState.READY:
+            continue
+        due = _earliest_start(view, task, now)
+        if due <= now:
+            groups.append(Group((_start(task, now),), reason="its time to start has come"))
+        else:
+            wakes.append(due)
+    if not groups and not wakes:
+        return NOTHING
+    return Decision(groups=tuple(groups), wake_at=min(wakes, default=None))
+
+
+def _earliest_start(view: View, task: Task, now: datetime) -> datetime:
+    """Return the earliest time at which a held task may start, as far as is known now."""
+    earliest = _end_of_delay(task, now)
+    before = view.task(task.replaces) if task.replaces is not None else None
+    if before is None or not stopping(before) or unreachable(view, before):
+        return earliest
+    stop_time = longest_stop_time(before.service_spec) + sidecars_stop_time(view, before)
+    return max(earliest, task.created_at + stop_time + STOP_MARGIN)
+
+
+def _start(task: Task, now: datetime) -> Update:
+    state = final_desired_state(task.job_iteration is not None)
+    return Update(msgspec.structs.replace(task, desired_state=state, updated_at=now))

@@ -1,0 +1,227 @@
+"""Groups tasks by slot and answers questions about a slot's tasks. Pure.
+
+A slot is a number of a replicated service, or a node of a global one. Called by the deciders of
+the service modes, the updater and the reaper.
+"""
+
+from collections.abc import Iterable, Sequence
+
+import msgspec
+
+from manager.orchestration.orchestrator import waivers
+from manager.orchestration.orchestrator.sidecar_pairs import why_it_follows_owner
+from manager.view import View
+from shoal.model.constraints import without_constraints
+from shoal.model.defaults import endpoint_of, restart_rule
+from shoal.model.errors import InvalidArgument
+from shoal.model.objects import Node, Service, Task
+from shoal.model.run_options import run_options
+from shoal.model.sidecars import is_sidecar
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import TaskSpec
+from shoal.model.states import (
+    Availability,
+    NodeState,
+    RestartCondition,
+    TaskState,
+    ended_with_host,
+)
+
+SlotKey = tuple[int, str]
+"""(slot number, "") in replicated services, (0, node id) in global ones."""
+
+_BY_ITSELF = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
+
+
+def slot_key_of(task: Task) -> SlotKey:
+    """Return the slot that a task belongs to."""
+    return (task.slot, "") if task.slot else (0, task.node_id or "")
+
+
+def by_slot(tasks: Iterable[Task]) -> dict[SlotKey, list[Task]]:
+    """Return the tasks of each slot, oldest first; the slots are sorted."""
+    tasks_by_slot: dict[SlotKey, list[Task]] = {}
+    for task in tasks:
+        tasks_by_slot.setdefault(slot_key_of(task), []).append(task)
+    for found in tasks_by_slot.values():
+        if len(found) > 1:
+            found.sort(key=creation_order)
+    return dict(sorted(tasks_by_slot.items()))
+
+
+def creation_order(task: Task) -> tuple[object, str]:
+    """Sort key: the oldest task first."""
+    return (task.created_at, task.id)
+
+
+def ended_by_itself(task: Task) -> bool:
+    """Whether the task completed, failed or was rejected: not stopped, not powered off."""
+    return task.status.state in _BY_ITSELF and not ended_with_host(task.status.err)
+
+
+def ended_with_owner(task: Task) -> bool:
+    """Whether a wanted sidecar was stopped by its agent, since its owner's container ended."""
+    is_stopped = task.status.state is TaskState.SHUTDOWN
+    return is_stopped and task.wanted and is_sidecar(task.service_spec)
+
+
+def stopping(task: Task) -> bool:
+    """Whether the task is to stop but may still run."""
+    return not task.wanted and not task.ended and task.status.state >= TaskState.ASSIGNED
+
+
+def why_it_must_leave(view: View, task: Task) -> str | None:
+    """Return why a task cannot stay on its node, as shown to users; None if it can."""
+    if task.node_id is None:
+        return None
+    node = view.node(task.node_id)
+    if node is None:
+        return f"node {task.node_id} was removed"
+    if node.state is NodeState.DOWN:
+        return f"node {name_of(node)} is down"
+    if node.spec.availability == Availability.DRAIN:
+        return f"node {name_of(node)} is drained"
+    if task.moves:
+        return task.moves
+    if _never_accepted(node, task):
+        return f"node {name_of(node)} lost its session before it took the task"
+    return why_it_follows_owner(view, task)
+
+
+def _never_accepted(node: Node, task: Task) -> bool:
+    """Whether the node lost its session before its agent reported that it has the task.
+
+    Such a task can be moved at once, without waiting until the node is down. The agent may
+    have begun with it all the same, and stops it when it is back.
+    """
+    return node.lost_since is not None and task.status.state <= TaskState.ASSIGNED
+
+
+def unreachable(view: View, task: Task) -> bool:
+    """Whether no agent can stop the task now: its node is down, removed or never took it."""
+    node = view.node(task.node_id) if task.node_id is not None else None
+    return node is None or node.state is NodeState.DOWN or _never_accepted(node, task)
+
+
+def name_of(node: Node) -> str:
+    """Return the node's hostname, or its id if it has none."""
+    return node.hostname or node.id
+
+
+def may_restart(task: Task, history: Sequence[Task]) -> bool:
+    """Whether the restart policy allows a new task after the end of `task`.
+
+    Attempts are the slot's earlier tasks of the same spec version that ended by themselves,
+    within the policy's window. Tasks that were stopped, or ended with their host, do not count.
+    """
+    if (ended_with_host(task.status.err) or ended_with_owner(task)) and task.wanted:
+        return True
+    rule = restart_rule(task.service_spec)
+    if rule.condition is RestartCondition.NONE:
+        return False
+    if (
+        rule.condition is RestartCondition.ON_FAILURE
+        and task.status.state is TaskState.COMPLETE
+    ):
+        return False
+    if not rule.max_attempts:
+        return True
+    since = task.status.timestamp - rule.window if rule.window else None
+    earlier = [
+        other
+        for other in history
+        if other.id != task.id
+        and other.spec_version == task.spec_version
+        and other.job_iteration == task.job_iteration
+        and ended_by_itself(other)
+        and creation_order(other) < creation_order(task)
+        and (since is None or other.status.timestamp >= since)
+    ]
+    return len(earlier) < rule.max_attempts
+
+
+def last_task(tasks: Sequence[Task]) -> Task | None:
+    """Return the task whose end decides whether the slot is finished.
+
+    That is the newest one that is not to be removed; or the one that it was to replace, if that
+    ran on and ended later.
+    """
+    kept = [task for task in tasks if task.desired_state < TaskState.REMOVE]
+    if not kept:
+        return None
+    last = kept[-1]
+    for task in reversed(kept):
+        outlived = ended_by_itself(task) and task.status.timestamp > last.status.timestamp
+        if task.id == last.replaces and ended_by_itself(last) and outlived:
+            last = task
+    return last
+
+
+def is_finished(tasks: Sequence[Task]) -> bool:
+    """Whether the slot's last task has ended and the restart policy allows no other.
+
+    A slot that version 0.2 gave up after a power cut stays finished: an upgrade reruns no job.
+    """
+    last = last_task(tasks)
+    return last is not None and last.status.state in _BY_ITSELF and not may_restart(last, tasks)
+
+
+class OutdatedTasks(msgspec.Struct):
+    """Finds the tasks that must be replaced because the service's spec changed since.
+
+    Made for one decision; compares each spec version only once.
+    """
+
+    view: View
+    service: Service
+    seen: dict[int, tuple[bool, bool]] = msgspec.field(default_factory=dict)
+
+    def includes(self, task: Task) -> bool:
+        """Whether the task must be replaced by one of the service's current spec."""
+        if task.spec_version == self.service.spec_version:
+            return False
+        known = self.seen.get(task.spec_version)
+        if known is None:
+            known = self.seen[task.spec_version] = compare_specs(
+                task.service_spec, self.service.spec
+            )
+        same, but_for_constraints = known
+        if same:
+            return False
+        return not (but_for_constraints and self._still_fits(task))
+
+    def _still_fits(self, task: Task) -> bool:
+        if task.node_id is None:
+            return False
+        node = self.view.node(task.node_id)
+        if node is None:
+            return False
+        try:
+            return waivers.may_stay(self.view, task, self.service.spec, node)
+        except InvalidArgument:
+            return False
+
+
+def compare_specs(old: ServiceSpec, new: ServiceSpec) -> tuple[bool, bool]:
+    """Return whether both specs make equal tasks, and whether only their constraints differ."""
+    if endpoint_of(old) != endpoint_of(new):
+        return False, False
+    if run_options(old.labels) != run_options(new.labels):
+        return False, False
+    before, after = comparable_template(old), comparable_template(new)
+    if before == after:
+        return True, True
+    return False, without_constraints(before) == without_constraints(after)
+
+
+def comparable_template(spec: ServiceSpec) -> TaskSpec:
+    """Return the task template with its mounts sorted.
+
+    Their order means nothing, and each `docker service update` sorts them by source.
+    """
+    template, container = spec.task_template, spec.task_template.container_spec
+    if container is None or len(container.mounts) < 2:
+        return template
+    mounts = tuple(sorted(container.mounts, key=lambda mount: mount.target))
+    container = msgspec.structs.replace(container, mounts=mounts)
+    return msgspec.structs.replace(template, container_spec=container)

@@ -1,0 +1,108 @@
+"""Slots with more than one wanted task: which one runs, which one replaces it, which ones stop.
+
+Pure. Called by `restart.heal`. A slot has at most two wanted tasks: one that runs and, for a
+start-first update or a drained node, the one that replaces it as soon as it runs too. A running
+task that is up to date and can stay on its node needs no replacement, so an update that is
+taken back does not disturb it, nor does a successor that was created while its node was down.
+"""
+
+from collections.abc import Mapping, Sequence
+
+from manager.orchestration.orchestrator.new_tasks import TaskMaker
+from manager.orchestration.orchestrator.sidecar_pairs import (
+    is_kept_for_owner,
+    is_kept_for_sidecars,
+)
+from manager.orchestration.orchestrator.slots import (
+    creation_order,
+    slot_key_of,
+    unreachable,
+    why_it_must_leave,
+)
+from manager.orchestration.orchestrator.update_rules import starts_first
+from shoal.model.ids import TaskID
+from shoal.model.objects import Task
+from shoal.model.states import TaskState
+
+
+def is_running(make: TaskMaker, task: Task) -> bool:
+    """Whether the task runs, as far as is known, on a node that can be reached."""
+    return task.status.state is TaskState.RUNNING and not unreachable(make.view, task)
+
+
+def can_stay(make: TaskMaker, task: Task) -> bool:
+    """Whether a living task is up to date and its node can keep it."""
+    return not make.is_outdated(task) and why_it_must_leave(make.view, task) is None
+
+
+def tasks_to_stop(make: TaskMaker, tasks: Sequence[Task]) -> Mapping[TaskID, str]:
+    """Return the living tasks that the slot does not need, each with the reason to stop it."""
+    living = [task for task in tasks if task.wanted and not task.ended]
+    if len(living) < 2:
+        return {}
+    running = _running_task(make, living)
+    next_task = _next_task(make, living, running)
+    return {
+        task.id: _stop_reason(make, task, running or next_task)
+        for task in living
+        if task is not running
+        and task is not next_task
+        and not (is_running(make, task) and is_kept_for_sidecars(make.view, task))
+        and not (is_running(make, task) and is_kept_for_owner(make.view, task))
+    }
+
+
+def _running_task(make: TaskMaker, living: Sequence[Task]) -> Task | None:
+    """Return the running task to keep: up to date first, then able to stay, then the oldest."""
+    return min(
+        (task for task in living if is_running(make, task)),
+        key=lambda task: (
+            make.is_outdated(task),
+            not can_stay(make, task),
+            creation_order(task),
+        ),
+        default=None,
+    )
+
+
+def _next_task(make: TaskMaker, living: Sequence[Task], running: Task | None) -> Task | None:
+    """Return the task that is to run next; None if the running one needs no replacement."""
+    if running is not None and can_stay(make, running):
+        return None
+    next_task = max(
+        (task for task in living if not is_running(make, task)),
+        key=lambda task: (
+            not make.is_outdated(task),
+            can_stay(make, task),
+            task.status.state >= TaskState.STARTING,
+            creation_order(task),
+        ),
+        default=None,
+    )
+    if next_task is None or running is None:
+        return next_task
+    return (
+        next_task if can_stay(make, next_task) and _may_join(make, next_task, running) else None
+    )
+
+
+def _may_join(make: TaskMaker, task: Task, running: Task) -> bool:
+    """Whether the task may go on beside the running one.
+
+    A successor that still waits when the old task's node returns could be placed on that node,
+    and use the same volumes. A stop-first update replaces the old task in its turn instead.
+    """
+    return (
+        task.status.state >= TaskState.ASSIGNED
+        or why_it_must_leave(make.view, running) is not None
+        or starts_first(make.view, make.service, slot_key_of(task))
+    )
+
+
+def _stop_reason(make: TaskMaker, task: Task, kept: Task | None) -> str:
+    leaving = why_it_must_leave(make.view, task)
+    if leaving is not None:
+        return leaving
+    if kept is not None and is_running(make, kept) and not make.is_outdated(kept):
+        return f"replaced by task {kept.id}"
+    return "more than one task in its slot"

@@ -1,0 +1,459 @@
+"""Rolling updates and rollbacks: decides the next step. Pure.
+
+Keyed by service; called when the service or its tasks change, after the service's mode.
+Progress is stored in `Service.update`, what users see in `Service.update_status`. If a user
+changes the service, `manager.control` sets `update_status` to None (ROLLBACK_STARTED for a
+rollback), and the update starts again but keeps watching the slots that it has begun.
+
+A slot is busy until its new task runs, has ended or has missed the deadline, and then for
+`Delay`; `Parallelism` slots are busy at a time. Early ends and missed deadlines are failures.
+The service's own change is written first, so that every slot being updated is on record; an
+entry whose task was never created is dropped later.
+"""
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+
+import msgspec
+
+from manager.orchestration.orchestrator.clock_skew import is_in_future
+from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
+from manager.orchestration.orchestrator.new_tasks import TaskMaker
+from manager.orchestration.orchestrator.slots import (
+    OutdatedTasks,
+    SlotKey,
+    by_slot,
+    creation_order,
+    ended_by_itself,
+    is_finished,
+    last_task,
+    slot_key_of,
+    why_it_must_leave,
+)
+from manager.orchestration.orchestrator.update_rules import rolls_back, rule_of, starts_first
+from manager.serving import awaits_successor
+from manager.view import View
+from shoal.model.changes import NOTHING, Change, Decision, Group, Update
+from shoal.model.constraints import first_unmet
+from shoal.model.defaults import (
+    UpdateRule,
+    is_job,
+    longest_stop_time,
+)
+from shoal.model.ids import ConfigID, IdSource, NetworkID, NodeID, SecretID, ServiceID, TaskID
+from shoal.model.objects import EPOCH, Service, Task, UpdatedSlot, UpdateProgress, UpdateStatus
+from shoal.model.spec.network import HOST_NETWORK
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import FailureAction, TaskState, UpdateState
+
+TasksBySlot = dict[SlotKey, list[Task]]
+_IN_PROGRESS = frozenset({UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED})
+CHECK_INTERVAL = timedelta(seconds=30)
+"""How often to look at a task past its deadline that waits for its health check: if its start
+fails, no event calls the decider."""
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Take one step of one service's update, if it needs one."""
+    service = view.service(ServiceID(key))
+    if service is None or is_job(service.spec):
+        return NOTHING
+    tasks_by_slot = by_slot(view.tasks_of_service(service.id))
+    outdated = _outdated_slots(view, service, tasks_by_slot)
+    progress = service.update
+    if progress is None or _superseded(service, progress):
+        still_watched = _still_watched_slots(view, service, progress, outdated, now)
+        if not outdated and not still_watched and not _is_in_progress(service):
+            return NOTHING
+        service = _begin(service, still_watched, len(outdated), now)
+    elif not _is_in_progress(service):
+        return NOTHING
+    return _Step(TaskMaker(view, service, now, ids), outdated).take(view.service(service.id))
+
+
+def _is_in_progress(service: Service) -> bool:
+    status = service.update_status
+    return status is not None and status.state in _IN_PROGRESS
+
+
+def _superseded(service: Service, progress: UpdateProgress) -> bool:
+    """Whether a user's change or an automatic rollback has replaced the update in progress."""
+    return service.update_status is None or progress.spec_version != service.spec_version
+
+
+def _still_watched_slots(
+    view: View,
+    service: Service,
+    progress: UpdateProgress | None,
+    outdated: TasksBySlot,
+    now: datetime,
+) -> tuple[UpdatedSlot, ...]:
+    """Return the slots of the previous update that are still watched: their task is up to date.
+
+    A task that had missed its deadline gets its whole time again.
+    """
+    if progress is None:
+        return ()
+    outdated_tasks = OutdatedTasks(view, service)
+    found: list[UpdatedSlot] = []
+    for slot in progress.slots:
+        task = view.task(slot.task)
+        if task is None or not task.wanted or task.ended or outdated_tasks.includes(task):
+            continue
+        if slot_key_of(task) not in outdated:
+            late = slot.settled_at is not None and task.status.state < TaskState.RUNNING
+            found.append(UpdatedSlot(task=slot.task, begun_at=now) if late else slot)
+    return tuple(found)
+
+
+def _begin(
+    service: Service, still_watched: tuple[UpdatedSlot, ...], outdated: int, now: datetime
+) -> Service:
+    status = service.update_status
+    if status is None or status.state not in _IN_PROGRESS:
+        status = UpdateStatus(
+            state=UpdateState.UPDATING, started_at=now, message="update in progress"
+        )
+    progress = UpdateProgress(
+        spec_version=service.spec_version,
+        total=outdated + len(still_watched),
+        slots=still_watched,
+    )
+    return msgspec.structs.replace(service, update=progress, update_status=status)
+
+
+def _outdated_slots(view: View, service: Service, tasks_by_slot: TasksBySlot) -> TasksBySlot:
+    """Return the slots to update: without an up-to-date task, or with one that cannot start."""
+    outdated_tasks = OutdatedTasks(view, service)
+    updatable = _Updatable(view, service)
+    found: TasksBySlot = {}
+    for slot_key, tasks in tasks_by_slot.items():
+        wanted = [task for task in tasks if task.wanted]
+        if slot_key[1] and not updatable(NodeID(slot_key[1])):
+            continue
+        if not wanted:
+            last = last_task(tasks)
+            if last is not None and outdated_tasks.includes(last) and is_finished(tasks):
+                found[slot_key] = tasks
+        elif all(outdated_tasks.includes(task) for task in wanted):
+            if not _has_finished_this_version(service, tasks):
+                found[slot_key] = tasks
+        elif (
+            len(wanted) > 1
+            and not starts_first(view, service, slot_key)
+            and _must_stop_old_task_first(outdated_tasks, wanted)
+        ):
+            found[slot_key] = tasks
+    return found
+
+
+def _must_stop_old_task_first(outdated_tasks: OutdatedTasks, wanted: Sequence[Task]) -> bool:
+    """Whether the new task was created start-first, but the old one now has to stop first."""
+    runs = [task for task in wanted if task.status.state is TaskState.RUNNING]
+    return bool(runs) and all(
+        outdated_tasks.includes(t) and why_it_must_leave(outdated_tasks.view, t) is None
+        for t in runs
+    )
+
+
+def _has_finished_this_version(service: Service, tasks: Sequence[Task]) -> bool:
+    """Whether the slot's task of this spec version has ended and may not be restarted."""
+    own = [task for task in tasks if task.spec_version == service.spec_version]
+    return bool(own) and is_finished(own)
+
+
+class _Updatable:
+    """Tells on which nodes a global service's task is updated now: those that get new tasks."""
+
+    def __init__(self, view: View, service: Service) -> None:
+        self._view = view
+        self._constraints = constraints_of(service.spec)
+
+    def __call__(self, identity: NodeID) -> bool:
+        node = self._view.node(identity)
+        return (
+            node is not None
+            and self._constraints is not None
+            and accepts_new_tasks(node)
+            and first_unmet(self._constraints, node) is None
+        )
+
+
+class _Step:
+    """One step of an update in progress."""
+
+    def __init__(self, make: TaskMaker, outdated: TasksBySlot) -> None:
+        assert make.service.update is not None  # noqa: S101 - narrows a type that the row's selection guarantees
+        assert make.service.update_status is not None  # noqa: S101 - narrows a type that the row's selection guarantees
+        self._make = make
+        self._outdated_slots = outdated
+        self._service = make.service
+        self._progress: UpdateProgress = make.service.update
+        self._status: UpdateStatus = make.service.update_status
+        self._rollback = rolls_back(self._service)
+        self._rule = rule_of(self._service)
+        self._now = make.now
+
+    def take(self, stored: Service | None) -> Decision:
+        """Return the service's change first, then that of each slot to update."""
+        watched, failed = self._watch()
+        culprit = next((task for task in failed if task not in self._progress.failed), None)
+        self._progress = msgspec.structs.replace(self._progress, slots=watched, failed=failed)
+        if culprit is not None and self._too_many(failed):
+            stopped = self._apply_failure_action(culprit)
+            if stopped is not None:
+                return Decision(groups=(self._write(stopped),))
+        slots, begun = self._begin_slots(watched)
+        self._progress = msgspec.structs.replace(self._progress, slots=slots)
+        waiting = len(self._outdated_slots) > len(begun)
+        if not slots and not waiting:
+            return Decision(groups=(self._write(self._complete()),))
+        changed = msgspec.structs.replace(
+            self._service, update=self._progress, update_status=self._status
+        )
+        groups = [self._write(changed)] if changed != stored else []
+        wake = min(self._wakes(slots, waiting), default=None)
+        return Decision(groups=(*groups, *begun), wake_at=wake)
+
+    def _write(self, service: Service) -> Group:
+        changed = msgspec.structs.replace(service, updated_at=self._now)
+        status = service.update_status
+        return Group((Update(changed),), reason=status.message if status is not None else "")
+
+    # -- slots that were begun -----------------------------------------------------------------
+
+    def _watch(self) -> tuple[tuple[UpdatedSlot, ...], tuple[TaskID, ...]]:
+        """Return the slots to watch further, and all tasks that failed so far."""
+        failed = dict.fromkeys(self._progress.failed)
+        kept: list[UpdatedSlot] = []
+        for slot in map(self._by_own_clock, self._progress.slots):
+            task = self._make.view.task(slot.task)
+            settled, failure = slot.settled_at, False
+            if task is not None:
+                settled, failure = self._check_slot(slot, task)
+            if failure:
+                failed[slot.task] = None
+            if settled is None and not failure and (task is None or self._is_replaced(task)):
+                kept.extend(self._watch_moved_task(task))
+            elif settled is None or settled + self._watch_duration() > self._now:
+                kept.append(msgspec.structs.replace(slot, settled_at=settled))
+        return tuple(kept), tuple(failed)
+
+    def _is_replaced(self, task: Task) -> bool:
+        return not task.wanted or awaits_successor(self._make.view, task)
+
+    def _by_own_clock(self, slot: UpdatedSlot) -> UpdatedSlot:
+        if not is_in_future(slot.settled_at or slot.begun_at, self._now):
+            return slot
+        settled = None if slot.settled_at is None else self._now
+        return msgspec.structs.replace(slot, begun_at=self._now, settled_at=settled)
+
+    def _watch_moved_task(self, task: Task | None) -> Sequence[UpdatedSlot]:
+        """Watch the replacement of a task that was moved to another node before it ran."""
+        if task is None or slot_key_of(task) in self._outdated_slots:
+            return ()
+        successors = [
+            one
+            for one in self._make.view.tasks_of_service(task.service_id)
+            if not self._is_replaced(one) and slot_key_of(one) == slot_key_of(task)
+        ]
+        successor = max(successors, key=creation_order, default=None)
+        return (
+            (UpdatedSlot(task=successor.id, begun_at=self._now),)
+            if successor is not None
+            else ()
+        )
+
+    def _check_slot(self, slot: UpdatedSlot, task: Task) -> tuple[datetime | None, bool]:
+        """Return when the slot settled (None if it has not), and whether its task failed."""
+        settled = slot.settled_at
+        if ended_by_itself(task):
+            early = settled is None or self._now < settled + self._rule.monitor
+            return settled or self._now, early
+        if settled is None and task.wanted:
+            if task.status.state is TaskState.RUNNING:
+                return self._now, False
+            if self._now >= self._due(slot) and (
+                self._rule.strict or not _awaits_health_check(task)
+            ):
+                return self._now, True
+        return settled, False
+
+    def _due(self, slot: UpdatedSlot) -> datetime:
+        return _deadline(self._make.view, self._rule, slot)
+
+    def _watch_duration(self) -> timedelta:
+        return max(self._rule.delay, self._rule.monitor)
+
+    def _too_many(self, failed: Sequence[TaskID]) -> bool:
+        return len(failed) / max(self._progress.total, 1) > self._rule.max_failure_ratio
+
+    def _wakes(self, slots: Sequence[UpdatedSlot], waiting: bool) -> list[datetime]:
+        found: list[datetime] = []
+        for slot in slots:
+            if slot.settled_at is None:
+                due = self._due(slot)
+                found.append(due if due > self._now else self._now + CHECK_INTERVAL)
+                continue
+            found.append(slot.settled_at + self._watch_duration())
+            if waiting:
+                found.append(slot.settled_at + self._rule.delay)
+        return [instant for instant in found if instant > self._now]
+
+    # -- slots to begin ------------------------------------------------------------------------
+
+    def _begin_slots(
+        self, watched: Sequence[UpdatedSlot]
+    ) -> tuple[tuple[UpdatedSlot, ...], list[Group]]:
+        busy = sum(
+            1
+            for slot in watched
+            if slot.settled_at is None or self._now < slot.settled_at + self._rule.delay
+        )
+        room = (
+            len(self._outdated_slots)
+            if not self._rule.parallelism
+            else self._rule.parallelism - busy
+        )
+        ranked = sorted(
+            self._outdated_slots.items(),
+            key=lambda entry: (_has_running_task(entry[1]), entry[0]),
+        )
+        slots = list(watched)
+        groups: list[Group] = []
+        for slot_key, tasks in ranked[: max(room, 0)]:
+            task, group = self._replace(slot_key, tasks)
+            slots.append(UpdatedSlot(task=task, begun_at=self._now))
+            groups.append(group)
+        return tuple(slots), groups
+
+    def _replace(self, slot_key: SlotKey, tasks: Sequence[Task]) -> tuple[TaskID, Group]:
+        """Create a slot's new task, and stop the old ones unless one runs on (start-first)."""
+        wanted = [task for task in tasks if task.wanted]
+        running = [task for task in wanted if task.status.state is TaskState.RUNNING]
+        start_first = starts_first(self._make.view, self._service, slot_key)
+        kept = running[-1] if running and start_first else None
+        changes: list[Change] = [
+            self._make.stop(task, "replaced by an update")
+            for task in wanted
+            if task is not kept
+        ]
+        if kept is not None:
+            created = self._make.create(slot_key, kept, start_first=True, reason="update")
+        else:
+            alive = [task for task in wanted if not task.ended]
+            before = (
+                self._make.task_to_wait_for(alive[-1])
+                if alive
+                else self._make.predecessor(tasks)
+            )
+            if running:
+                before = running[-1]
+            created = self._make.create(slot_key, before, reason="update")
+        # Start-first stops them only because none of them runs: the commit checks that again.
+        unreported = tuple(task.id for task in wanted) if start_first and not running else ()
+        group = Group(
+            (*changes, created),
+            reason="update a slot",
+            unchanged_objects=(self._service.id,),
+            unchanged_statuses=unreported,
+        )
+        return TaskID(created.object.id), group
+
+    # -- ends ----------------------------------------------------------------------------------
+
+    def _complete(self) -> Service:
+        state, message = UpdateState.COMPLETED, "update completed"
+        if self._rollback:
+            state, message = UpdateState.ROLLBACK_COMPLETED, "rollback completed"
+        return self._with_status(state, message, update=None)
+
+    def _with_status(
+        self, state: UpdateState, message: str, update: UpdateProgress | None
+    ) -> Service:
+        status = UpdateStatus(
+            state=state,
+            started_at=self._status.started_at,
+            completed_at=self._now if update is None else None,
+            message=message,
+        )
+        return msgspec.structs.replace(self._service, update=update, update_status=status)
+
+    def _apply_failure_action(self, task: TaskID) -> Service | None:
+        """Return the service with its update paused or rolled back; None if it goes on."""
+        why = f"due to failure or early termination of task {task}"
+        if self._rule.failure_action is FailureAction.CONTINUE:
+            return None
+        if self._rollback:
+            message = f"rollback paused {why}"
+            return self._with_status(UpdateState.ROLLBACK_PAUSED, message, self._progress)
+        previous = self._service.previous_spec
+        if self._rule.failure_action is FailureAction.ROLLBACK and previous is not None:
+            missing = _missing_reference(self._make.view, previous)
+            if missing:
+                message = (
+                    f"update paused {why}; it cannot be rolled back: {missing} was removed"
+                )
+                return self._with_status(UpdateState.PAUSED, message, self._progress)
+            message = f"update rolled back {why}"
+            back = self._with_status(UpdateState.ROLLBACK_STARTED, message, self._progress)
+            return msgspec.structs.replace(
+                back,
+                spec=previous,
+                spec_version=self._service.spec_version + 1,
+                previous_spec=None,
+                previous_spec_version=0,
+            )
+        return self._with_status(UpdateState.PAUSED, f"update paused {why}", self._progress)
+
+
+def next_deadline(view: View, service: Service) -> datetime | None:
+    """Return when the next new task of an update in progress is too late."""
+    slots = service.update.slots if service.update and _is_in_progress(service) else ()
+    rule = rule_of(service)
+    return min((_deadline(view, rule, s) for s in slots if s.settled_at is None), default=None)
+
+
+def _deadline(view: View, rule: UpdateRule, slot: UpdatedSlot) -> datetime:
+    """Return the deadline of a slot's new task; it includes the old one's time to stop."""
+    task = view.task(slot.task)
+    if rule.strict or task is None:
+        return slot.begun_at + rule.deadline
+    before = view.task(task.replaces) if task.replaces is not None else None
+    since = max(slot.begun_at, _last_progress_at(task))
+    return since + rule.deadline + longest_stop_time((before or task).service_spec)
+
+
+def _last_progress_at(task: Task) -> datetime:
+    """Return when the agent last reported progress, as it does each minute of an image pull."""
+    return task.status.timestamp if task.status.state >= TaskState.PREPARING else EPOCH
+
+
+def _awaits_health_check(task: Task) -> bool:
+    """Whether the task has started and waits for its health check, which ends the wait.
+
+    Only the agent knows how long that may take, since an image can bring its own health check.
+    """
+    return task.status.state is TaskState.STARTING and not task.status.err
+
+
+def _missing_reference(view: View, spec: ServiceSpec) -> str:
+    """Return the name of something that a spec refers to and that no longer exists, or ""."""
+    for wanted in spec.task_template.networks:
+        network = view.network(NetworkID(wanted.target))
+        if wanted.target != HOST_NETWORK and (network is None or network.pending_delete):
+            return f"network {network.name if network is not None else wanted.target}"
+    container = spec.task_template.container_spec
+    if container is None:
+        return ""
+    for secret in container.secrets:
+        if view.secret(SecretID(secret.secret_id)) is None:
+            return f"secret {secret.secret_name}"
+    for config in container.configs:
+        if view.config(ConfigID(config.config_id)) is None:
+            return f"config {config.config_name}"
+    return ""
+
+
+def _has_running_task(tasks: Sequence[Task]) -> bool:
+    return any(task.wanted and task.status.state is TaskState.RUNNING for task in tasks)

@@ -1,0 +1,40 @@
+"""Which of a service's update and rollback settings apply now. Pure."""
+
+from manager.orchestration.orchestrator.sidecar_pairs import would_share_ports
+from manager.orchestration.orchestrator.slots import SlotKey
+from manager.view import View, adopted_volumes
+from shoal.model.defaults import UpdateRule, host_ports, update_rule
+from shoal.model.objects import Service
+from shoal.model.sidecars import network_owner
+from shoal.model.states import UpdateOrder, UpdateState
+
+_ROLLBACK = frozenset(
+    {
+        UpdateState.ROLLBACK_STARTED,
+        UpdateState.ROLLBACK_PAUSED,
+        UpdateState.ROLLBACK_COMPLETED,
+    }
+)
+
+
+def rolls_back(service: Service) -> bool:
+    """Whether the service's last update is a rollback."""
+    return service.update_status is not None and service.update_status.state in _ROLLBACK
+
+
+def rule_of(service: Service) -> UpdateRule:
+    """Return the settings of the update or rollback that is in progress."""
+    return update_rule(service.spec, rollback=rolls_back(service))
+
+
+def starts_first(view: View, service: Service, slot_key: SlotKey) -> bool:
+    """Whether the order is start-first and the new task can start while the old one runs.
+
+    On a global service both would need the same fixed host-mode port. A task that adopts
+    anonymous volumes would use the same files, a sidecar in the same task the same ports.
+    """
+    if rule_of(service).order is not UpdateOrder.START_FIRST or adopted_volumes(view, service):
+        return False
+    if network_owner(service.spec) and would_share_ports(view, service.id, *slot_key):
+        return False
+    return not (slot_key[1] and any(p.published_port for p in host_ports(service.spec)))

@@ -1,0 +1,132 @@
+"""Records the anonymous volumes of a service with one replica, for its next task. Pure.
+
+As under Docker Compose, an image's `VOLUME` keeps its data when the container is replaced. This
+holds for the services of `shoal deploy`; all others get new volumes for each task, as in Swarm.
+Only the host of a task knows its volumes, so the record follows the agents' reports.
+"""
+
+from collections.abc import Iterator, Mapping
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.orchestration.scheduler.outdated_copies import recording
+from manager.orchestration.scheduler.volume_claims import has_started
+from manager.orchestration.scheduler.volume_nodes import details_of
+from manager.view import View
+from shoal.model.apps import ENGINE_API, AppVersion, app_of
+from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
+from shoal.model.defaults import has_one_pinned_replica
+from shoal.model.ids import IdSource, ServiceID
+from shoal.model.objects import Node, Service, Task
+from shoal.model.shoal_labels import PIN_VOLUMES, is_on
+from shoal.model.states import TaskState, UpdateState
+from shoal.model.volume_locations import AnonymousVolumes, OutdatedCopy, copy_name
+
+_SETTLED = (UpdateState.COMPLETED, UpdateState.ROLLBACK_COMPLETED)
+
+
+def keeps_anonymous_volumes(view: View, service: Service) -> bool:
+    """Whether the anonymous volumes of the service's task are passed on to the next one."""
+    app = app_of(service.spec.labels)
+    if not app or not has_one_pinned_replica(service.spec):
+        return False
+    return view.keyed(AnonymousVolumes, service.id) is not None or any(
+        version.source != ENGINE_API and service.spec.name in version.services
+        for version in view.all_keyed(AppVersion, app)
+    )
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Bring the record of one service up to date."""
+    del ids
+    service, record = view.service(ServiceID(key)), view.keyed(AnonymousVolumes, key)
+    changes: tuple[Change, ...] = ()
+    if service is None or not is_on(service.spec.labels, PIN_VOLUMES, default=True):
+        changes = (Delete(record),) if record is not None else ()
+    elif keeps_anonymous_volumes(view, service):
+        changes = tuple(_follow_task(view, service, record, now))
+    elif record is not None:
+        changes = tuple(_release_if_replaced(view, service, record, now))
+    return (
+        Decision(groups=(Group(changes, "record anonymous volumes"),)) if changes else NOTHING
+    )
+
+
+def replacing(
+    view: View, service: Service, node: Node, names: Mapping[str, str], now: datetime
+) -> Iterator[Change]:
+    """Yield the changes that give a service these volumes; its others become outdated."""
+    record, hostname = view.keyed(AnonymousVolumes, service.id), node.hostname or node.id
+    if record is None:
+        identity = AnonymousVolumes.id_for(service.id)
+        if names:
+            yield Create(
+                AnonymousVolumes(id=identity, node_id=node.id, hostname=hostname, names=names)
+            )
+        return
+    if (record.node_id, record.names) == (node.id, names):
+        return
+    changed = replace(record, node_id=node.id, hostname=hostname, names=names)
+    yield Update(changed) if names else Delete(record)
+    copies = (
+        OutdatedCopy(
+            id=OutdatedCopy.id_for(copy_name(record.node_id, name)),
+            created_at=now,
+            volume=name,
+            node_id=record.node_id,
+            hostname=record.hostname,
+            service=service.spec.name,
+            moved_to=hostname,
+            path="" if name in names.values() else path,
+        )
+        for path, name in record.names.items()
+        if node.id != record.node_id or name not in names.values()
+    )
+    yield from recording(view, copies)
+
+
+def _follow_task(
+    view: View, service: Service, record: AnonymousVolumes | None, now: datetime
+) -> Iterator[Change]:
+    """Two tasks are left alone: the second one of a start-first update must adopt nothing."""
+    tasks = _living_tasks(view, service)
+    if len(tasks) != 1 or (found := _reported(view, tasks[0])) is None:
+        return
+    node, names = found
+    if record is not None and not has_started(tasks[0]):
+        return
+    if record is not None and record.node_id == node.id and not _is_settled(service, tasks[0]):
+        names = {**record.names, **names}  # a rollback needs the paths of the earlier image
+    yield from replacing(view, service, node, names, now)
+
+
+def _release_if_replaced(
+    view: View, service: Service, record: AnonymousVolumes, now: datetime
+) -> Iterator[Change]:
+    """With several replicas, the volumes stay claimed until only other ones are in use."""
+    started = filter(has_started, _living_tasks(view, service))
+    reports = [found for task in started if (found := _reported(view, task))]
+    used = {name for _, names in reports for name in names.values()}
+    if reports and used.isdisjoint(record.names.values()):
+        yield from replacing(view, service, reports[0][0], {}, now)
+
+
+def _living_tasks(view: View, service: Service) -> list[Task]:
+    return [
+        task for task in view.tasks_of_service(service.id) if task.wanted and not task.ended
+    ]
+
+
+def _reported(view: View, task: Task) -> tuple[Node, Mapping[str, str]] | None:
+    node = view.node(task.node_id) if task.node_id is not None else None
+    details = details_of(view, node.id) if node is not None else None
+    if node is None or details is None:
+        return None
+    return next(((node, each.names) for each in details.tasks if each.task_id == task.id), None)
+
+
+def _is_settled(service: Service, task: Task) -> bool:
+    status = service.update_status
+    is_updated = status is None or status.state in _SETTLED
+    return is_updated and task.status.state is TaskState.RUNNING

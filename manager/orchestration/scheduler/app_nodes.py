@@ -1,0 +1,167 @@
+"""Narrows the nodes for a task by its app's `AppPlacement`. Pure.
+
+A pinned path decides first, then the task's volumes, then its group, then the nodes that have
+its other paths. A task leaves its group's node if that is down, drained or ruled out, unless it
+shares data with another member.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from manager.orchestration.scheduler.filters import Demand
+from manager.orchestration.scheduler.nodeinfo import Load
+from manager.orchestration.scheduler.path_pins import (
+    path_rules,
+    pinned_node,
+    placement_of,
+    why_pinned,
+)
+from manager.orchestration.scheduler.volume_claims import (
+    can_abandon,
+    is_abandoned,
+    meets_constraints,
+)
+from manager.orchestration.scheduler.volume_hosts import current_spec
+from manager.view import View
+from shoal.model.app_placement import NodeGroup, PathRule, PathUse
+from shoal.model.host_paths import is_spread
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node, Task
+from shoal.model.sidecars import owner_names
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
+
+FOR_SIDECARS = "with its sidecars, "
+"""Begins the reason for refusing a node to an owner whose sidecars could not follow it."""
+Refused = Callable[[NodeID], str]
+"""Says why a node cannot run the task; "" if it can."""
+
+
+class Choice(NamedTuple):
+    """The nodes for one task. With `wait`, there is none for that reason."""
+
+    wait: str = ""
+    only: frozenset[NodeID] | None = None
+    lacking: Mapping[NodeID, str] = {}
+
+    def filter(self, demand: Demand, node: Node, load: Load) -> str | None:
+        """A `Filter` of the scheduler."""
+        del demand, load
+        if (path := self.lacking.get(node.id)) is not None:
+            return f"host path {path} was missing or empty at the last deploy"
+        if self.only is not None and node.id not in self.only:
+            return "the app's host paths or other services are on another node"
+        return None
+
+
+class AppNodes:
+    """The apps' placements during one scheduling pass; tasks assigned in it count too."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._assigned = defaultdict[str, set[NodeID]](set)
+        self._running: dict[tuple[str, ...], set[NodeID]] = {}
+
+    def add(self, task: Task, node: NodeID) -> None:
+        self._assigned[task.service_spec.name].add(node)
+
+    def has_rules(self, task: Task) -> bool:
+        rules = path_rules(self._view, task.service_spec)
+        return any(rule.nodes or rule.lacking for rule in rules) or bool(self._group(task))
+
+    def choose(self, task: Task, refused: Refused, volumes: frozenset[NodeID] | None) -> Choice:
+        """`volumes` are the nodes with the task's volumes; None if it has none yet."""
+        spec, rules = current_spec(self._view, task), path_rules(self._view, task.service_spec)
+        pins = defaultdict[NodeID, list[PathRule]](list)
+        for rule in rules:
+            if (node := pinned_node(self._view, spec, rule)) is not None:
+                pins[node].append(rule)
+        for node, pinned in pins.items():
+            if why := _why_not_at_pin(node, pins, refused, volumes):
+                return Choice(wait=why_pinned(self._view, spec, pinned, why))
+            return Choice(only=frozenset({node}))
+        lacking = {node: rule.path for rule in rules for node in rule.lacking}
+        preferences: list[Iterable[NodeID]] = []
+        if (group := self._group(task)) is not None:
+            members = self._member_nodes(group)
+            home = group.node_id
+            if members and not group.is_settled and home not in members:
+                home = min(members)
+            is_held = volumes is None and (group.is_settled or bool(members))
+            is_held &= not group.is_preference
+            if (
+                is_held
+                and home not in lacking
+                and (why := self._wait(spec, group, home, refused))
+            ):
+                return Choice(wait=why)
+            preferences += [(home,), members]
+        preferences += [rule.nodes for rule in rules if rule.use is not PathUse.PINNED]
+        only = None
+        for nodes in preferences:
+            able = frozenset(
+                node
+                for node in nodes
+                if all(among is None or node in among for among in (only, volumes))
+                if node not in lacking and not refused(node)
+            )
+            only = able or only
+        return Choice(only=only, lacking=lacking)
+
+    def _group(self, task: Task) -> NodeGroup | None:
+        """A sidecar follows its owner's task, wherever that is."""
+        record = placement_of(self._view, task.service_spec)
+        group = record.group_of(task.service_spec.name) if record is not None else None
+        if group is None or owner_names(task.service_spec):
+            return None
+        return None if is_spread(current_spec(self._view, task)) else group
+
+    def _member_nodes(self, group: NodeGroup) -> set[NodeID]:
+        if group.services not in self._running:
+            tasks = live_tasks(self._view, group.services)
+            self._running[group.services] = {task.node_id for task in tasks if task.node_id}
+        assigned = (self._assigned.get(name, ()) for name in group.services)
+        return self._running[group.services].union(*assigned)
+
+    def _wait(self, spec: ServiceSpec, group: NodeGroup, home: NodeID, refused: Refused) -> str:
+        node = self._view.node(home)
+        if node is None or not meets_constraints(spec, node) or not (why := refused(home)):
+            return ""
+        hostname = node.hostname or node.id
+        if spec.name in group.linked:
+            if is_abandoned(self._view, spec, home, hostname):
+                return ""
+            reason = "where the services are with which it shares data"
+        elif can_abandon(spec, node) or why.startswith(FOR_SIDECARS):
+            return ""
+        else:
+            reason = "on which the app keeps it"
+        return (
+            f"waits for node {hostname} ({why}), {reason}; to run it elsewhere, name another"
+            " node in deploy.placement.constraints"
+        )
+
+
+def live_tasks(view: View, services: Sequence[str]) -> list[Task]:
+    """Return the tasks of these services that have a node and are to run."""
+    return [
+        task
+        for service in filter(None, map(view.service_named, services))
+        for task in view.tasks_of_service(service.id)
+        if task.wanted and not task.ended and task.status.state >= TaskState.ASSIGNED
+    ]
+
+
+def _why_not_at_pin(
+    node: NodeID,
+    pins: Mapping[NodeID, Sequence[PathRule]],
+    refused: Refused,
+    volumes: frozenset[NodeID] | None,
+) -> str:
+    for other, rules in pins.items():
+        if other != node:
+            return f"its host path {rules[0].path} is on {', '.join(rules[0].nodes.values())}"
+    if volumes is not None and node not in volumes:
+        return "its volumes are on another node"
+    return refused(node)

@@ -1,0 +1,108 @@
+"""Keeps an `AppPlacement` up to date when services move. Pure. Keyed by app."""
+
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.orchestration.scheduler.app_nodes import live_tasks
+from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
+from manager.orchestration.scheduler.volume_claims import (
+    has_started,
+    is_abandoned,
+    meets_constraints,
+)
+from manager.view import View
+from shoal.model.app_placement import AppPlacement, NodeGroup, PathRule, PathUse
+from shoal.model.apps import AppVersion
+from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
+from shoal.model.host_paths import host_paths
+from shoal.model.ids import IdSource
+from shoal.model.local_volumes import local_volumes
+from shoal.model.states import Availability, NodeState
+
+KEPT_REMOVED_APPS = 100
+"""So many removed apps keep their pins."""
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Let pins and groups follow their tasks; of a removed app keep only the pins."""
+    del ids
+    record = view.keyed(AppPlacement, key)
+    if record is None or record.is_removed:
+        return NOTHING
+    if not view.services_of_app(key) and not view.all_keyed(AppVersion, key):
+        return Decision(groups=(Group(_removal(view, record, now), "the app was removed"),))
+    changed = replace(
+        record,
+        paths={
+            service: tuple(_followed_pin(view, service, rule) for rule in rules)
+            for service, rules in record.paths.items()
+        },
+        groups=tuple(_followed_group(view, record, group) for group in record.groups),
+    )
+    if changed == record:
+        return NOTHING
+    update = Update(replace(changed, updated_at=now))
+    return Decision(groups=(Group((update,), "record the nodes of an app"),))
+
+
+def _removal(view: View, record: AppPlacement, now: datetime) -> tuple[Change, ...]:
+    pins = {
+        service: pinned
+        for service, rules in record.paths.items()
+        if (pinned := tuple(rule for rule in rules if rule.use is PathUse.PINNED))
+    }
+    if not pins:
+        return (Delete(record),)
+    removed = [other for other in view.all_keyed(AppPlacement) if other.is_removed]
+    removed.sort(key=lambda other: other.planned_at, reverse=True)
+    kept = replace(record, paths=pins, groups=(), is_removed=True, updated_at=now)
+    return (Update(kept), *map(Delete, removed[KEPT_REMOVED_APPS - 1 :]))
+
+
+def _followed_pin(view: View, name: str, rule: PathRule) -> PathRule:
+    """A pin moves to where a task has started, if it held none or its host has joined again."""
+    service = view.service_named(name)
+    if service is None or rule.use is not PathUse.PINNED:
+        return rule
+    pinned = pinned_node(view, service.spec, rule)
+    if pinned in rule.nodes:
+        return rule
+    started = [
+        task
+        for task in view.tasks_of_service(service.id)
+        if has_started(task) and rule.path in host_paths(task.service_spec)
+    ]
+    newest = max(started, key=lambda task: (task.created_at, task.id), default=None)
+    node = view.node(newest.node_id) if newest is not None and newest.node_id else None
+    if node is None or pinned not in (None, node.id):
+        return rule
+    hostname = node.hostname or node.id
+    if is_abandoned(view, service.spec, node.id, hostname):
+        return rule
+    return replace(rule, nodes={node.id: hostname}, lacking=())
+
+
+def _followed_group(view: View, record: AppPlacement, group: NodeGroup) -> NodeGroup:
+    """A group follows its data. Without data it moves only if its node is out of use."""
+    services = filter(None, map(view.service_named, group.services))
+    specs = [service.spec for service in services]
+    with_data = [spec.name for spec in specs if local_volumes(spec) or pins_of(view, spec)]
+    leaders = with_data if with_data and group.is_settled else group.services
+    tasks, home = live_tasks(view, leaders), view.node(group.node_id)
+    is_lost = (
+        home is None
+        or home.state is NodeState.DOWN
+        or home.spec.availability == Availability.DRAIN
+        or not any(meets_constraints(spec, home) for spec in specs)
+    )
+    nodes = {task.node_id for task in tasks if task.node_id is not None}
+    if group.node_id in nodes:
+        return replace(group, is_settled=True)
+    # An older task may be one that the deploy is about to replace.
+    has_moved = bool(with_data) and any(task.created_at > record.planned_at for task in tasks)
+    if nodes and (is_lost or has_moved or not group.is_settled):
+        left = group.left or (group.node_id if is_lost and group.is_settled else None)
+        moved = replace(group, node_id=min(nodes), is_settled=True)
+        return replace(moved, left=left if left != moved.node_id else None)
+    return group

@@ -1,0 +1,182 @@
+"""The scheduler's filters: whether a node can run a task, and why not. Pure.
+
+A filter returns None, or the reason why it refuses the node; the first refusal counts. What the
+tasks of one service and spec version need of a node is a `Demand`, computed once for all of
+them.
+"""
+
+from collections.abc import Callable, Mapping
+
+import msgspec
+
+from manager.orchestration.scheduler.nodeinfo import Load
+from shoal.model.constraints import Constraint, first_unmet, parse_all
+from shoal.model.defaults import host_ports, protocol_of
+from shoal.model.errors import InvalidArgument
+from shoal.model.ids import NodeID
+from shoal.model.log_options import is_log_plugin
+from shoal.model.objects import Node, NodeDescription
+from shoal.model.plugins import LOG, PROBLEM, VOLUME, is_volume_plugin, reported, short_name
+from shoal.model.resources import missing_resource, reservations_of
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import Placement, Platform, Resources, TaskSpec
+from shoal.model.states import Availability, NodeState
+
+_NO_DESCRIPTION = NodeDescription()
+_NO_PLACEMENT = Placement()
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+
+
+class Demand(msgspec.Struct, frozen=True, kw_only=True):
+    """What the tasks of one (service, spec version) need of a node.
+
+    Attributes:
+        copies: how many tasks of this spec each node has; only filled if there is a maximum.
+        bad: why the placement cannot be parsed; empty if it can.
+    """
+
+    resources: Resources
+    constraints: tuple[Constraint, ...] = ()
+    platforms: tuple[Platform, ...] = ()
+    host_ports: frozenset[tuple[str, int]] = frozenset()
+    max_replicas: int = 0
+    plugins: tuple[str, ...] = ()
+    tasks_per_node: Mapping[NodeID, int] = msgspec.field(default_factory=dict)
+    invalid_placement: str = ""
+
+
+def demand_of(spec: ServiceSpec, tasks_per_node: Mapping[NodeID, int]) -> Demand:
+    """Return what tasks of a spec need of a node."""
+    placement = spec.task_template.placement or _NO_PLACEMENT
+    constraints: tuple[Constraint, ...] = ()
+    invalid_placement = ""
+    try:
+        constraints = parse_all(placement.constraints)
+    except InvalidArgument as error:
+        invalid_placement = str(error)
+    return Demand(
+        resources=reservations_of(spec.task_template),
+        constraints=constraints,
+        platforms=placement.platforms,
+        host_ports=frozenset(
+            (protocol_of(port), port.published_port)
+            for port in host_ports(spec)
+            if port.published_port
+        ),
+        plugins=_plugins_of(spec.task_template),
+        max_replicas=placement.max_replicas,
+        tasks_per_node=tasks_per_node,
+        invalid_placement=invalid_placement,
+    )
+
+
+def _plugins_of(task: TaskSpec) -> tuple[str, ...]:
+    mounts = task.container_spec.mounts if task.container_spec is not None else ()
+    drivers = [each.volume_options.driver_config for each in mounts if each.volume_options]
+    names = [each.name for each in drivers if each and is_volume_plugin(each.name)]
+    if task.log_driver is not None and is_log_plugin(task.log_driver.name):
+        names.append(task.log_driver.name)
+    return tuple(map(short_name, names))
+
+
+Filter = Callable[[Demand, Node, Load], str | None]
+
+
+def ready(demand: Demand, node: Node, load: Load) -> str | None:
+    """The node is ready, has a session, and is neither paused nor drained."""
+    del demand, load
+    if node.state is not NodeState.READY:
+        return f"node is {node.state.value}"
+    if node.lost_since is not None:
+        return "node has lost its session"
+    match node.spec.availability:
+        case Availability.PAUSE:
+            return "node is paused"
+        case Availability.DRAIN:
+            return "node is drained"
+        case _:
+            return None
+
+
+def subnet(demand: Demand, node: Node, load: Load) -> str | None:
+    """The node has a subnet for the addresses of its tasks."""
+    del demand, load
+    return None if node.subnet else "no free subnet in the cluster's node pool"
+
+
+def resources(demand: Demand, node: Node, load: Load) -> str | None:
+    """The node has the CPU, memory and generic resources left that the task reserves."""
+    wanted = demand.resources
+    if not (wanted.nano_cpus or wanted.memory_bytes or wanted.generic_resources):
+        return None
+    return missing_resource(
+        wanted, load.available(node, generic=bool(wanted.generic_resources))
+    )
+
+
+def constraints(demand: Demand, node: Node, load: Load) -> str | None:
+    """The node matches every placement constraint."""
+    del load
+    if demand.invalid_placement:
+        return demand.invalid_placement
+    unmet = first_unmet(demand.constraints, node)
+    return f"constraint {unmet.text}" if unmet is not None else None
+
+
+def platform(demand: Demand, node: Node, load: Load) -> str | None:
+    """The image is made for the node's operating system and architecture."""
+    del load
+    if not demand.platforms:
+        return None
+    has = (node.description or _NO_DESCRIPTION).platform
+    if any(_same_platform(wanted, has) for wanted in demand.platforms):
+        return None
+    return f"image is not made for {has.os or '?'}/{_architecture(has) or '?'}"
+
+
+def _same_platform(wanted: Platform, has: Platform) -> bool:
+    same_os = not wanted.os or wanted.os.lower() == has.os.lower()
+    return same_os and (not wanted.architecture or _architecture(wanted) == _architecture(has))
+
+
+def _architecture(platform: Platform) -> str:
+    name = platform.architecture.lower()
+    return _ARCHITECTURES.get(name, name)
+
+
+def plugins(demand: Demand, node: Node, load: Load) -> str | None:
+    """The node has the task's plugins. Of what kind one is, it may only learn by using it."""
+    del load
+    for name in demand.plugins:
+        if name not in reported(node, VOLUME, LOG):
+            problem = reported(node, PROBLEM).get(name)
+            return f"missing plugin {name}" + (f": {problem}" if problem else "")
+    return None
+
+
+def host_port(demand: Demand, node: Node, load: Load) -> str | None:
+    """The task's host-mode ports are free on the node."""
+    for port in sorted(demand.host_ports):
+        if load.holds_port(node.id, port):
+            return f"host-mode port {port[1]}/{port[0]} in use"
+    return None
+
+
+def max_replicas(demand: Demand, node: Node, load: Load) -> str | None:
+    """The node has fewer tasks of this spec than `MaxReplicas`; older specs do not count."""
+    del load
+    if demand.max_replicas and demand.tasks_per_node.get(node.id, 0) >= demand.max_replicas:
+        return f"max replicas per node ({demand.max_replicas}) reached"
+    return None
+
+
+NODE_FILTERS: tuple[Filter, ...] = (
+    ready,
+    subnet,
+    resources,
+    constraints,
+    platform,
+    plugins,
+    host_port,
+    max_replicas,
+)

@@ -1,0 +1,96 @@
+"""Looks up the stored rules for a service's host paths, and explains a pin. Pure."""
+
+from collections.abc import Sequence
+from shlex import join
+
+from manager.orchestration.scheduler.volume_claims import is_abandoned
+from manager.orchestration.scheduler.volume_nodes import node_of_copy
+from manager.view import View
+from shoal.model.app_placement import AppPlacement, PathRule, PathUse
+from shoal.model.apps import app_of
+from shoal.model.defaults import is_global
+from shoal.model.host_paths import host_paths
+from shoal.model.ids import NodeID
+from shoal.model.local_volumes import local_volumes
+from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES, abandoned_hosts, is_on
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import NodeState
+
+
+def placement_of(view: View, spec: ServiceSpec) -> AppPlacement | None:
+    """Return the record of the service's app; None unless `shoal deploy` has deployed it."""
+    app = app_of(spec.labels)
+    record = view.keyed(AppPlacement, app) if app else None
+    return record if record is not None and not record.is_removed else None
+
+
+def path_rules(view: View, spec: ServiceSpec) -> list[PathRule]:
+    """Return the rules for the paths that this spec uses."""
+    record = placement_of(view, spec)
+    rules = record.paths.get(spec.name, ()) if record is not None else ()
+    used = host_paths(spec) if rules else {}
+    return [rule for rule in rules if rule.path in used]
+
+
+def pinned_node(view: View, spec: ServiceSpec, rule: PathRule) -> NodeID | None:
+    """Return the node to which a rule holds a service, whose current labels are in `spec`.
+
+    A host that was removed and has joined again under its name gets its tasks back.
+    """
+    if rule.use is not PathUse.PINNED or is_global(spec):
+        return None
+    for identity, hostname in rule.nodes.items():
+        node = node_of_copy(view, identity, hostname)
+        current = node.id if node is not None else identity
+        is_pinned = is_on(spec.labels, PIN_VOLUMES, default=True)
+        if is_pinned and not is_abandoned(view, spec, current, hostname):
+            return current
+    return None
+
+
+def pins_of(view: View, spec: ServiceSpec) -> list[PathRule]:
+    """Return the rules that hold a service on a node."""
+    return [rule for rule in path_rules(view, spec) if pinned_node(view, spec, rule)]
+
+
+def written_paths(view: View, spec: ServiceSpec) -> set[str]:
+    """Return the pinned paths to which tasks of this spec write, also on an abandoned node."""
+    pinned = [rule.path for rule in path_rules(view, spec) if rule.use is PathUse.PINNED]
+    return {path for path in pinned if host_paths(spec)[path].is_writable}
+
+
+def leave_command(spec: ServiceSpec, rule: PathRule) -> str:
+    """Return the command that starts a service on `NODE`, with what that has at the path."""
+    identity, hostname = next(iter(rule.nodes.items()))
+    # The label is a list, so it cannot hold a name with a space or a comma.
+    entry = hostname if len(hostname.replace(",", " ").split()) == 1 else identity
+    label = ",".join(sorted({*abandoned_hosts(spec.labels), entry}))
+    placement = spec.task_template.placement
+    flags = [
+        flag
+        for constraint in (placement.constraints if placement is not None else ())
+        if constraint.replace(" ", "").lower().startswith(("node.hostname==", "node.id=="))
+        for flag in ("--constraint-rm", constraint)
+    ]
+    flags += ["--constraint-add", "node.hostname==NODE"]
+    flags += ["--label-add", f"{ABANDON_VOLUMES}={label}"]
+    return join(("docker", "service", "update", *flags, spec.name))
+
+
+def why_pinned(view: View, spec: ServiceSpec, pins: Sequence[PathRule], refusal: str) -> str:
+    """Say why a task waits for the node of its paths, and how it can run elsewhere."""
+    identity, hostname = next(iter(pins[0].nodes.items()))
+    node = node_of_copy(view, identity, hostname)
+    paths = ", ".join(rule.path for rule in pins)
+    how = "to move the service, copy the data to the same path on another node (rsync -a)"
+    if node is None or node.state is NodeState.DOWN:
+        how = "bring the node back, or restore a backup to the same path on another node"
+    empty = "an empty directory"
+    if local_volumes(spec):
+        empty += " or empty volumes"
+        how += ", bring its volumes there (`shoal volume move` or `restore`)"
+    return (
+        f"waits for host path {paths} on {hostname} ({refusal}); {how} and run:"
+        f" {leave_command(spec, pins[0])}; without a copy, that command starts the service with"
+        f" {empty} and without the data on {hostname}"
+    )

@@ -1,0 +1,441 @@
+"""The scheduler: assigns pending tasks to nodes. Pure.
+
+It has one key; each pass looks at all pending tasks. Tasks of the same service and spec version
+are filtered together and placed by the spread preferences. Tasks of global services already
+have their node, which is only checked; tasks with local volumes go where those are. A task for
+which no node is suitable stays PENDING and says why.
+"""
+
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from datetime import datetime, timedelta
+from functools import cached_property, partial
+from itertools import chain, filterfalse, islice
+from zlib import crc32
+
+import msgspec
+
+from manager.orchestration.scheduler.app_nodes import AppNodes, Choice
+from manager.orchestration.scheduler.filters import Demand, Filter, demand_of
+from manager.orchestration.scheduler.nodeinfo import Load
+from manager.orchestration.scheduler.path_pins import written_paths
+from manager.orchestration.scheduler.pipeline import (
+    ENOUGH_NODES,
+    explain,
+    refusal,
+    relevant_filters,
+)
+from manager.orchestration.scheduler.sidecars import SidecarPlacement
+from manager.orchestration.scheduler.spread import Rank, SpreadTree, label_readers
+from manager.orchestration.scheduler.volume_hosts import (
+    VolumeHosts,
+    has_local_data,
+    pinned_volumes,
+    why_volume_is_busy,
+)
+from manager.serving import awaits_successor, is_down
+from manager.sidecars import shares_namespaces
+from manager.view import View
+from shoal.model.changes import NOTHING, Change, Decision, Failure, Group, Update
+from shoal.model.constraints import without_constraints
+from shoal.model.ids import IdSource, NodeID, ServiceID
+from shoal.model.objects import Node, Task, TaskStatus
+from shoal.model.resources import claim_generic
+from shoal.model.sidecars import is_sidecar
+from shoal.model.states import TaskState, ended_with_host
+
+ASSIGNED_MESSAGE = "scheduler assigned task to node"
+PENDING_MESSAGE = "pending task scheduling"
+FAILURE_WINDOW = timedelta(minutes=5)
+MANY_FAILURES = 5
+
+GroupKey = tuple[ServiceID, int]
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Assign every pending task for which there is a suitable node."""
+    del key, ids
+    waiting: dict[GroupKey, list[Task]] = {}
+    for task in view.pending_tasks():
+        if task.status.state is TaskState.PENDING:
+            waiting.setdefault((task.service_id, task.spec_version), []).append(task)
+    if not waiting:
+        return NOTHING
+    scheduling = SchedulingPass(view, now)
+    groups: list[Group] = []
+    for _, tasks in sorted(waiting.items()):
+        groups.extend(scheduling.schedule_or_report_failure(tasks))
+    return Decision(groups=tuple(groups), failures=tuple(scheduling.failures))
+
+
+class SchedulingPass:
+    """One scheduling pass; each placement counts for the next ones."""
+
+    def __init__(self, view: View, now: datetime) -> None:
+        self._view = view
+        self._now = now
+        self._load = Load(view)
+        self._nodes: Sequence[Node] = tuple(view.nodes())
+        self._failed: dict[GroupKey, dict[NodeID, int]] = {}
+        self._apps = AppNodes(view)
+        self.failures: list[Failure] = []
+
+    @cached_property
+    def _volumes(self) -> VolumeHosts:
+        return VolumeHosts(self._view)
+
+    @cached_property
+    def _sidecars(self) -> SidecarPlacement:
+        return SidecarPlacement(self._view, self._load, self._volumes, self._apps)
+
+    def schedule_or_report_failure(self, tasks: Sequence[Task]) -> Iterable[Group]:
+        """Call `schedule`; if it fails, these tasks show the error and other services go on."""
+        made: list[Group] = []
+        try:
+            made.extend(self.schedule(tasks))
+        except Exception as error:  # noqa: BLE001 - one service's error must not stop the others
+            self.failures.append(Failure(tasks[0].service_id, error))
+            why = f"internal error in the scheduler: {error!r}; it is tried again"
+            for task in tasks:
+                made.extend(self._keep_pending(task, why))
+        return made
+
+    def schedule(self, tasks: Sequence[Task]) -> Iterable[Group]:
+        """Place the pending tasks of one (service, spec version)."""
+        first = tasks[0]
+        tasks_per_node: dict[NodeID, int] = {}
+        placement = first.spec.placement
+        if placement is not None and placement.max_replicas:
+            tasks_per_node = _tasks_per_node(self._view, first)
+        demand = demand_of(first.service_spec, tasks_per_node)
+        filters = relevant_filters(demand)
+        if not shares_namespaces(self._view, first.service_spec):
+            yield from self._place_all(tasks, demand, filters, tasks_per_node)
+            return
+        for task in tasks:
+            yield from self._place_with_sidecars(task, demand, filters, tasks_per_node)
+
+    def _place_with_sidecars(
+        self,
+        task: Task,
+        demand: Demand,
+        filters: Sequence[Filter],
+        tasks_per_node: dict[NodeID, int],
+    ) -> Iterable[Group]:
+        """Place a task that is a sidecar or has some."""
+        if (why := self._sidecars.why_owner_is_missing(task)) is not None:
+            yield from self._keep_pending(task, why) if why else ()
+            return
+        filters = (self._sidecars.node_filter(task), *filters)
+        groups = list(self._place_all([task], demand, filters, tasks_per_node))
+        yield from groups
+        is_placed = any(group.reason == ASSIGNED_MESSAGE for group in groups)
+        if not is_placed and is_sidecar(task.service_spec):
+            yield from self._sidecars.move_owners(task, self._now)
+
+    def _place_all(
+        self,
+        tasks: Sequence[Task],
+        demand: Demand,
+        filters: Sequence[Filter],
+        tasks_per_node: dict[NodeID, int],
+    ) -> Iterable[Group]:
+        first = tasks[0]
+        free = [task for task in tasks if task.node_id is None]
+        for task in tasks:
+            if task.node_id is not None:
+                yield from self._check_own_node(task, demand, filters, tasks_per_node)
+        if not free:
+            return
+
+        def place(some: Sequence[Task], checks: Sequence[Filter]) -> Iterable[Group]:
+            if has_local_data(self._view, first):
+                return self._place_with_volumes(some, demand, checks, tasks_per_node)
+            return self._place(some, self._nodes, demand, checks, tasks_per_node)
+
+        if not self._apps.has_rules(first):
+            yield from place(free, filters)
+            return
+        for task in free:
+            choice = self._choice_of_app(task, demand, filters)
+            if choice.wait:
+                yield from self._keep_pending(task, choice.wait)
+            else:
+                yield from place([task], (*filters, choice.filter))
+
+    def _choice_of_app(self, task: Task, demand: Demand, filters: Sequence[Filter]) -> Choice:
+        refused = partial(self._refused, demand, filters)
+        if not has_local_data(self._view, task):
+            return self._apps.choose(task, refused, None)
+        required = self._volumes.required(task, spreads=_spreads(task, demand))
+        return self._apps.choose(
+            task,
+            lambda node: refused(node) or self._volumes.why_outdated(task, node),
+            frozenset.intersection(*required.values()) if required else None,
+        )
+
+    def _refused(self, demand: Demand, filters: Sequence[Filter], host: NodeID) -> str:
+        node = self._view.node(host)
+        if node is None:
+            return "node was removed"
+        return refusal(demand, node, self._load, filters) or ""
+
+    def _place_with_volumes(
+        self,
+        tasks: Sequence[Task],
+        demand: Demand,
+        filters: Sequence[Filter],
+        tasks_per_node: dict[NodeID, int],
+    ) -> Iterable[Group]:
+        """Place tasks where their volumes are; the first with a new one decides its host."""
+        spreads, refused = _spreads(tasks[0], demand), partial(self._refused, demand, filters)
+
+        def place(some: Sequence[Task], nodes: Sequence[Node]) -> Iterable[Group]:
+            return self._place_on_current_copies(some, nodes, demand, filters, tasks_per_node)
+
+        def at_volumes(some: Sequence[Task]) -> Generator[Group, None, list[Task]]:
+            """Place the tasks whose volumes exist, and return the others."""
+            others = []
+            for task in some:
+                required = self._volumes.required(task, spreads=spreads)
+                if not required:
+                    others.append(task)
+                    continue
+                hosts = sorted(frozenset.intersection(*required.values()))
+                refusals = {each: refused(each) for each in hosts}
+                if nodes := [n for h in hosts if not refusals[h] and (n := self._view.node(h))]:
+                    yield from place([task], nodes)
+                else:
+                    why = self._volumes.explain(task, required, refusals)
+                    yield from self._keep_pending(task, why)
+            return others
+
+        new = yield from at_volumes(tasks)
+        if not new:
+            return
+        preferred = [
+            n
+            for n in self._volumes.preferred(new[0], self._nodes)
+            if not refused(n.id) and not self._volumes.why_outdated(new[0], n.id)
+        ]
+        yield from place(new[:1], preferred or self._nodes)
+        rest = yield from at_volumes(new[1:])
+        if rest:
+            yield from place(rest, self._nodes)
+
+    def _place_on_current_copies(
+        self,
+        tasks: Sequence[Task],
+        nodes: Sequence[Node],
+        demand: Demand,
+        filters: Sequence[Filter],
+        tasks_per_node: dict[NodeID, int],
+    ) -> Iterable[Group]:
+        """Leave out the nodes on which a task would find an outdated copy of its volume."""
+        unaffected = []
+        for task in tasks:
+            outdated = {
+                n.id: why for n in nodes if (why := self._volumes.why_outdated(task, n.id))
+            }
+            if not outdated:
+                unaffected.append(task)
+                continue
+            able = [n.id for n in nodes if refusal(demand, n, self._load, filters) is None]
+            if able and outdated.keys() >= set(able):
+                yield from self._keep_pending(task, outdated[able[0]])
+            else:
+                others = [n for n in nodes if n.id not in outdated or n.id not in able]
+                yield from self._place([task], others, demand, filters, tasks_per_node)
+        if unaffected:
+            yield from self._place(unaffected, nodes, demand, filters, tasks_per_node)
+
+    def _check_own_node(
+        self,
+        task: Task,
+        demand: Demand,
+        filters: Sequence[Filter],
+        tasks_per_node: dict[NodeID, int],
+    ) -> Iterable[Group]:
+        """Assign a task that already has its node, if the node can take it."""
+        node = self._view.node(task.node_id) if task.node_id is not None else None
+        why = "its node was removed"
+        if node is not None:
+            refused = refusal(demand, node, self._load, filters)
+            if refused is None:
+                yield from self._assign(task, node, demand, tasks_per_node)
+                return
+            why = explain([refused])
+        yield from self._keep_pending(task, why)
+
+    def _place(
+        self,
+        tasks: Sequence[Task],
+        nodes: Sequence[Node],
+        demand: Demand,
+        filters: Sequence[Filter],
+        tasks_per_node: dict[NodeID, int],
+    ) -> Iterable[Group]:
+        readers = label_readers(tasks[0].spec.placement)
+        tree = SpreadTree(readers, self._rank(tasks[0]))
+        if readers:
+            service = tasks[0].service_id
+            up = (node for node in self._nodes if not is_down(node))
+            tree.count((node, self._load.tasks_of(node.id, service)) for node in up)
+        candidates = _rotated(nodes, tasks[0])
+        enough = len(self._nodes) if readers else ENOUGH_NODES
+        refusals: list[str] = []
+
+        def refused(node: Node) -> bool:
+            sentence = refusal(demand, node, self._load, filters)
+            if sentence is not None:
+                refusals.append(sentence)
+            return sentence is not None
+
+        for position, task in enumerate(tasks):
+            node = tree.pop_best()
+            if node is None:
+                tree.add_all(list(islice(filterfalse(refused, candidates), enough)))
+                node = tree.pop_best()
+            if node is None:
+                why = explain(refusals)
+                for waiting in tasks[position:]:
+                    yield from self._keep_pending(waiting, why)
+                return
+            yield from self._assign(task, node, demand, tasks_per_node)
+            tree.count_task(node)
+            if not refused(node):
+                tree.add(node)
+
+    def _rank(self, task: Task) -> Callable[[Node], Rank]:
+        """Return the sort key of nodes for these tasks; the best node comes first."""
+        group = (task.service_id, task.spec_version)
+        load, service = self._load, task.service_id
+
+        def rank(node: Node) -> Rank:
+            if group not in self._failed:
+                self._failed[group] = self._recent_failures(task)
+            failed = self._failed[group].get(node.id, 0)
+            return (
+                failed if failed >= MANY_FAILURES else 0,
+                load.tasks_of(node.id, service),
+                load.tasks(node.id),
+                node.id,
+            )
+
+        return rank
+
+    def _recent_failures(self, task: Task) -> dict[NodeID, int]:
+        """Return how many tasks of this service version failed recently, by node."""
+        since = self._now - FAILURE_WINDOW
+        found: dict[NodeID, int] = {}
+        for other in self._view.tasks_of_service(task.service_id):
+            if (
+                other.status.state in (TaskState.FAILED, TaskState.REJECTED)
+                and not ended_with_host(other.status.err)
+                and other.node_id is not None
+                and other.spec_version == task.spec_version
+                and other.status.timestamp >= since
+            ):
+                found[other.node_id] = found.get(other.node_id, 0) + 1
+        return found
+
+    def _assign(
+        self, task: Task, node: Node, demand: Demand, tasks_per_node: dict[NodeID, int]
+    ) -> Iterable[Group]:
+        why = why_volume_is_busy(self._view, task, node.id)
+        if why is None and is_sidecar(task.service_spec):
+            why = self._sidecars.why_ports_are_busy(task, node)
+        if why is not None:
+            yield from self._keep_pending(task, why)
+            return
+        wanted = demand.resources
+        generic = task.generic_resources
+        if wanted.generic_resources:
+            free = self._load.available(node, generic=True)
+            generic = claim_generic(wanted.generic_resources, free) or ()
+        self._load.place(node.id, task, wanted, generic, demand.host_ports)
+        self._apps.add(task, node.id)
+        if demand.max_replicas:
+            tasks_per_node[node.id] = tasks_per_node.get(node.id, 0) + 1
+        changed = msgspec.structs.replace(
+            task,
+            node_id=node.id,
+            generic_resources=generic,
+            updated_at=self._now,
+            status=TaskStatus(
+                state=TaskState.ASSIGNED, timestamp=self._now, message=ASSIGNED_MESSAGE
+            ),
+        )
+        changes: list[Change] = [Update(changed)]
+        if shares_namespaces(self._view, task.service_spec):
+            self._sidecars.add(task, node)
+            changes += self._sidecars.pairing(task, node, self._now)
+        if pinned_volumes(self._view, task):
+            self._volumes.add(changed)
+        if pinned_volumes(self._view, task) or written_paths(self._view, task.service_spec):
+            changes.extend(self._stop_lost_predecessor(task))
+        yield Group(tuple(changes), reason=ASSIGNED_MESSAGE)
+
+    def _stop_lost_predecessor(self, task: Task) -> Iterable[Update]:
+        """Stop the slot's task on a node that is down: its volumes are on another node now.
+
+        If it ran on after its node's return, the slot's next task would get the wrong data.
+        """
+        lost = self._view.task(task.replaces) if task.replaces is not None else None
+        node = self._view.node(lost.node_id) if lost and lost.node_id else None
+        if lost is not None and node is not None and awaits_successor(self._view, lost):
+            reason = f"node {node.hostname or node.id} is down"
+            yield Update(
+                msgspec.structs.replace(
+                    lost, desired_state=TaskState.SHUTDOWN, updated_at=self._now, reason=reason
+                )
+            )
+
+    def _keep_pending(self, task: Task, why: str) -> Iterable[Group]:
+        """Keep the task PENDING with the reason; write nothing if it shows that already."""
+        if task.status.err == why:
+            return
+        status = TaskStatus(
+            state=TaskState.PENDING,
+            timestamp=self._now,
+            message=f"{PENDING_MESSAGE}: {why}",
+            err=why,
+        )
+        changed = msgspec.structs.replace(task, status=status, updated_at=self._now)
+        yield Group((Update(changed),), reason=why)
+
+
+def _spreads(task: Task, demand: Demand) -> bool:
+    """Whether the spec wants replicas on different hosts."""
+    return bool(label_readers(task.spec.placement) or demand.max_replicas or demand.host_ports)
+
+
+def _rotated(nodes: Sequence[Node], task: Task) -> Iterator[Node]:
+    """Yield all nodes, starting at one that depends on the task.
+
+    Otherwise the same nodes would always be chosen when the search stops early.
+    """
+    start = crc32(task.id.encode()) % len(nodes) if len(nodes) > ENOUGH_NODES else 0
+    return chain(islice(nodes, start, None), islice(nodes, start))
+
+
+def _tasks_per_node(view: View, task: Task) -> dict[NodeID, int]:
+    """Count the service's tasks of the same template by node.
+
+    Tasks of another template are being replaced and must not keep their successors out.
+    Templates that differ only in constraints count as the same, since their tasks stay where
+    they fit.
+    """
+    found: dict[NodeID, int] = {}
+    template = without_constraints(task.spec)
+    same: dict[int, bool] = {}
+    for other in view.tasks_of_service(task.service_id):
+        if other.node_id is None or not other.wanted or other.ended:
+            continue
+        if other.status.state < TaskState.ASSIGNED:
+            continue
+        version = other.spec_version
+        if version not in same:
+            same[version] = without_constraints(other.spec) == template
+        if same[version]:
+            found[other.node_id] = found.get(other.node_id, 0) + 1
+    return found

@@ -1,0 +1,292 @@
+"""Places services that share namespaces. Pure.
+
+A sidecar's task goes to the node of its owner's task. An owner's task goes to a node that suits
+its sidecars too, and moves if a sidecar cannot follow it where it is.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.orchestration.scheduler.app_nodes import FOR_SIDECARS, AppNodes
+from manager.orchestration.scheduler.filters import Demand, Filter, demand_of
+from manager.orchestration.scheduler.nodeinfo import Load
+from manager.orchestration.scheduler.pipeline import refusal, relevant_filters
+from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes
+from manager.sidecars import (
+    is_living,
+    joined_tasks,
+    linked_specs,
+    owner_slot,
+    slots_of,
+    tasks_to_join,
+)
+from manager.view import View
+from shoal.model.access import privileges
+from shoal.model.access.records import DeployerSidecar
+from shoal.model.changes import Change, Create, Group, Update
+from shoal.model.defaults import Mode, is_job, job_size, mode_of, replicas_of
+from shoal.model.ids import NodeID, TaskID
+from shoal.model.objects import Node, Service, Task
+from shoal.model.resources import missing_resource
+from shoal.model.sidecars import (
+    WAITS_FOR_OWNER,
+    NamespaceOwners,
+    is_sidecar,
+    network_owner,
+    owner_names,
+)
+from shoal.model.spec.task import Resources
+from shoal.model.states import NodeState, TaskState
+
+
+class _Member(msgspec.Struct, frozen=True):
+    """A slot that has to be on one node with others, and what it needs there.
+
+    Attributes:
+        task: stands for the slot's next task.
+        living: the slot's tasks that have a node.
+    """
+
+    task: Task
+    demand: Demand
+    living: Sequence[Task]
+
+    def is_on(self, node: Node) -> bool:
+        return any(task.node_id == node.id for task in self.living)
+
+
+class SidecarPlacement:
+    """Answers for one scheduling pass; `add` counts the tasks that it has placed."""
+
+    def __init__(self, view: View, load: Load, volumes: VolumeHosts, apps: AppNodes) -> None:
+        self._apps = apps
+        self._view = view
+        self._load = load
+        self._volumes = volumes
+        self._placed: dict[tuple[str, int], NodeID] = {}
+        self._moved: set[TaskID] = set()
+
+    def add(self, task: Task, node: Node) -> None:
+        self._placed[task.service_id, task.slot] = node.id
+
+    def why_owner_is_missing(self, task: Task) -> str | None:
+        """Say why a sidecar has no task to join; "" if that task is just being placed."""
+        if why := self._why_forbidden(task):
+            return why
+        for name in owner_names(task.service_spec):
+            owners, service = self._candidates(task, name), self._view.service_named(name)
+            if any(owner.status.state >= TaskState.ASSIGNED for owner in owners):
+                continue
+            waits = f"{WAITS_FOR_OWNER}{name}, whose namespace it shares"
+            if service is None:
+                return f"{waits}: there is no such service"
+            if is_job(service.spec):
+                return f"{waits}: that is a job, which has no sidecars"
+            if not owners:
+                return f"{waits}: it has no task" + (" on this node" if task.node_id else "")
+            return owners[0].status.err and f"{waits}: {owners[0].status.err}"
+        return None
+
+    def node_filter(self, task: Task) -> Filter:
+        """Return the filter that keeps a task together with its owners or its sidecars."""
+        is_placed_by_owner = is_sidecar(task.service_spec)
+        refusals = self._without_owner(task) if is_placed_by_owner else self._unsuitable(task)
+        return lambda _demand, node, _load: refusals.get(node.id)
+
+    def suitable_nodes(self, task: Task) -> set[NodeID]:
+        """Return the nodes that can run the task and all that share namespaces with it."""
+        refusals = self._refusals(self._members(task))
+        return {node.id for node in self._view.nodes() if node.id not in refusals}
+
+    def why_ports_are_busy(self, task: Task, node: Node) -> str | None:
+        """Say which task of the slot is still in the network that this one would join.
+
+        A start-first task was meant for another task of the owner, which may have failed since.
+        """
+        if not (name := network_owner(task.service_spec)):
+            return None
+        owners = [owner for owner in self._candidates(task, name) if owner.node_id == node.id]
+        for other in self._view.tasks_of_service(task.service_id):
+            is_held_for = task.desired_state is TaskState.READY and task.replaces == other.id
+            if other.ended or other.slot != task.slot or (is_held_for and not other.wanted):
+                continue
+            if joined_tasks(self._view, other).get(name) in owners:
+                return f"waits for task {other.id} to stop using the network of {name}"
+        return None
+
+    def pairing(self, task: Task, node: Node, now: datetime) -> list[Change]:
+        """Return the record of the tasks that a sidecar joins on this node."""
+        owners = {
+            name: owner.id
+            for name in owner_names(task.service_spec)
+            for owner in self._candidates(task, name)
+            if owner.node_id == node.id
+        }
+        identity = NamespaceOwners.id_for(task.id)
+        record = NamespaceOwners(id=identity, created_at=now, by_service=owners)
+        return [Create(record)] if owners else []
+
+    def move_owners(self, task: Task, now: datetime) -> Iterator[Group]:
+        """Mark the owners of a sidecar that found no node, if another node suits them all."""
+        roots = [root for member in self._members(task) for root in _movable_tasks(member)]
+        if not roots or not all(self._is_reachable(root) for root in roots):
+            return
+        suitable = self.suitable_nodes(task)
+        target = next((root.node_id for root in roots if root.node_id in suitable), None)
+        for root in roots if suitable else ():
+            if root.node_id != target and root.id not in self._moved:
+                self._moved.add(root.id)
+                why = f"its sidecar {task.service_spec.name} cannot run on its node"
+                yield Group((Update(replace(root, moves=why, updated_at=now)),), why)
+
+    def _why_forbidden(self, task: Task) -> str:
+        """Managers refuse such writes, but two at the same moment do not see each other."""
+        spec = task.service_spec
+        if not is_sidecar(spec) or self._view.keyed(DeployerSidecar, task.service_id) is None:
+            return ""
+        for other in () if any(privileges.of_service(spec)) else linked_specs(self._view, spec):
+            if privilege := next(privileges.of_service(other), ""):
+                return (
+                    f"a deployer has written this service, and {other.name} has {privilege}:"
+                    " an admin must remove it and create it again"
+                )
+        return ""
+
+    def _candidates(self, task: Task, owner: str) -> list[Task]:
+        tasks = tasks_to_join(self._view, owner, task.slot)
+        return [other for other in tasks if task.node_id in (None, other.node_id)]
+
+    def _without_owner(self, task: Task) -> Mapping[NodeID, str]:
+        refusals: dict[NodeID, str] = {}
+        for name in owner_names(task.service_spec):
+            owners = self._candidates(task, name)
+            nodes = {o.node_id for o in owners if o.status.state >= TaskState.ASSIGNED}
+            for node in self._view.nodes():
+                if node.id not in nodes:
+                    refusals.setdefault(node.id, f"its task of {name} is on another node")
+        return refusals
+
+    def _unsuitable(self, task: Task) -> Mapping[NodeID, str]:
+        """Return the nodes to which the sidecars of an owner's task could not follow.
+
+        If that is so for all, the owner runs alone, unless a new volume would pin it there.
+        """
+        members = self._members(task) if task.slot else []
+        refusals = self._refusals(members)
+        suitable = [node.id for node in self._view.nodes() if node.id not in refusals]
+        if not suitable:
+            volumes = pinned_volumes(self._view, task)
+            is_new = volumes and not self._volumes.required(task, spreads=False)
+            return refusals if is_new else {}
+        for member in members:
+            if member.task.service_id == task.service_id or is_sidecar(
+                member.task.service_spec
+            ):
+                continue
+            placed = self._placed.get((member.task.service_id, member.task.slot))
+            for anchor in (placed, *(root.node_id for root in _movable_tasks(member))):
+                if anchor in suitable:
+                    why = f"it shares a sidecar with {member.task.service_spec.name}"
+                    return {node.id: why for node in self._view.nodes() if node.id != anchor}
+        return refusals
+
+    def _refusals(self, members: Sequence[_Member]) -> dict[NodeID, str]:
+        """Return why each node cannot run all members. Those that it has need no more room."""
+        nodes, found = list(self._view.nodes()), dict[NodeID, str]()
+        for member in members:
+            required = self._volumes.required(member.task, spreads=False)
+            for node in nodes:
+                if node.id not in found and (why := self._refusal(member, node, required)):
+                    found[node.id] = (
+                        f"{FOR_SIDECARS}service {member.task.service_spec.name}: {why}"
+                    )
+        for node in nodes:
+            coming = [member.demand.resources for member in members if not member.is_on(node)]
+            total = Resources(
+                nano_cpus=sum(resources.nano_cpus for resources in coming),
+                memory_bytes=sum(resources.memory_bytes for resources in coming),
+            )
+            if why := missing_resource(total, self._load.available(node, generic=False)):
+                found.setdefault(node.id, FOR_SIDECARS + why)
+        return found
+
+    def _refusal(
+        self, member: _Member, node: Node, required: Mapping[str, frozenset[NodeID]]
+    ) -> str | None:
+        demand = member.demand
+        if member.is_on(node):
+            demand = replace(demand, resources=Resources(), host_ports=frozenset())
+        for volume, hosts in required.items():
+            if node.id not in hosts:
+                return f"volume {volume} is on another node"
+        if self._volumes.why_outdated(member.task, node.id):
+            return "the node has an outdated copy of its volume"
+        why = refusal(demand, node, self._load, relevant_filters(demand))
+        if why or not self._apps.has_rules(member.task):
+            return why
+        choice = self._apps.choose(
+            member.task,
+            lambda other: "" if other == node.id else FOR_SIDECARS,
+            frozenset({node.id}) if required else None,
+        )
+        if choice.wait:
+            return (
+                "its host paths, or the services that share data with it, are on another node"
+            )
+        return choice.filter(demand, node, self._load)
+
+    def _members(self, task: Task) -> list[_Member]:
+        """Return the slots that share namespaces with the task's, by service name."""
+        slots = [(task.service_spec.name, task.slot)]
+        members = []
+        for name, slot in slots:  # grows meanwhile
+            if (service := self._view.service_named(name)) is not None:
+                members.append(self._member(service, slot))
+                slots += [new for new in self._linked_slots(service, slot) if new not in slots]
+        return sorted(members, key=lambda member: member.task.name)
+
+    def _linked_slots(self, service: Service, slot: int) -> Iterator[tuple[str, int]]:
+        view = self._view
+        for owner in filter(None, map(view.service_named, owner_names(service.spec))):
+            is_replicated = mode_of(owner.spec) is Mode.REPLICATED
+            yield owner.spec.name, owner_slot(view, owner, slot) if is_replicated else 0
+        if not slot or slot not in (slots := slots_of(view, service)):
+            return
+        first, step = slots.index(slot) + 1, max(replicas_of(service.spec), 1)
+        for sidecar in view.sidecars_of(service.spec.name):
+            spec = sidecar.spec
+            count = job_size(spec).concurrent if is_job(spec) else replicas_of(spec)
+            yield from ((spec.name, number) for number in range(first, count + 1, step))
+
+    def _member(self, service: Service, slot: int) -> _Member:
+        living, per_node = [], dict[NodeID, int]()
+        for task in self._view.tasks_of_service(service.id):
+            if task.node_id is None or not is_living(task):
+                continue
+            if task.slot == slot:
+                living.append(task)
+            else:
+                per_node[task.node_id] = per_node.get(task.node_id, 0) + 1
+        next_task = Task(
+            id=TaskID(""),
+            service_id=service.id,
+            spec_version=service.spec_version,
+            service_spec=service.spec,
+            slot=slot,
+        )
+        return _Member(next_task, demand_of(service.spec, per_node), living)
+
+    def _is_reachable(self, task: Task) -> bool:
+        """A node that has lost its session may be back before anything has to move."""
+        node = self._view.node(task.node_id) if task.node_id is not None else None
+        return node is not None and node.state is NodeState.READY and node.lost_since is None
+
+
+def _movable_tasks(member: _Member) -> list[Task]:
+    """Return the task of an owner that joins no other, unless it is being replaced already."""
+    if is_sidecar(member.task.service_spec) or not member.task.slot or len(member.living) != 1:
+        return []
+    return [task for task in member.living if not task.moves]

@@ -1,0 +1,147 @@
+"""Records on which host each slot has used its local volumes. Pure.
+
+Claims follow the tasks that have started, not the scheduler's choices. So a task that was
+rejected claims nothing, and tasks that a leader of an earlier version has placed count too.
+Tasks of global services need no claim: they have their node.
+"""
+
+from collections.abc import Iterator
+from datetime import datetime
+from functools import cache
+
+from msgspec.structs import replace
+
+from manager.orchestration.scheduler.outdated_copies import left_behind, recording
+from manager.view import View
+from shoal.model import shoal_labels
+from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
+from shoal.model.constraints import first_unmet, parse_all
+from shoal.model.ids import IdSource, NodeID, ServiceID
+from shoal.model.local_volumes import IsShared, is_named_by_node, volumes_of_task
+from shoal.model.objects import Node, Service, Task
+from shoal.model.plugins import SHARED, reported, short_name
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.volume_locations import (
+    NodeVolumes,
+    OutdatedCopy,
+    VolumeClaim,
+    VolumeReport,
+    claim_name,
+)
+
+
+def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Bring the claims of one service up to date, and drop those on hosts that it abandons."""
+    del ids
+    service = view.service(ServiceID(key))
+    if service is None:
+        return NOTHING
+    stored = {each.id: each for each in view.all_keyed(VolumeClaim, service.spec.name)}
+    newest = dict(stored)
+    for claim in _claims_of_tasks(view, service, now):
+        if claim.id not in newest or newest[claim.id].task_created_at < claim.task_created_at:
+            newest[claim.id] = claim
+    changes: list[Change] = []
+    copies: list[OutdatedCopy] = []
+    for claim in newest.values():
+        before = stored.get(claim.id)
+        if is_abandoned(view, service.spec, claim.node_id, claim.hostname):
+            changes += [Delete(before)] if before is not None else []
+            copies += left_behind(before, "", now) if before is not None else []
+        elif before is None:
+            changes.append(Create(claim))
+        elif claim is not before:
+            changes.append(Update(replace(claim, guard=before.guard)))
+            if claim.node_id != before.node_id:
+                copies += left_behind(before, claim.hostname, now)
+    reason = "record a volume's host"
+    if copies:  # together, or a change of the leader could lose the copy's record
+        return Decision(groups=(Group((*changes, *recording(view, copies)), reason),))
+    return Decision(groups=tuple(Group((each,), reason) for each in changes))
+
+
+def delete_unused(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Delete the claims of a removed service, by its name, whose volume or node is gone too."""
+    del now, ids
+    if view.service_named(key) is not None:
+        return NOTHING
+    gone = (each for each in view.all_keyed(VolumeClaim, key) if _is_gone(view, each))
+    return Decision(groups=tuple(Group((Delete(each),), "its volume is gone") for each in gone))
+
+
+def _is_gone(view: View, claim: VolumeClaim) -> bool:
+    if view.node(claim.node_id) is None:
+        return True
+    known = view.keyed(NodeVolumes, claim.node_id)
+    if known is None or is_named_by_node(claim.volume):
+        return False
+    return known.report.lacks(claim.volume)
+
+
+def _claims_of_tasks(view: View, service: Service, now: datetime) -> Iterator[VolumeClaim]:
+    is_shared = shared_plugins(view)
+    for task in view.tasks_of_service(service.id):
+        for volume in volumes_of_task(task, service.spec, is_shared):
+            node = view.node(task.node_id) if task.node_id is not None else None
+            if node is None or volume in report_of(view, node.id).other:
+                continue
+            if task.slot and has_started(task):
+                yield VolumeClaim(
+                    id=VolumeClaim.id_for(claim_name(service.spec.name, task.slot, volume)),
+                    updated_at=now,
+                    service=service.spec.name,
+                    slot=task.slot,
+                    volume=volume,
+                    node_id=node.id,
+                    hostname=node.hostname or node.id,
+                    task_created_at=task.created_at,
+                )
+
+
+def shared_plugins(view: View) -> IsShared:
+    """Return the test for the scope `global`. Until a host knows it, a scope is `local`."""
+    return cache(
+        lambda name: any(short_name(name) in reported(n, SHARED) for n in view.nodes())
+    )
+
+
+def has_started(task: Task) -> bool:
+    """Whether the task may have written to its volumes."""
+    state = task.status.state
+    if state in (TaskState.SHUTDOWN, TaskState.ORPHANED):
+        return task.status.container is not None
+    return TaskState.STARTING <= state <= TaskState.FAILED
+
+
+def report_of(view: View, node: NodeID) -> VolumeReport:
+    """Return the volumes that a node has reported."""
+    known = view.keyed(NodeVolumes, node)
+    return known.report if known is not None else VolumeReport()
+
+
+def meets_constraints(spec: ServiceSpec, node: Node) -> bool:
+    """Whether the placement constraints of a spec allow a node."""
+    placement = spec.task_template.placement
+    return placement is None or first_unmet(parse_all(placement.constraints), node) is None
+
+
+def can_abandon(spec: ServiceSpec, node: Node | None) -> bool:
+    """Whether a node is removed, down, drained, or ruled out by the service's constraints."""
+    return (
+        node is None
+        or node.state is NodeState.DOWN
+        or node.spec.availability == Availability.DRAIN
+        or not meets_constraints(spec, node)
+    )
+
+
+def is_abandoned(view: View, spec: ServiceSpec, node: NodeID, hostname: str) -> bool:
+    """Whether a service does without its volumes on a host.
+
+    The label alone is not enough: one that was forgotten, or that a rollback brings back, must
+    not take a service away from a host that works.
+    """
+    hosts, known = shoal_labels.abandoned_hosts(spec.labels), view.node(node)
+    names = (node, hostname, known.hostname if known is not None else "")
+    return any(each.lower() in hosts for each in names) and can_abandon(spec, known)

@@ -1,0 +1,246 @@
+"""The hosts on which a task finds the data of its local volumes. Pure.
+
+A slot that has used a volume returns to that host, or waits. One that is new to a volume goes
+where the other slots of its service use it, else where other services do, else to a host that
+reports it. Only if its spec rules all of those out does it get a new volume elsewhere.
+
+No task goes to a node whose copy of its volume is outdated.
+
+A host with another replica attracts it only under the label `shoal.volumes.share`: stacks for
+Swarm count on replicas being spread, each with its host's volume.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence, Set
+from shlex import join
+
+from manager.orchestration.scheduler.outdated_copies import outdated_copies
+from manager.orchestration.scheduler.path_pins import written_paths
+from manager.orchestration.scheduler.volume_advice import VolumeAdvice, volume_advice
+from manager.orchestration.scheduler.volume_claims import (
+    can_abandon,
+    is_abandoned,
+    meets_constraints,
+    report_of,
+    shared_plugins,
+)
+from manager.orchestration.scheduler.volume_holds import anonymous_volumes, why_held
+from manager.view import View, adopted_volumes
+from shoal.model.host_paths import host_paths
+from shoal.model.ids import NodeID
+from shoal.model.local_volumes import is_named_by_node, local_volumes, volumes_of_task
+from shoal.model.objects import Node, Task
+from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
+from shoal.model.volume_locations import VolumeClaim, claim_name
+
+HostsByVolume = Mapping[str, frozenset[NodeID]]
+_NAMED_HOSTS = 3
+
+
+class VolumeHosts:
+    """Where volumes are, during one scheduling pass; tasks about to start count too."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._is_shared = shared_plugins(view)
+        self._outdated = outdated_copies(view)
+        self._hostnames: dict[NodeID, str] = {}
+        self._reported = defaultdict[str, set[NodeID]](set)
+        self._used = defaultdict[str, defaultdict[str, set[NodeID]]](lambda: defaultdict(set))
+        self._occupied = defaultdict[tuple[str, str], set[NodeID]](set)
+        self._specs = defaultdict[str, list[ServiceSpec]](list)
+        for node in view.nodes():
+            self._hostnames[node.id] = node.hostname or node.id
+            for volume in report_of(view, node.id).local:
+                if (node.id, volume) not in self._outdated:
+                    self._reported[volume].add(node.id)
+        for claim in view.all_keyed(VolumeClaim):
+            self._hostnames.setdefault(claim.node_id, claim.hostname)
+            if (self._host_of(claim), claim.volume) not in self._outdated:
+                self._used[claim.volume][claim.service].add(self._host_of(claim))
+        for service in view.services():
+            volumes = local_volumes(service.spec, self._is_shared)
+            for volume in volumes:
+                self._specs[volume].append(service.spec)
+            for task in view.tasks_of_service(service.id) if volumes else ():
+                if task.wanted and not task.ended:
+                    self.add(task)
+
+    def add(self, task: Task) -> None:
+        """Count a task on its node, or on the host that it waits for."""
+        service = task.service_spec.name
+        for volume in pinned_volumes(self._view, task) if task.slot else ():
+            host = task.node_id or self._claimed_host(task, volume)
+            if host is not None and host in self._hostnames:
+                self._used[volume][service].add(host)
+                self._occupied[volume, service].add(host)
+
+    def required(self, task: Task, *, spreads: bool) -> HostsByVolume:
+        """Return for each volume that exists already the hosts on which the task may use it.
+
+        `spreads`: its spec wants replicas on different hosts, each with a volume of its own.
+        """
+        volumes = pinned_volumes(self._view, task)
+        found = {each: self._hosts_with(each, task, spreads=spreads) for each in volumes}
+        required = {volume: hosts for volume, hosts in found.items() if hosts}
+        # Anonymous volumes hold a task only while their node can run it.
+        adopted = adopted_volumes(self._view, self._view.service(task.service_id))
+        if adopted is not None and all(adopted.node_id in at for at in required.values()):
+            spec, node = current_spec(self._view, task), self._view.node(adopted.node_id)
+            if not can_abandon(spec, node) and not self.why_outdated(task, adopted.node_id):
+                required |= dict.fromkeys(adopted.names.values(), frozenset({adopted.node_id}))
+        return required
+
+    def why_outdated(self, task: Task, node: NodeID) -> str:
+        """Say which of the task's volumes is an outdated copy on a node; "" if none is."""
+        for volume in pinned_volumes(self._view, task) if self._outdated else ():
+            if (copy := self._outdated.get((node, volume))) is not None:
+                where = join((volume, "--node", self._hostnames[node]))
+                return (
+                    f"waits for a node: volume {volume} on {self._hostnames[node]} is an"
+                    f" outdated copy, since service {copy.service} moved to {copy.moved_to};"
+                    f" to use its old data: shoal volume use {where}; to delete that data and"
+                    f" start with an empty volume: shoal volume rm {where}"
+                )
+        return ""
+
+    def preferred(self, task: Task, nodes: Sequence[Node]) -> Sequence[Node]:
+        """Return those nodes to which the other services with the task's volumes can follow."""
+        for volume in pinned_volumes(self._view, task):
+            for spec in self._specs[volume]:
+                if spec.name == task.service_spec.name:
+                    continue
+                nodes = [each for each in nodes if meets_constraints(spec, each)]
+                for other in local_volumes(spec, self._is_shared):
+                    if hosts := self._in_use(other) or self._reported[other]:
+                        nodes = [each for each in nodes if each.id in hosts]
+        return nodes
+
+    def explain(
+        self, task: Task, required: HostsByVolume, refusals: Mapping[NodeID, str]
+    ) -> str:
+        """Say why a task waits, and how to let it go. `refusals`: of hosts with all volumes."""
+        if refusals:
+            places = [f"{self._hostnames[n]} ({refusals[n]})" for n in sorted(refusals)]
+            why = f"waits for volume {', '.join(required)} on {_either(places)}"
+        else:
+            places = [f"{name} on {_either(self._names(at))}" for name, at in required.items()]
+            why = f"no host has all its volumes ({', '.join(places)})"
+        return f"{why}; {self.advice(task, required).sentence()}"
+
+    def advice(self, task: Task, required: HostsByVolume) -> VolumeAdvice:
+        """Return the commands that help a task that waits for these volumes."""
+        places = list(required.values())
+        hosts = frozenset.intersection(*places) or frozenset[NodeID]().union(*places)
+        names = {host: self._hostnames[host] for host in hosts}
+        return volume_advice(self._view, current_spec(self._view, task), required, names)
+
+    def _hosts_with(self, volume: str, task: Task, *, spreads: bool) -> frozenset[NodeID]:
+        spec = current_spec(self._view, task)
+        claimed = self._claimed_host(task, volume)
+        if claimed is not None and self._counts(claimed, volume, spec):
+            return frozenset({claimed})
+        if is_named_by_node(volume):
+            return frozenset()
+        shares = is_on(spec.labels, SHARE_VOLUMES) and not spreads
+        occupied = set() if shares else self._occupied[volume, spec.name]
+        return self.known_hosts(volume, spec, occupied)
+
+    def known_hosts(
+        self, volume: str, spec: ServiceSpec, occupied: Set[NodeID] = frozenset()
+    ) -> frozenset[NodeID]:
+        """Return the hosts on which a service would find a volume, except `occupied` ones."""
+        for hosts in (
+            self._used[volume][spec.name],
+            self._in_use(volume),
+            self._reported[volume],
+        ):
+            usable = frozenset(
+                each
+                for each in hosts - occupied
+                if self._counts(each, volume, spec)
+                and ((node := self._view.node(each)) is None or meets_constraints(spec, node))
+            )
+            if usable:
+                return usable
+        return frozenset()
+
+    def _counts(self, host: NodeID, volume: str, spec: ServiceSpec) -> bool:
+        if volume in report_of(self._view, host).other:
+            return False  # it was created with options that the spec does not show
+        return not is_abandoned(self._view, spec, host, self._hostnames[host])
+
+    def _in_use(self, volume: str) -> set[NodeID]:
+        return set[NodeID]().union(*self._used[volume].values())
+
+    def _claimed_host(self, task: Task, volume: str) -> NodeID | None:
+        claim = self._view.keyed(
+            VolumeClaim, claim_name(task.service_spec.name, task.slot, volume)
+        )
+        return self._host_of(claim) if claim is not None else None
+
+    def _host_of(self, claim: VolumeClaim) -> NodeID:
+        """Return a claim's node, or the new one of its host if that has joined again."""
+        if self._view.node(claim.node_id) is not None:
+            return claim.node_id
+        same = (n for n in self._reported[claim.volume] if self._hostnames[n] == claim.hostname)
+        return min(same, default=claim.node_id)
+
+    def _names(self, hosts: Iterable[NodeID]) -> list[str]:
+        return sorted(self._hostnames[each] for each in hosts)
+
+
+def pinned_volumes(view: View, task: Task) -> tuple[str, ...]:
+    """Return the volumes that tie a task to hosts."""
+    return volumes_of_task(task, current_spec(view, task), shared_plugins(view))
+
+
+def has_local_data(view: View, task: Task) -> bool:
+    """Whether a task has named or anonymous volumes that it should find again."""
+    return bool(
+        pinned_volumes(view, task) or adopted_volumes(view, view.service(task.service_id))
+    )
+
+
+def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
+    """Say which copy, or earlier task of the slot, may still use the task's volumes on a node.
+
+    The orchestrator holds a task only for the one that it replaces: not for one on a host that
+    was down, of a slot that was scaled away, or of a removed service with the same name.
+    """
+    if held := why_held(view, task, node):
+        return held
+    volumes, adopted = set(pinned_volumes(view, task)), anonymous_volumes(view, task, node)
+    paths = written_paths(view, task.service_spec)
+    for other in view.tasks_of_node(node) if volumes or adopted or paths else ():
+        if other.service_spec.name != task.service_spec.name:
+            continue
+        is_held_for = task.desired_state is TaskState.READY and task.replaces == other.id
+        if (
+            other.wanted
+            or other.ended
+            or other.status.state < TaskState.ASSIGNED
+            or is_held_for
+        ):
+            continue
+        named = volumes.intersection(
+            pinned_volumes(view, other) if other.slot == task.slot else ()
+        )
+        if shared := named or adopted:
+            return f"waits for task {other.id} to stop using volume {min(shared)}"
+        if other.slot == task.slot and (both := paths & host_paths(other.service_spec).keys()):
+            return f"waits for task {other.id} to stop using host path {min(both)}"
+    return None
+
+
+def current_spec(view: View, task: Task) -> ServiceSpec:
+    """Return the service's spec: a change of its labels replaces no task."""
+    service = view.service(task.service_id)
+    return service.spec if service is not None else task.service_spec
+
+
+def _either(places: Sequence[str]) -> str:
+    more = [f"{len(places) - _NAMED_HOSTS} more"] if len(places) > _NAMED_HOSTS else []
+    return " or ".join([*places[:_NAMED_HOSTS], *more])

@@ -1,0 +1,23 @@
+"""A host that accepts the connection is alive, and its agent gets time for the handshake."""
+
+import asyncio
+import socket
+import ssl
+
+import pytest
+
+from manager.agents.connections import HANDSHAKE_SECONDS, connect_to_agent
+from shoal.model.errors import Unavailable
+from shoal.model.ids import NodeID
+
+
+@pytest.mark.looptime
+async def test_a_busy_agent_is_waited_for_but_not_for_ever() -> None:
+    loop, context = asyncio.get_running_loop(), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    began = loop.time()
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        pytest.raises(Unavailable, match="node w1 does not answer: timed out"),
+    ):
+        await connect_to_agent(NodeID("id"), "w1", listener.getsockname(), context)
+    assert loop.time() - began >= HANDSHAKE_SECONDS

@@ -1,0 +1,88 @@
+"""What services need is kept on two hosts, and a lost image is said to be lost."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from manager.images.copies import ImageCopies
+from manager.images.hosts import ImageHosts
+from manager.store.memory import Memory
+from shoal.model.objects import ContainerStatus, StoredObject, TaskStatus
+from shoal.model.reference import parse_reference
+from shoal.model.states import NodeRole, NodeState, TaskState
+from tests.builders import make_node, make_service, make_spec, make_task
+from tests.unit.manager.dispatcher.image_agents import Agents, nodes_with
+
+DIGEST = "sha256:" + "a" * 64
+NAME = f"made:1@{DIGEST}"
+MANAGER = NodeRole.MANAGER
+
+
+def memory(*things: StoredObject) -> Memory:
+    made = Memory()
+    for thing in things:
+        made.put(thing)
+    return made
+
+
+def copies(managers: Sequence[str], agents: Agents, old: str = "") -> ImageCopies:
+    nodes = [make_node(each, role=MANAGER) for each in managers]
+    nodes += make_node("w1"), make_node("w2")
+    view = memory(*(replace(each, shares_images=each.id != old) for each in nodes))
+    return ImageCopies(view, ImageHosts(view, agents, 7946), agents)
+
+
+@pytest.mark.parametrize(
+    ("managers", "having", "expected"),
+    [
+        (("m1", "m2", "m3"), ("m2",), ["m1", "m2"]),
+        (("m1", "m2", "m3"), ("m1", "m3"), ["m1", "m3"]),
+        (("m1",), ("m1",), ["m1", "w1"]),
+    ],
+)
+async def test_two_hosts_keep_an_image_managers_first(
+    tmp_path: Path, managers: tuple[str, ...], having: tuple[str, ...], expected: list[str]
+) -> None:
+    hosts = {node: {DIGEST: True} if node in having else {} for node in (*managers, "w1", "w2")}
+    async with Agents(tmp_path, hosts).serving() as agents:
+        assert await copies(managers, agents).keep(NAME)
+        assert nodes_with(agents, DIGEST) == expected
+
+
+async def test_an_agent_of_an_earlier_version_gets_no_copy(tmp_path: Path) -> None:
+    async with Agents(tmp_path, {"m1": {DIGEST: True}, "m2": {}, "w1": {}}).serving() as agents:
+        assert await copies(("m1", "m2"), agents, old="m2").keep(NAME)
+        assert nodes_with(agents, DIGEST) == ["m1", "w1"]
+
+
+async def test_the_copy_on_a_worker_without_tasks_is_found_again(tmp_path: Path) -> None:
+    async with Agents(tmp_path, {"m1": {}, "w1": {DIGEST: True}}).serving() as agents:
+        assert await copies(("m1",), agents).keep(NAME)
+        assert nodes_with(agents, DIGEST) == ["m1", "w1"]
+
+
+async def test_what_a_registry_has_is_not_copied(tmp_path: Path) -> None:
+    async with Agents(tmp_path, {"m1": {DIGEST: False}, "m2": {}}).serving() as agents:
+        assert await copies(("m1", "m2"), agents).keep(NAME)
+        assert nodes_with(agents, DIGEST) == ["m1"]
+
+
+async def test_lost_images_name_the_host_that_had_them(tmp_path: Path) -> None:
+    service = make_service(spec=make_spec(image=NAME))
+    container = TaskStatus(state=TaskState.RUNNING, container=ContainerStatus(container_id="c"))
+    task = replace(make_task(service=service, node="w1"), status=container)
+    nodes = make_node("m1", role=MANAGER), make_node("w1", state=NodeState.DOWN)
+    view = memory(*nodes, service, task)
+    async with Agents(tmp_path, {"m1": {DIGEST: True}}).serving() as agents:
+        hosts = ImageHosts(view, agents, 7946)
+        assert hosts.why_missing(parse_reference(NAME)).endswith(
+            ": host-w1 had it and cannot be reached"
+        )
+        assert hosts.services_with(DIGEST) == [service.spec.name]
+        assert len(await hosts.ask(hosts.managers(), parse_reference(NAME))) == 1
+        view.put(replace(nodes[0], state=NodeState.DOWN))
+        assert "host-m1 and host-w1 had it" in hosts.why_missing(parse_reference(NAME))
+        unknown = parse_reference("other:1")
+        assert "host-m1 may have it" in hosts.why_missing(unknown)

@@ -1,0 +1,261 @@
+"""Two managers' notifiers on a simulated store, in virtual time."""
+
+import asyncio
+import copy
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from datetime import datetime
+from typing import Any
+
+import pytest
+
+from manager.monitoring.alerts.configuration import Configuration
+from manager.monitoring.alerts.local_copy import LocalCopy
+from manager.monitoring.alerts.messages import Message
+from manager.monitoring.alerts.notifier import Notifier, tell_without_store
+from manager.monitoring.alerts.records import KEPT_RESOLVED
+from manager.monitoring.alerts.status import alerts_status
+from manager.store import keys
+from manager.store.codec import encode
+from manager.store.election import Candidate
+from manager.store.kv import DeleteRange, Put
+from shoal.model.alert_api import AlertsStatus, ChannelSpec, SettingsSpec, SilenceSpec
+from shoal.model.alerts import AlertChannel, AlertSilence
+from shoal.model.audit import Selection
+from shoal.model.errors import Unavailable
+from shoal.model.problems import Problem, ProblemKind, Severity
+from tests.builders import make_service
+from tests.simulation.virtual_time import VirtualClock
+from tests.unit.manager.api.manager_api import MANAGER2, ME, Manager, running_manager
+
+pytestmark = pytest.mark.looptime
+
+
+def problem(cause: str, kind: str, severity: str = "error", **more: Any) -> Problem:
+    return Problem(
+        id=cause,
+        kind=ProblemKind(kind),
+        severity=Severity(severity),
+        title=cause,
+        reason="",
+        **more,
+    )
+
+
+CRASH = problem("service/web", "crash-loop", services=("web",), hosts=("w1",), logs=("oops",))
+HOST = problem("host/w1", "host-lost", services=("web",), hosts=("w1",))
+STORE = problem("store", "store-filling")
+
+
+class Lab:
+    def __init__(self, manager: Manager) -> None:
+        self.manager = manager
+        self.configuration = Configuration(manager.operations, manager.clock)
+        self.broken: set[str] = set()
+        self.beats = 0
+        self.files: list[bytes] = []
+        self._problems: tuple[Problem, ...] = ()
+        self._sent: list[Message] = []
+
+    async def problems(self) -> tuple[Problem, ...]:
+        return self._problems
+
+    async def deliver(
+        self, channel: AlertChannel, message: Message | None, _: datetime
+    ) -> None:
+        if channel.name in self.broken:
+            raise Unavailable("it is broken")
+        if message is None:
+            self.beats += 1
+        else:
+            self._sent.append(message)
+
+    async def add(self, kind: str, **more: Any) -> None:
+        await self.configuration.set_channel(
+            ChannelSpec(kind=kind, url="http://a.test/t", **more)
+        )
+
+    async def elect(self, node: str | None) -> None:
+        await self.manager.kv.txn((), (DeleteRange(keys.LEADER_KEY),))
+        if node is not None:
+            await self.manager.kv.txn((), (Put(keys.LEADER_KEY, encode(Candidate(node, ""))),))
+
+    async def sent_during(self, seconds: float, *problems: Problem) -> list[Message]:
+        self._problems, self._sent = problems, []
+        await asyncio.sleep(seconds)
+        return self._sent
+
+    @property
+    def status(self) -> AlertsStatus:
+        return alerts_status(self.manager.memory, self.manager.clock.now())
+
+
+@asynccontextmanager
+async def alerting() -> AsyncIterator[Lab]:
+    async with running_manager(clock=VirtualClock()) as made, asyncio.TaskGroup() as group:
+        lab, other = Lab(made), copy.copy(made.operations)
+        other.me = MANAGER2
+        await lab.elect(ME)
+        await lab.add("webhook")
+        tasks = [
+            group.create_task(
+                Notifier(
+                    one,
+                    made.kv,
+                    lab.problems,
+                    lab.deliver,
+                    made.clock,
+                    LocalCopy(b"", lab.files.append),
+                ).run()
+            )
+            for one in (made.operations, other)
+        ]
+        yield lab
+        for task in tasks:
+            task.cancel()
+
+
+async def test_one_cause_is_one_alert_whoever_leads() -> None:
+    async with alerting() as lab:
+        await lab.configuration.change_settings(SettingsSpec(repeat="5m"))
+        assert await lab.sent_during(10, CRASH) == await lab.sent_during(10) == []
+        (first,) = await lab.sent_during(60, CRASH)
+        assert (first.status, first.manager, first.logs) == ("firing", "m1", ("oops",))
+        assert first.link == f"https://10.0.0.1:2385/#/alerts?id={first.id}"
+        await lab.elect(MANAGER2)
+        assert await lab.sent_during(10) == await lab.sent_during(200, CRASH) == []
+        (again,) = await lab.sent_during(100, CRASH)
+        assert (again.id, again.status, again.manager) == (first.id, "firing", "m2")
+        (last,) = await lab.sent_during(400)
+        assert (last.id, last.status) == (first.id, "resolved")
+        events = await lab.manager.operations.audit.read(keys.EVENTS, Selection())
+        assert [one.action for one in events] == ["resolve", "fire"]
+        (new,) = await lab.sent_during(60, CRASH)
+        assert new.id != first.id
+
+
+async def test_a_service_is_not_called_well_when_its_host_is_lost() -> None:
+    async with alerting() as lab:
+        await lab.sent_during(60, CRASH)
+        assert [one.cause for one in await lab.sent_during(60, HOST)] == [HOST.id]
+
+
+async def test_a_warning_that_gets_worse_is_told_again_and_to_more_channels() -> None:
+    async with alerting() as lab:
+        await lab.add("ntfy", severity="error")
+        (first,) = await lab.sent_during(60, problem("store", "store-filling", "warning"))
+        assert [one.id for one in await lab.sent_during(60, STORE)] == [first.id] * 2
+
+
+@pytest.mark.parametrize(
+    ("match", "heard"),
+    [("all", []), (" Web", [HOST.id]), ("w1", [CRASH.id]), ("crash-loop", [HOST.id])],
+)
+async def test_a_silence_holds_messages_back_until_it_ends(
+    match: str, heard: list[str]
+) -> None:
+    async with alerting() as lab:
+        await lab.manager.create(make_service())
+        await lab.configuration.silence(SilenceSpec(match=match, duration="1m"))
+        assert [one.cause for one in await lab.sent_during(50, CRASH, HOST)] == heard
+        assert "silenced" in {one.state for one in lab.status.alerts}
+        assert len(await lab.sent_during(50, CRASH, HOST)) == 2 - len(heard)
+        assert not lab.manager.memory.all_keyed(AlertSilence)
+
+
+async def test_a_broken_channel_is_shown_and_tried_again_alone() -> None:
+    async with alerting() as lab:
+        await lab.add("ntfy")
+        lab.broken = {"ntfy"}
+        (first,) = await lab.sent_during(100, CRASH)
+        assert [one.error for one in lab.status.channels] == ["it is broken", ""]
+        lab.broken = set()
+        assert [one.id for one in await lab.sent_during(200, CRASH)] == [first.id]
+        assert [one.error for one in lab.status.channels] == ["", ""]
+
+
+async def test_without_a_quorum_each_manager_says_so_and_the_heartbeat_stops() -> None:
+    async with alerting() as lab:
+        await lab.add("heartbeat")
+        await lab.add("ntfy")
+        lab.broken = {"ntfy"}
+        await lab.sent_during(100)
+        lab.manager.etcd.quorum = False
+        sent = await lab.sent_during(200, problem("quorum", "quorum-lost"), HOST)
+        assert sorted((one.manager, one.cause) for one in sent) == [
+            ("m1", "quorum"),
+            ("m2", "quorum"),
+        ]
+        assert lab.beats == 2
+        lab.manager.etcd.quorum = True
+        sent = [*sent, *await lab.sent_during(50)]
+        (stored,) = lab.status.alerts
+        assert ([one.id for one in sent], stored.state, lab.beats) == (
+            [stored.id] * 4,
+            "resolved",
+            3,
+        )
+
+
+async def test_a_manager_that_starts_without_a_quorum_says_so_once_and_tells_the_end() -> None:
+    lost = problem("quorum", "quorum-lost")
+    async with alerting() as lab:
+        made = lab.manager
+        await lab.configuration.change_settings(SettingsSpec(delay="45s"))
+        await lab.sent_during(10)
+        disk, sent = lab.files[-1:], list[Message]()
+
+        async def deliver(_channel: AlertChannel, message: Message | None, _: datetime) -> None:
+            sent.extend(filter(None, [message]))
+
+        made.etcd.quorum = False
+        of_others, _ = await lab.sent_during(100, lost)
+        for _start in range(4):
+            kept = LocalCopy(disk[-1], disk.append)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(20):
+                    await tell_without_store(
+                        kept, ME, lambda _: lab.problems(), deliver, made.clock
+                    )
+        assert [(one.id, one.link, one.manager) for one in sent] == [
+            (of_others.id, f"https://10.0.0.1:2385/#/alerts?id={of_others.id}", "m1")
+        ]
+        assert b"a.test/t" not in disk[-1]
+        made.etcd.quorum = True
+        await lab.sent_during(1)
+        kept = LocalCopy(disk[-1], disk.append)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(100):
+                await Notifier(
+                    made.operations, made.kv, lab.problems, deliver, made.clock, kept
+                ).run()
+        assert [(one.id, one.status) for one in sent[1:]] == [(of_others.id, "resolved")]
+        assert not kept.known.told
+
+
+async def test_a_full_store_is_told_once_although_that_cannot_be_stored() -> None:
+    async with alerting() as lab:
+        lab.manager.etcd.files.full = {1}
+        (sent,) = await lab.sent_during(100, STORE)
+        lab.manager.etcd.files.full = set()
+        assert await lab.sent_during(10, STORE) == []
+        assert [one.id for one in lab.status.alerts] == [sent.id]
+
+
+async def test_a_store_too_full_for_a_leader_is_told_by_each_manager() -> None:
+    async with alerting() as lab:
+        await lab.elect(None)
+        assert [one.cause for one in await lab.sent_during(60, STORE, CRASH)] == ["store"] * 2
+        await lab.elect(ME)
+        assert [one.status for one in await lab.sent_during(60, STORE)] == ["firing"]
+
+
+async def test_only_the_last_resolved_alerts_are_kept() -> None:
+    async with alerting() as lab:
+        await lab.sent_during(
+            30, *(problem(f"s/{n}", "no-room") for n in range(KEPT_RESOLVED + 5))
+        )
+        await lab.sent_during(30, CRASH)
+        assert len(lab.status.alerts) == KEPT_RESOLVED + 1
+        await lab.configuration.remove_channel("webhook")
+        assert {one.state for one in lab.status.alerts} == {"resolved"}

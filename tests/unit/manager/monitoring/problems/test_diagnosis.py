@@ -1,0 +1,221 @@
+"""Which problems a cluster has: one for a cause, the worst first, and no false alarms."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from manager.monitoring.problems.diagnosis import diagnose
+from manager.monitoring.problems.facts import Facts, TaskOutput
+from manager.monitoring.problems.standing import standing_of
+from shoal.model.backup import LastBackup
+from shoal.model.container import Mount
+from shoal.model.host_usage import HostUsage
+from shoal.model.ids import NodeID
+from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
+from shoal.model.objects import ManagerInfo, Node, StoredObject, Task, UpdateStatus
+from shoal.model.problems import Problem
+from shoal.model.spec.task import Placement, ReferenceFile, SecretReference
+from shoal.model.states import (
+    ENDED_BY_SHUTDOWN,
+    EXIT_CODE_LOST,
+    NodeState,
+    TaskState,
+    UpdateState,
+)
+from shoal.model.store_usage import StoreUsage
+from shoal.model.volume_locations import VolumeClaim
+from tests.builders import (
+    at,
+    make_cluster,
+    make_node,
+    make_service,
+    make_spec,
+    make_task,
+    tables,
+)
+
+WEB, EXIT, DAY = make_service(), "task: non-zero exit (1)", 86400
+
+
+def problems(*objects: StoredObject, now: float = 10, **facts: Any) -> tuple[Problem, ...]:
+    view = tables(make_node(), *objects)
+    standings = [standing_of(view, one) for one in view.services()]
+    return diagnose(view, [s for s in standings if not s.is_calm], Facts(now=at(now), **facts))
+
+
+def crashed(second: int, service: Any = WEB, err: str = EXIT) -> Task:
+    task = make_task(
+        f"c{second}", service, state=TaskState.FAILED, created=second - 1, since=second, err=err
+    )
+    return replace(task, desired_state=TaskState.SHUTDOWN)
+
+
+def waiting(service: Any, err: str) -> Task:
+    return make_task(f"w{service.id}", service, state=TaskState.PENDING, node=None, err=err)
+
+
+def bound_to(node: str) -> Any:
+    placement = Placement(constraints=(f"node.id=={node}",))
+    return make_service(f"on-{node}", make_spec(name=f"on-{node}", placement=placement))
+
+
+def manager(name: str, state: NodeState = NodeState.READY) -> Node:
+    return make_node(name, state=state, manager=ManagerInfo())
+
+
+def test_a_task_that_starts_is_a_problem_only_when_it_takes_long() -> None:
+    starting = make_task(state=TaskState.PREPARING)
+    assert not problems(WEB, starting)
+    assert (
+        problems(WEB, starting, now=30)[0].title == "web is down: a task waits for image app:1"
+    )
+
+
+@pytest.mark.parametrize(
+    ("state", "output", "summary"),
+    [
+        (TaskState.ASSIGNED, TaskOutput(), "a task is still assigned"),
+        (TaskState.PREPARING, TaskOutput(), "a task waits for image app:1"),
+        (TaskState.STARTING, TaskOutput(has_check=True), "its health check gives no answer"),
+        (TaskState.STARTING, TaskOutput(health="fails"), "its health check fails so far"),
+        (TaskState.STARTING, TaskOutput(has_check=True, is_passing=True), ""),
+        (TaskState.READY, TaskOutput(), ""),
+    ],
+)
+def test_people_who_look_are_warned_of_a_silent_task_after_3_s(
+    state: TaskState, output: TaskOutput, summary: str
+) -> None:
+    task = make_task(state=state)
+    assert not problems(WEB, task, now=2, eager=True)
+    found = problems(WEB, task, now=3, eager=True, outputs={task.id: output})
+    wanted = [("warning", f"web is still starting: {summary}")] if summary else []
+    assert [(one.severity, one.title) for one in found] == wanted
+
+
+def test_one_crash_is_over_when_the_next_task_runs() -> None:
+    assert problems(WEB, crashed(1))[0].kind == "task-failed"
+    assert not problems(WEB, crashed(1), make_task(created=2))
+    assert not problems(WEB, crashed(-DAY), crashed(1), make_task(created=2))
+
+
+def test_tasks_that_ended_with_their_hosts_have_not_crashed() -> None:
+    power_cut = crashed(1, err=f"task: non-zero exit (255): {EXIT_CODE_LOST}")
+    reboot = crashed(7, err=f"task: {ENDED_BY_SHUTDOWN}")
+    assert not problems(WEB, power_cut, reboot, make_task(created=7))
+
+
+def test_a_crash_loop_stays_the_same_problem_until_a_task_lasts() -> None:
+    loop, running = (WEB, crashed(1), crashed(7)), make_task(created=7)
+    assert [one.kind for one in problems(*loop)] == ["crash-loop"]
+    assert problems(*loop, running) == problems(*loop)
+    assert not problems(*loop, running, now=60)
+
+
+@pytest.mark.parametrize(
+    ("err", "log", "summary"),
+    [
+        (f"{EXIT}: out of memory", "", "it runs out of memory"),
+        ("exec: no such file", "", "its tasks cannot start"),
+        (EXIT, "FATAL: password authentication failed", "secret key seems to be wrong"),
+        (EXIT, "cat: can't open '/run/secrets/kye'", "it lacks the secret kye"),
+        (EXIT, "read the password from /run/secrets/key", "a task has crashed"),
+        (EXIT, "write: No space left on device", "a disk is full"),
+    ],
+)
+def test_the_cause_comes_from_error_and_last_words(err: str, log: str, summary: str) -> None:
+    secret = SecretReference(secret_name="key", file=ReferenceFile(name="key"))
+    service = make_service(spec=make_spec(secrets=(secret,)))
+    (problem,) = problems(
+        service, crashed(1, service, err), outputs={"c1": TaskOutput(logs=(log,))}
+    )
+    assert (problem.title, problem.logs) == (f"web is down: {summary}", (log,))
+
+
+def test_a_lost_host_is_blamed_only_for_services_that_it_could_run() -> None:
+    services = bound_to("n2"), bound_to("nowhere")
+    tasks = [waiting(one, "no suitable node (1 of 2: node is down)") for one in services]
+    found = problems(make_node("n2", state=NodeState.DOWN), *services, *tasks)
+    assert [(one.id, one.severity, one.services) for one in found] == [
+        ("host/n2", "critical", ("on-n2",)),
+        ("service/on-nowhere", "critical", ("on-nowhere",)),
+    ]
+
+
+def test_a_service_that_waits_for_a_drained_host_gets_it_activated() -> None:
+    service, node = bound_to("n2"), make_node("n2", availability="drain")
+    (problem,) = problems(node, service, waiting(service, "no suitable node"))
+    assert problem.actions[0].label == f"Activate {node.hostname}"
+
+
+def test_a_task_whose_volume_is_gone_gets_both_ways_out() -> None:
+    mount = Mount(type="volume", source="data", target="/data")
+    service = make_service(spec=make_spec(mounts=(mount,)))
+    claim = VolumeClaim(
+        id="volume-claim/web/1.data",
+        service="web",
+        slot=1,
+        volume="data",
+        node_id=NodeID("n2"),
+        hostname="w 1",
+        task_created_at=at(0),
+    )
+    restore = "shoal volume restore data FILE"
+    abandon = "docker service update --label-add shoal.volumes.abandon=n2 web"
+    task = waiting(service, "waits for volume data on w 1 (node was removed)")
+    commands = [action.command for action in problems(service, claim, task)[0].actions]
+    assert commands == [restore, abandon]
+
+    down = make_node("n2", state=NodeState.DOWN)
+    task = waiting(service, f"waits for volume data on {down.hostname} (node is down)")
+    (problem,) = problems(service, claim, task, down)
+    assert problem.actions[1].command == restore
+
+
+def test_a_full_disk_is_one_problem_with_its_tasks_and_its_store() -> None:
+    usages = {"n1": HostUsage(disk_bytes=1 << 30, is_disk_full=True)}
+    stores = {"n1": StoreUsage(quota=100, file=95, data=95)}
+    task = crashed(1, err="[Errno 28] No space left on device")
+    (problem,) = problems(WEB, task, usages=usages, stores=stores)
+    assert (problem.id, problem.services) == ("disk/n1", ("web",))
+    assert problems(stores=stores)[0].title == "The managers' store is 95% full"
+
+
+def test_the_quorum_at_risk_and_lost() -> None:
+    two, third = (manager("m1"), manager("m2")), manager("m3", NodeState.DOWN)
+    assert [one.kind for one in problems(*two)] == ["quorum-at-risk"]
+    assert not problems(*two, manager("m3"))
+    (risk,) = problems(*two, third)
+    assert risk.title.endswith("is down: the quorum is at risk")
+    (lost,) = problems(*two, third, quorum=False, silent={"m2"})
+    assert (lost.kind, lost.hosts) == ("quorum-lost", (two[1].hostname, third.hostname))
+
+
+def test_an_update_that_was_rolled_back_does_not_pass_for_a_success() -> None:
+    status = UpdateStatus(state=UpdateState.ROLLBACK_COMPLETED, started_at=at(0))
+    bad = make_service(spec=make_spec(image="app:2"), spec_version=2)
+    back, tasks = (
+        replace(WEB, spec_version=3, update_status=status),
+        (make_task(), crashed(2, bad)),
+    )
+    (problem,) = problems(back, *tasks)
+    assert problem.title == "The update of web was rolled back: a task has crashed"
+    assert not problems(back, *tasks, now=2 * DAY)
+    assert not problems(replace(back, previous_spec=bad.spec), *tasks)
+
+
+def test_certificates_and_backups_come_after_what_is_broken() -> None:
+    own = CertificateStatus(
+        name="a",
+        state=CertificateState.READY,
+        source=Source.OWN,
+        not_after=at(DAY),
+        message="ends",
+    )
+    certificates = [own, replace(own, name="b"), replace(own, name="renewed", message="")]
+    backup = LastBackup(id=LastBackup.id_for("manual"), root_ca="an earlier one")
+    found = problems(
+        make_cluster(id="cluster"), backup, WEB, crashed(1), certificates=certificates
+    )
+    assert [one.id for one in found] == ["service/web", "certificate/a", "backup"]
+    assert found[1].title.startswith("The certificate for a and b ends on")

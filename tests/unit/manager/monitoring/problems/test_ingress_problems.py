@@ -1,0 +1,71 @@
+"""Problems of domains whose services run: the ingress is off, or requests fail."""
+
+from msgspec.structs import replace
+
+from manager.ingress.proxy_service import proxy_spec
+from shoal.model.host_usage import FailingRoute, HostUsage
+from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.settings import SETTINGS, IngressSettings
+from shoal.model.objects import StoredObject, UpdateStatus
+from shoal.model.problems import Problem
+from shoal.model.states import UpdateState
+from tests.builders import at, make_service, make_task
+from tests.unit.manager.ingress.apps import labelled
+from tests.unit.manager.monitoring.problems.test_diagnosis import crashed, problems
+
+WEB = make_service("web", labelled("web", "a.test:81,b.test:80"))
+TASK = make_task("t", WEB)
+PROXY = make_service("proxy", proxy_spec(IngressSpec()))
+ROUTE = FailingRoute(
+    service="web",
+    router=":a.test",
+    requests=9,
+    errors=9,
+    status=502,
+    since=at(2),
+    last_error_at=at(8),
+)
+
+
+def with_errors(*objects: StoredObject, route: FailingRoute = ROUTE) -> list[Problem]:
+    found = problems(PROXY, *objects, usages={"n1": HostUsage(failing_routes=(route,))})
+    return [problem for problem in found if "web" in problem.services]
+
+
+def test_domains_without_an_ingress_are_a_problem_with_a_button() -> None:
+    (problem,) = problems(WEB, TASK)
+    assert problem.title == "a.test and b.test cannot be reached: the ingress is off"
+    assert (problem.severity, problem.services) == ("critical", ("web",))
+    assert problem.actions[0].request is not None
+
+
+def test_traefik_labels_need_the_ingress_only_if_it_was_on() -> None:
+    web = make_service("web", labelled("web", http={"routers.r.rule": "Host(`a.test`)"}))
+    assert not problems(web, make_task("t", web))
+    settings = IngressSettings(id=IngressSettings.id_for(SETTINGS), spec=IngressSpec())
+    assert [problem.id for problem in problems(web, make_task("t", web), settings)] == [
+        "ingress"
+    ]
+
+
+def test_a_route_that_answers_mostly_5xx_is_a_problem() -> None:
+    (problem,) = with_errors(WEB, TASK)
+    assert problem.title == "Requests to https://a.test fail with status 502"
+    assert (problem.severity, problem.since) == ("critical", at(2))
+    assert with_errors(WEB, TASK, route=replace(ROUTE, requests=12))[0].severity == "error"
+
+
+def test_errors_from_before_a_change_or_of_a_removed_route_do_not_count() -> None:
+    assert not with_errors(replace(WEB, updated_at=at(9)), TASK)
+    assert not with_errors(WEB, make_task("t", WEB, since=9))
+    assert not with_errors(WEB, TASK, route=replace(ROUTE, router=":gone.test"))
+
+
+def test_errors_of_a_crashed_service_are_no_second_problem() -> None:
+    assert [problem.id for problem in with_errors(WEB, crashed(1, WEB))] == ["service/web"]
+
+
+def test_a_warning_does_not_hide_failing_requests() -> None:
+    status = UpdateStatus(state=UpdateState.ROLLBACK_COMPLETED, started_at=at(0))
+    found = with_errors(replace(WEB, update_status=status), TASK)
+    assert [problem.id for problem in found] == ["requests/web", "service/web"]

@@ -1,0 +1,48 @@
+"""Which node is named when paths between ready nodes do not work."""
+
+from manager.monitoring.problems.diagnosis import diagnose
+from manager.monitoring.problems.facts import Facts
+from shoal.model.host_usage import HostUsage
+from shoal.model.ids import NodeID
+from shoal.model.problems import Problem, ProblemKind
+from shoal.model.states import NodeState
+from tests.builders import at, make_node, tables
+
+
+def problems(
+    silent: str = "", long_silent: str = "", down: str = "", **reports: str
+) -> list[Problem]:
+    """Nodes are `a` to `d`; each argument lists nodes by these letters."""
+    states = {name: NodeState.DOWN if name in down else NodeState.READY for name in "abcd"}
+    facts = Facts(
+        now=at(100),
+        silent=frozenset(map(NodeID, silent + long_silent)),
+        long_silent=frozenset(map(NodeID, long_silent)),
+        usages={NodeID(n): HostUsage(unreachable_nodes=tuple(p)) for n, p in reports.items()},
+    )
+    view = tables(*(make_node(name, state=state) for name, state in states.items()))
+    return [p for p in diagnose(view, (), facts) if p.kind is ProblemKind.NODE_UNREACHABLE]
+
+
+def test_node_behind_nat_is_one_problem_with_a_remedy() -> None:
+    (problem,) = problems(silent="d", a="d", b="d", c="d")
+    assert problem.id == "unreachable/d"
+    for words in ("logs and exec", "VXLAN", "NAT", "--advertise-addr"):
+        assert words in problem.reason
+
+
+def test_closed_vxlan_port_is_blamed_on_the_node_that_reaches_nobody() -> None:
+    (problem,) = problems(a="b", b="acd", c="b", d="b")
+    assert problem.id == "unreachable/b"
+    assert "logs and exec" not in problem.reason
+
+
+def test_closed_agent_port_alone_is_a_problem() -> None:
+    (problem,) = problems(long_silent="c")
+    assert "VXLAN" not in problem.reason
+
+
+def test_restarts_and_lost_nodes_are_not_reported() -> None:
+    assert not problems(silent="d", a="")
+    assert not problems(a="d", d="")
+    assert not problems(down="d", long_silent="d", a="d")

@@ -1,0 +1,32 @@
+"""A wait that began by a clock that was a day ahead does not last a day."""
+
+from manager.orchestration.orchestrator import node_health, restart
+from shoal.model.states import NodeState, TaskState
+from tests.builders import Ids, at, make_node, make_service, make_task, settle, tables
+from tests.unit.manager.orchestration.orchestrator.rollouts import Rollout, config
+
+DAY = 86400
+
+
+def test_an_update_goes_on() -> None:
+    rollout = Rollout(config(delay=10))
+    rollout.step(DAY)
+    rollout.run(DAY, 1)
+    assert [rollout.step(now) for now in (DAY, 0, 9, 10)] == [[], [], [], [2]]
+
+
+def test_a_task_is_restarted() -> None:
+    service, held = make_service(), TaskState.READY
+    task = make_task(
+        "t1", service, state=held, desired_state=held, created=DAY, start_after=at(DAY + 5)
+    )
+    view = tables(service, task)
+    assert not restart.decide(view, "s1", at(DAY - 1), Ids()).groups
+    assert restart.decide(view, "s1", at(0), Ids()).groups
+
+
+def test_a_lost_node_is_down() -> None:
+    view = tables(make_node(session=False, lost_since=at(DAY), answered_at=at(DAY)))
+    for now, state in ((0, NodeState.READY), (4, NodeState.DOWN)):
+        settle(view, node_health.decide(view, "n1", at(now), Ids()))
+        assert [node.state for node in view.nodes()] == [state]

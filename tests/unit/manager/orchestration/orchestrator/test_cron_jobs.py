@@ -1,0 +1,163 @@
+"""Jobs with a schedule: when they run, also after a long run or a missed time."""
+
+import zoneinfo
+from datetime import datetime, timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from manager.control.services import ServiceUpdate, changed_service
+from manager.orchestration.orchestrator.cron_jobs import check_schedule, next_run
+from shoal.model.errors import InvalidArgument
+from shoal.model.objects import JobStatus, Service
+from shoal.model.shoal_labels import JOB_SCHEDULE
+from shoal.model.spec.service import ReplicatedJob, ServiceMode, ServiceSpec
+from shoal.model.states import TaskState as S
+from shoal.model.states import UpdateState
+from tests.builders import START, make_cluster, make_node, make_service, make_spec
+from tests.properties.world import World
+
+MINUTE = timedelta(minutes=1)
+SUMMER = datetime.fromisoformat("2026-07-01T00:00:00+00:00")
+
+
+@pytest.mark.parametrize(
+    ("schedule", "after", "due"),
+    [
+        ("0 3 * * *", START, "2026-01-01T03:00:00+00:00"),
+        (" */10 * * * * ", START, "2026-01-01T00:10:00+00:00"),
+        ("@monthly", START, "2026-02-01T00:00:00+00:00"),
+        ("CRON_TZ=Europe/Berlin 0 3 * * *", START, "2026-01-01T02:00:00+00:00"),
+        ("TZ=Europe/Berlin 0 3 * * *", SUMMER, "2026-07-01T01:00:00+00:00"),
+    ],
+)
+def test_when_a_schedule_is_due(schedule: str, after: datetime, due: str) -> None:
+    found = next_run(schedule, after)
+    assert found is not None
+    assert found.isoformat() == due
+
+
+def test_a_zone_is_known_though_the_system_lacks_it() -> None:
+    """Debian 13 has such names in a separate package."""
+    zoneinfo.reset_tzpath(to=())
+    zoneinfo.ZoneInfo.clear_cache()
+    try:
+        due = next_run("CRON_TZ=US/Eastern 0 3 * * *", START)
+    finally:
+        zoneinfo.reset_tzpath()
+    assert due is not None
+    assert due.isoformat() == "2026-01-01T08:00:00+00:00"
+
+
+def spec(schedule: str | None, *, job: bool = True) -> ServiceSpec:
+    labels = {} if schedule is None else {JOB_SCHEDULE: schedule}
+    mode = ServiceMode(replicated_job=ReplicatedJob()) if job else ServiceMode()
+    return replace(make_spec(mode=mode), labels=labels)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "sentence"),
+    [
+        ("", "is no schedule"),
+        ("0 25 * * *", "Bad hour"),
+        ("hourly", "Wrong number of fields"),
+        ("TZ=Mars/Base 0 3 * * *", "no time zone 'Mars/Base'"),
+        ("TZ=../../etc/passwd 0 3 * * *", "no time zone"),
+        ("0 0 31 2 *", "Bad day-of-month"),
+        ("* * */20 * 1L", "is never due"),
+    ],
+)
+def test_a_schedule_that_no_job_can_follow_is_refused(schedule: str, sentence: str) -> None:
+    with pytest.raises(InvalidArgument, match=sentence) as refused:
+        check_schedule(spec(schedule), START)
+    assert refused.value.field == f"Labels.{JOB_SCHEDULE}"
+
+
+def test_only_jobs_have_one() -> None:
+    check_schedule(spec(None, job=False), START)
+    check_schedule(spec("@daily"), START)
+    with pytest.raises(InvalidArgument, match="only jobs run by the clock"):
+        check_schedule(spec("@daily", job=False), START)
+
+
+# -- a cluster that lives through it -----------------------------------------------------------
+
+
+def world(schedule: str) -> World:
+    made = World()
+    made.put(make_cluster())
+    made.put(make_node())
+    made.put(make_service(spec=spec(schedule), created_at=START, job_status=JobStatus()))
+    return made
+
+
+def service(there: World) -> Service:
+    (found,) = there.tables.services()
+    return found
+
+
+def runs(there: World) -> list[float]:
+    """Return the minutes at which a run began."""
+    made = {task.job_iteration: task.created_at for task in there.tables.tasks()}
+    return [(instant - START) / MINUTE for instant in made.values()]
+
+
+def message(there: World) -> str:
+    status = service(there).update_status
+    assert status is not None
+    assert status.state is UpdateState.COMPLETED, "a client would wait for it"
+    return status.message
+
+
+def test_it_runs_when_it_is_due_and_says_when_that_is() -> None:
+    there = world("*/20 * * * *")
+    there.decide()
+    assert not list(there.tables.tasks())
+    assert message(there) == "runs next at 2026-01-01 00:20:00 UTC"
+    there.settle(timedelta(minutes=59))
+    assert runs(there) == [20, 40]
+    assert message(there) == "runs next at 2026-01-01 01:00:00 UTC"
+
+
+def test_a_run_that_is_not_over_is_left_alone_and_the_next_begins_at_its_time() -> None:
+    there = world("*/20 * * * *")
+    there.settle(timedelta(minutes=19))
+    there.wait(60 * 20)
+    for _ in range(4):
+        there.decide()
+        there.obey(lambda task: task.status.state < S.RUNNING)
+    there.wait(60 * 50)
+    there.decide()
+    assert runs(there) == [20]
+    there.settle(timedelta(minutes=15))
+    assert runs(there) == [20, 80]
+
+
+def test_what_was_due_while_nobody_led_is_made_up_for_once() -> None:
+    there = world("*/20 * * * *")
+    there.decide()
+    there.wait(60 * 130)
+    there.settle(timedelta(minutes=5))
+    assert runs(there) == [130]
+
+
+def test_another_schedule_counts_from_when_it_was_given() -> None:
+    there = world("@yearly")
+    there.decide()
+    there.wait(60 * 130)
+    changed = replace(
+        service(there), spec=spec("0 * * * *"), spec_version=2, update_status=None
+    )
+    there.put(changed)
+    there.settle(timedelta(minutes=55))
+    assert runs(there) == [180]
+
+
+def test_a_job_may_wait_for_its_first_update() -> None:
+    there = world("@update")
+    there.settle(timedelta(minutes=5))
+    assert (runs(there), message(there)) == ([], "runs at its next update")
+    update = ServiceUpdate(spec=spec("@update"), version=0)
+    there.put(changed_service(there.tables, service(there), update, START))
+    there.settle(timedelta(minutes=5))
+    assert len(runs(there)) == 1

@@ -1,0 +1,140 @@
+"""Updates that fail: they pause, continue or roll back."""
+
+import pytest
+from msgspec.structs import replace
+
+from shoal.model.changes import NOTHING
+from shoal.model.spec.task import NetworkAttachmentConfig, RestartPolicy
+from shoal.model.states import TaskState as S
+from shoal.model.states import UpdateState
+from tests.unit.manager.orchestration.orchestrator.rollouts import Rollout, config, failed_at
+
+
+def test_an_early_end_pauses() -> None:
+    rollout = Rollout()
+    rollout.step(0)
+    failed_at(rollout, 1, 1)
+    assert rollout.state() is UpdateState.PAUSED
+    status = rollout.service.update_status
+    assert status is not None
+    task = rollout.new(1).id
+    assert status.message == (
+        f"update paused due to failure or early termination of task {task}"
+    )
+    assert status.completed_at is None
+    assert rollout.decide(99) == NOTHING
+
+
+@pytest.mark.parametrize("state", [S.COMPLETE, S.FAILED, S.REJECTED])
+def test_an_end_within_the_monitor_period_is_a_failure(state: S) -> None:
+    rollout = Rollout(config(monitor=10))
+    rollout.step(0)
+    rollout.run(1, 1)
+    rollout.step(1)
+    rollout.report(1, state, 10.9)
+    rollout.step(10.9)
+    assert rollout.state() is UpdateState.PAUSED
+
+
+def test_an_end_after_it_is_not() -> None:
+    rollout = Rollout(config(monitor=2, delay=30))
+    rollout.step(0)
+    rollout.run(1, 1)
+    rollout.step(1)
+    failed_at(rollout, 1, 3)
+    assert rollout.state() is UpdateState.UPDATING
+
+
+def test_a_ratio_of_failures_is_allowed() -> None:
+    rollout = Rollout(config(parallelism=0, max_failure_ratio=0.34))
+    rollout.step(0)
+    failed_at(rollout, 1, 1)
+    assert rollout.state() is UpdateState.UPDATING
+    failed_at(rollout, 2, 2)
+    assert rollout.state() is UpdateState.PAUSED
+
+
+def test_continue_goes_on_and_completes() -> None:
+    rollout = Rollout(
+        config(failure_action="continue"), restart=RestartPolicy(condition="none")
+    )
+    assert rollout.step(0) == [1]
+    rollout.report(1, S.FAILED, 1)
+    assert rollout.step(1) == [2]
+    rollout.run(2, 2)
+    assert rollout.step(2) == [3]
+    rollout.run(3, 3)
+    rollout.step(3)
+    rollout.step(60)
+    assert rollout.state() is UpdateState.COMPLETED
+
+
+def test_what_cannot_be_rolled_back_to_is_paused_and_says_why() -> None:
+    """The previous spec names a network that was removed meanwhile, so it cannot be written."""
+    rollout = Rollout(config(failure_action="rollback"))
+    rollout.step(0)
+    rollout.run(1, 1)
+    assert rollout.step(1) == [2]
+    previous = rollout.service.previous_spec
+    assert previous is not None
+    template = replace(
+        previous.task_template, networks=(NetworkAttachmentConfig(target="net"),)
+    )
+    before = replace(previous, task_template=template)
+    rollout.view.put(replace(rollout.service, previous_spec=before))
+    failed_at(rollout, 2, 2)
+    assert rollout.state() is UpdateState.PAUSED
+    assert rollout.service.update_status is not None
+    assert rollout.service.update_status.message.endswith(
+        "; it cannot be rolled back: network net was removed"
+    )
+
+
+def test_rollback_takes_the_spec_before_and_its_own_settings() -> None:
+    rollout = Rollout(config(failure_action="rollback"), config(2, order="start-first"))
+    rollout.step(0)
+    rollout.run(1, 1)
+    assert rollout.step(1) == [2]
+    previous = rollout.service.previous_spec
+    failed_at(rollout, 2, 2)
+    service = rollout.service
+    assert rollout.state() is UpdateState.ROLLBACK_STARTED
+    assert (service.spec, service.spec_version, service.previous_spec) == (previous, 3, None)
+    assert service.update_status is not None
+    assert service.update_status.message.startswith("update rolled back due to failure")
+    assert rollout.step(3) == [2, 1], "what serves with the bad spec goes last"
+    assert rollout.wanted(1) == [2, 3]
+    rollout.run(4, 1, 2)
+    rollout.step(4)
+    rollout.step(60)
+    assert rollout.state() is UpdateState.ROLLBACK_COMPLETED
+    assert rollout.service.update_status is not None
+    assert rollout.service.update_status.message == "rollback completed"
+
+
+def test_a_failing_update_does_not_fail_its_rollback() -> None:
+    """With start-first, the old tasks are still there beside those of the update."""
+    rollout = Rollout(config(2, order="start-first", failure_action="rollback"))
+    assert rollout.step(0) == [1, 2]
+    failed_at(rollout, 1, 1)
+    assert rollout.state() is UpdateState.ROLLBACK_STARTED
+    failed_at(rollout, 2, 2)
+    assert rollout.state() is UpdateState.ROLLBACK_COMPLETED
+
+
+def test_a_rollback_is_not_rolled_back() -> None:
+    rollout = Rollout(config(failure_action="rollback"), config(failure_action="rollback"))
+    rollout.step(0)
+    failed_at(rollout, 1, 1)
+    assert rollout.state() is UpdateState.ROLLBACK_STARTED
+    assert rollout.step(2) == [1]
+    failed_at(rollout, 1, 3)
+    assert rollout.state() is UpdateState.ROLLBACK_PAUSED
+
+
+def test_without_a_spec_before_rollback_pauses() -> None:
+    rollout = Rollout(config(failure_action="rollback"))
+    rollout.view.put(replace(rollout.service, previous_spec=None))
+    rollout.step(0)
+    failed_at(rollout, 1, 1)
+    assert rollout.state() is UpdateState.PAUSED
