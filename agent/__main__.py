@@ -23,10 +23,13 @@ import msgspec
 import structlog
 
 from agent.api import app, usage
-from agent.api.builds import Builds
+from agent.api.build.routes import Builds
 from agent.api.cluster import ClusterGateway
+from agent.api.listeners.managers_api import ManagersApi
+from agent.api.listeners.read_only_socket import ReadOnlyApi
+from agent.api.listeners.tcp_access import TcpAccess
+from agent.api.listeners.unix_sockets import ListeningSockets
 from agent.api.observability import observe_host
-from agent.api.read_only_socket import ReadOnlyApi
 from agent.api.restore import RestoreHandlers
 from agent.api.system import HostInfo
 from agent.audit.host_log import HostLog
@@ -38,33 +41,30 @@ from agent.cluster.join_and_leave import HostCluster
 from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
 from agent.delays import cancel_waits
+from agent.disk.state_files import StateFiles, replace
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.engine import Engine, EngineSettings
 from agent.engine.grace_periods import grace_at_shutdown
 from agent.engine.limits import Machine
-from agent.image_garbage_collection import ImageGarbageCollector, disk_usage_percent
-from agent.image_removal import ImageRemoval
+from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
+from agent.image_cleanup.old_deploy_images import OldDeployImages
+from agent.image_cleanup.removal import ImageRemoval
+from agent.image_cleanup.unused_project_files import UnusedProjectFiles
 from agent.images.registry.endpoints import RegistrySettings
 from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
-from agent.listening_sockets import ListeningSockets
-from agent.managers_api import ManagersApi
 from agent.metrics.recent_activity import RecentActivity
 from agent.network import default_bridge
 from agent.network.dns.container_dns import ContainerDns
 from agent.network.dns.service_discovery import DnsServiceDiscovery, OptionalDescriptorKeeper
 from agent.network.forwarding_filter import forwarding_filter_of
 from agent.network.host_network import HostNetwork
-from agent.old_deploy_images import OldDeployImages
 from agent.plugins.settings import PluginSettings
 from agent.runtime.oci import cgroups
 from agent.runtime.oci.apparmor import set_up_apparmor
 from agent.runtime.oci.capabilities import from_mask
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
-from agent.state_files import StateFiles, replace
-from agent.tcp_access import TcpAccess
-from agent.unused_project_files import UnusedProjectFiles
-from agent.volumes import Volumes
+from agent.volumes.local_driver import Volumes
 from shoal.common import log as logging
 from shoal.common import oci_runtimes
 from shoal.common.clock import SystemClock

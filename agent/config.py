@@ -17,7 +17,7 @@ class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         socket: of the Engine API.
-        read_only_socket: of the read-only Engine API (`agent.api.read_only_socket`).
+        read_only_socket: of the read-only Engine API (`agent.api.listeners.read_only_socket`).
         manager_socket: of the manager on this host; exists only while one runs here.
         link_prefix: the prefix of all network interfaces that the agent creates.
         local_subnet: of Docker's network `bridge` (`agent.network.default_bridge`).

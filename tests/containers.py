@@ -4,12 +4,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from agent.disk.state_files import StateFiles
 from agent.engine.container import Container
 from agent.engine.records import Record, State, Status
 from agent.plugins.discovery import Location
 from agent.plugins.host import HostPlugins
-from agent.state_files import StateFiles
-from agent.volumes import Volumes
+from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.model.container import ContainerConfig, HostConfig
 

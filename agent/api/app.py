@@ -3,30 +3,31 @@
 from functools import partial
 from typing import Protocol
 
-from agent.api import cluster, name_checks, not_implemented, plugins, usage
+from agent.api import cluster, not_implemented, plugins, usage
 from agent.api.archive import ArchiveHandlers
 from agent.api.attach_exec_logs import StreamHandlers
-from agent.api.build_cache import BuildCacheHandlers
-from agent.api.builds import Builds, add_build_routes
+from agent.api.build.cache import BuildCacheHandlers
+from agent.api.build.routes import Builds, add_build_routes
 from agent.api.cluster import Cluster, ManagerClient
-from agent.api.cluster_networks import ClusterNetworks
 from agent.api.containers import ContainerHandlers
 from agent.api.events import EventHandlers
 from agent.api.host_paths import add_host_paths_route
-from agent.api.image_sharing import ImageSharingHandlers
-from agent.api.images import ImageHandlers
-from agent.api.local_networks import LocalNetworks
-from agent.api.network_connect import NetworkConnectHandlers
-from agent.api.networks import NetworkHandlers
-from agent.api.new_images import NewImageHandlers
+from agent.api.images import name_checks
+from agent.api.images.commit_and_import import NewImageHandlers
+from agent.api.images.handlers import ImageHandlers
+from agent.api.images.pull_and_push import RegistryHandlers
+from agent.api.images.sharing import ImageSharingHandlers
+from agent.api.networks.cluster_networks import ClusterNetworks
+from agent.api.networks.connect import NetworkConnectHandlers
+from agent.api.networks.handlers import NetworkHandlers
+from agent.api.networks.local_networks import LocalNetworks
 from agent.api.other_hosts import ContainerRouter
-from agent.api.registries import RegistryHandlers
 from agent.api.release import ReleaseHandlers
 from agent.api.start_check import add_start_check_route
 from agent.api.system import HostInfo, SystemHandlers
 from agent.api.volume_archives import VolumeArchiveHandlers
 from agent.api.volumes import VolumeHandlers
-from agent.building.cache_usage import BuildCacheUsage
+from agent.build.builder.cache_usage import BuildCacheUsage
 from agent.engine.engine import Engine
 from agent.images.new_image import ImageMaker
 from agent.images.read_access import ReadAccess

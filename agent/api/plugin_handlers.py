@@ -7,8 +7,8 @@ from typing import Any
 from aiohttp import web
 from msgspec import Struct
 
+from agent.api.images.pull_and_push import parse_auth
 from agent.api.progress import ProgressStream
-from agent.api.registries import parse_auth
 from agent.images.downloads import OnProgress
 from agent.images.image import Progress
 from agent.images.progress import run_with_progress

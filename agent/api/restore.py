@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from agent.api.cluster import pipe
 from agent.cluster.join_and_leave import HostCluster
 from agent.cluster.journal import Journal
-from agent.volumes import Volumes
+from agent.volumes.local_driver import Volumes
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.model.backup import HOST_STATE_PATH, RESTORE_PATH, VERIFY_PATH, HostState

@@ -12,10 +12,10 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from agent.api import image_list
-from agent.api.build_cache import cache_row
+from agent.api.build.cache import cache_row
 from agent.api.cluster import Cluster
-from agent.building.cache_mounts import CacheMounts
+from agent.api.images import listing
+from agent.build.builder.cache_mounts import CacheMounts
 from agent.engine.container_inspect import format_time
 from agent.engine.engine import Engine
 from agent.images.registry.endpoints import LOOPBACK, RegistrySettings
@@ -218,7 +218,7 @@ class SystemHandlers:
 
     def _image_rows(self, version: Version) -> list[dict[str, Any]]:
         """Return the same images as `docker images`, without build steps."""
-        images = image_list.select(
+        images = listing.select(
             self._images.list(),
             Filters({}),
             self._images.find,
@@ -229,7 +229,7 @@ class SystemHandlers:
         users = Counter(container.record.image_id for container in self._engine.registry)
         return [
             row | {"Containers": users[row["Id"]]}
-            for row in image_list.rows(images, version, shared=True)
+            for row in listing.rows(images, version, shared=True)
         ]
 
     async def _volumes(self) -> list[dict[str, Any]]:

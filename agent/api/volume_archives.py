@@ -10,12 +10,12 @@ import structlog
 from aiohttp import web
 
 from agent.api.cluster import WORKER, Cluster
-from agent.backup import volume_archives
+from agent.disk.tree_removal import remove_tree_if_possible
 from agent.engine.engine import Engine
 from agent.images.blobs import sync_file_system
-from agent.tree_removal import remove_tree_if_possible
-from agent.volume_content import is_empty
-from agent.volumes import Volume, check_volume
+from agent.volumes import archives
+from agent.volumes.image_content import is_empty
+from agent.volumes.local_driver import Volume, check_volume
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router
@@ -81,7 +81,7 @@ class VolumeArchiveHandlers:
         self._volumes.claim(volume.name, reader)
         try:
             stream = await call.stream("application/gzip")
-            await volume_archives.pack(Path(volume.mountpoint), stream.write)
+            await archives.pack(Path(volume.mountpoint), stream.write)
         except FailedPrecondition as error:
             log.warning("volume not read", volume=volume.name, reason=str(error))
             # The answer must not end properly: the client would keep an incomplete archive.
@@ -101,12 +101,12 @@ class VolumeArchiveHandlers:
         await self._check_replaceable(call)
         staged = await asyncio.to_thread(self._volumes.new_staging_directory)
         try:
-            await volume_archives.unpack(call.chunks(1 << 18), staged)
+            await archives.unpack(call.chunks(1 << 18), staged)
             volume = await asyncio.to_thread(self._volumes.ensure, name, labels=labels)
             async with self._engine.seeder.lock(name):
                 await self._check_replaceable(call)
                 async with self._engine.seeder.replacing(volume, labels):
-                    volume_archives.exchange(staged, Path(volume.mountpoint))
+                    archives.exchange(staged, Path(volume.mountpoint))
                     await asyncio.to_thread(sync_file_system, staged)
             await asyncio.to_thread(self._volumes.unmark, name)
         finally:

@@ -9,7 +9,7 @@ import msgspec
 from aiohttp import web
 
 from agent.engine.engine import Engine
-from agent.volumes import Volume
+from agent.volumes.local_driver import Volume
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router

@@ -29,7 +29,7 @@ class SocketPeers:
     """Names callers. `container_name` takes a full id, and returns "" for an unknown one.
 
     Attributes:
-        on_tcp: the clients whose bytes `agent.tcp_access` copies to the socket.
+        on_tcp: the clients whose bytes `agent.api.listeners.tcp_access` copies to the socket.
     """
 
     def __init__(

@@ -16,6 +16,8 @@ from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
 from agent.config import AgentConfig
+from agent.disk.secrets_and_configs import SecretsAndConfigs
+from agent.disk.state_files import StateFiles
 from agent.engine import task_volumes
 from agent.engine.controller import Credentials, EngineControllers
 from agent.engine.engine import Engine
@@ -23,8 +25,6 @@ from agent.images.new_image import ImageMaker
 from agent.images.store import ImageStore
 from agent.ingress.proxies import Proxies
 from agent.network.host_network import HostNetwork
-from agent.secrets_and_configs import SecretsAndConfigs
-from agent.state_files import StateFiles
 from shoal.common.clock import Clock
 from shoal.common.config import HostConfig
 from shoal.common.identity import CurrentIdentity

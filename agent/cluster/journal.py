@@ -13,8 +13,8 @@ import structlog
 from msgspec import field
 from msgspec.structs import replace
 
-from agent.state_files import StateFiles
-from agent.state_files import replace as replace_file
+from agent.disk.state_files import StateFiles
+from agent.disk.state_files import replace as replace_file
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import Internal
 from shoal.model.ids import TaskID

@@ -11,11 +11,11 @@ import structlog
 from agent.engine.bundle_preparation import BundlePreparer
 from agent.engine.container import Container
 from agent.engine.events import EventBus
+from agent.engine.health import health_check
+from agent.engine.health.health_check import Health
+from agent.engine.health.prober import EarlyProbes, Prober, ProbeRunner, Trial
 from agent.engine.log_forwarding import LogForwarding
 from agent.engine.log_settings import rotation
-from agent.health import health_check
-from agent.health.health_check import Health
-from agent.health.prober import EarlyProbes, Prober, ProbeRunner, Trial
 from agent.logs.rotation import Rotator
 from agent.network.listeners import listens_only_locally
 from agent.runtime.oci import conmon

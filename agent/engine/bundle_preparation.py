@@ -14,7 +14,6 @@ from typing import Any
 
 import msgspec
 
-from agent import volume_content
 from agent.engine import hosts_and_resolv_conf, shared_namespaces
 from agent.engine.container import Container
 from agent.engine.interfaces import Images
@@ -35,6 +34,7 @@ from agent.runtime.oci.request import ContainerRequest, ResolvedDevice, Resolved
 from agent.runtime.oci.seccomp import compile_profile, default_profile, parse_profile
 from agent.runtime.oci.security import security
 from agent.runtime.runtime import Bundle
+from agent.volumes import image_content
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.container import BindOptions, HostConfig
 from shoal.model.linux import CAPABILITIES
@@ -273,8 +273,8 @@ class BundlePreparer:
         for mount in record.mounts:
             if mount.destination in record.populate and not record.is_remote(mount):
                 target = Path(self.prepared_mounts.source(container, mount))
-                marker = volume_content.marker_of(mount.source)
-                volume_content.fill(mount.name, root, mount.destination, target, marker)
+                marker = image_content.marker_of(mount.source)
+                image_content.fill(mount.name, root, mount.destination, target, marker)
 
     def _seccomp(self, host: HostConfig) -> Mapping[str, Any] | None:
         granted = capabilities(

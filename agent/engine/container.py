@@ -13,12 +13,12 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from agent.disk.state_files import StateFiles, Write
 from agent.engine import records
+from agent.engine.health.health_check import Health
+from agent.engine.health.prober import Trial
 from agent.engine.records import Record, State
-from agent.health.health_check import Health
-from agent.health.prober import Trial
 from agent.runtime.runtime import Attachment
-from agent.state_files import StateFiles, Write
 from shoal.model.task_labels import SERVICE_NAME_LABEL, TASK_NAME_LABEL
 
 Waiter = asyncio.Future[int]

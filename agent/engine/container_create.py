@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from agent.disk.tree_removal import remove_tree_if_possible
 from agent.engine import image_defaults, monitor_files, records, shared_namespaces
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container, Directories
@@ -33,7 +34,6 @@ from agent.images.platforms import fits, parse_platform
 from agent.network.desired_state import Attachment
 from agent.runtime.oci.bundle import MASKED_PATHS, READONLY_PATHS, restricted_paths
 from agent.runtime.oci.security import security
-from agent.tree_removal import remove_tree_if_possible
 from shoal.common.clock import Clock
 from shoal.common.pacing import in_thread_if_large
 from shoal.common.random_values import new_hex_id

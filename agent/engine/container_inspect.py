@@ -11,10 +11,10 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from agent.engine.health.health_check import Health
 from agent.engine.networks import network_settings, published_ports
 from agent.engine.networks.network_settings import KnownNetworks
 from agent.engine.records import Record
-from agent.health.health_check import Health
 
 NEVER = "0001-01-01T00:00:00Z"
 

@@ -6,6 +6,7 @@ import shutil
 from collections import Counter
 from pathlib import Path
 
+from agent.disk.tree_removal import remove_tree_if_possible
 from agent.engine import monitor_files
 from agent.engine.bundle_preparation import ROOT
 from agent.engine.container import Container
@@ -16,8 +17,7 @@ from agent.engine.registry import Registry
 from agent.logs.archive import LogArchive
 from agent.plugins.host import HostPlugins
 from agent.runtime.oci import rootfs
-from agent.tree_removal import remove_tree_if_possible
-from agent.volumes import Volumes
+from agent.volumes.local_driver import Volumes
 from shoal.model.errors import Conflict, NotFound
 
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from agent.delays import report_delay
+from agent.disk.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAndConfigs
 from agent.engine import connection_draining, lifecycle_hooks, sidecars, task_volumes
 from agent.engine.container import Container
 from agent.engine.engine import Engine
@@ -20,7 +21,6 @@ from agent.engine.task_images import ImagePuller, TaskImages
 from agent.engine.task_seeds import TaskSeeds
 from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
 from agent.runtime.task_controller import ContainerState, OwnerEnded, RuntimeFailure
-from agent.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAndConfigs
 from shoal.model.assignment import AssignedTask, Assignments, RoutedPorts
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.ids import TaskID

@@ -18,6 +18,8 @@ from typing import Any, Self
 import msgspec
 import structlog
 
+from agent.disk.state_files import StateFiles
+from agent.disk.tree_sizes import TreeSizes
 from agent.engine import (
     container_answers,
     container_list,
@@ -71,10 +73,8 @@ from agent.plugins.host import HostPlugins
 from agent.runtime.oci import rootfs
 from agent.runtime.runtime import Attachment, Runtime
 from agent.runtime.task_controller import RuntimeFailure
-from agent.seeding.seeder import Seeder
-from agent.state_files import StateFiles
-from agent.tree_sizes import TreeSizes
-from agent.volumes import Volumes
+from agent.volumes.local_driver import Volumes
+from agent.volumes.seeding.seeder import Seeder
 from shoal.common.clock import Clock
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.shared_filters import PruneFilters

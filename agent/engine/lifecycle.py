@@ -19,7 +19,7 @@ from agent.engine.container_remove import ContainerRemover
 from agent.engine.container_start import ContainerStarter
 from agent.engine.events import EventBus
 from agent.engine.grace_periods import grace_at_shutdown, grace_period
-from agent.health.health_check import ended_health
+from agent.engine.health.health_check import ended_health
 from agent.runtime.runtime import Exit, Runtime
 from shoal.common.background import TaskOwner
 from shoal.common.clock import Clock

@@ -14,9 +14,9 @@ import structlog
 from agent.delays import reporting_delays
 from agent.engine.container import Container
 from agent.engine.log_settings import log_source
-from agent.forwarding.connection import Connection
-from agent.forwarding.formats import ForwardingSource, format_for
-from agent.forwarding.forwarder import Forwarder
+from agent.logs.forwarding.connection import Connection
+from agent.logs.forwarding.formats import ForwardingSource, format_for
+from agent.logs.forwarding.forwarder import Forwarder
 from agent.logs.reader import LogReader
 from agent.plugins.host import HostPlugins
 from shoal.common.background import TaskOwner

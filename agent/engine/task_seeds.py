@@ -7,9 +7,9 @@ from functools import partial
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.records import MountPoint
-from agent.seeding.plan import OtherUsers
-from agent.seeding.record import Seed
-from agent.seeding.volume_seeding import SeedImages, SeedRequest, VolumeSeeding
+from agent.volumes.seeding.plan import OtherUsers
+from agent.volumes.seeding.record import Seed
+from agent.volumes.seeding.volume_seeding import SeedImages, SeedRequest, VolumeSeeding
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import Mount
 from shoal.model.project_binds import bind_path

@@ -14,10 +14,10 @@ from pathlib import Path
 
 import msgspec
 
+from agent.disk.tree_removal import remove_tree, temporary_directory
 from agent.images import zstd
 from agent.images.blobs import BlobStore, sync_file_system
 from agent.images.written_files import WrittenFiles, move_files
-from agent.tree_removal import remove_tree, temporary_directory
 from shoal.common.child_processes import child_process, isolated_python
 from shoal.common.random_values import new_hex_id
 from shoal.common.synced_files import sync_directory, write_synced

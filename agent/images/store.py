@@ -20,6 +20,8 @@ from pathlib import Path
 
 import msgspec
 
+from agent.disk.state_files import StateFiles, empty
+from agent.disk.tree_removal import temporary_directory
 from agent.images import archive_writer
 from agent.images import manifest as documents
 from agent.images.archive_reader import DecompressingWriter, IncomingImage, read_archive
@@ -56,8 +58,6 @@ from agent.images.registry.endpoints import NO_PEERS, Peers
 from agent.images.removal import decide_removal
 from agent.images.settings import ImageSettings
 from agent.images.trust.image_trust import ImageTrust
-from agent.state_files import StateFiles, empty
-from agent.tree_removal import temporary_directory
 from shoal.common.clock import Clock
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument, NotFound

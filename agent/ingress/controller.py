@@ -13,6 +13,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.connection_draining import wait_for_connections
 from agent.engine.controller import EngineController, EngineControllers
 from agent.images.new_image import Draft, ImageMaker
@@ -20,7 +21,6 @@ from agent.ingress.configuration import DIRECTORY, flags_with
 from agent.ingress.program import find_program
 from agent.ingress.proxy import MOUNTED, STUCK_SECONDS, USER, Proxy
 from agent.runtime.task_controller import ContainerState, RuntimeFailure
-from agent.secrets_and_configs import SecretsAndConfigs
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerConfig, Mount
 from shoal.model.ingress.traefik_source import OLDEST_VERSION, PROXY_SERVICE, SOURCE_LABEL

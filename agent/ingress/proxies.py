@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.controller import EngineControllers
 from agent.images.new_image import ImageMaker
 from agent.ingress.controller import ProxyController
 from agent.ingress.proxy import Proxy, Wanted
 from agent.network.host_network import HostNetwork
 from agent.runtime.task_controller import Controller
-from agent.secrets_and_configs import SecretsAndConfigs
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.ids import TaskID
 from shoal.model.ingress.certificates import KeyPair

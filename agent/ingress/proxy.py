@@ -13,6 +13,7 @@ import aiohttp
 import msgspec
 import structlog
 
+from agent.disk.secrets_and_configs import write_file
 from agent.engine.container import Container
 from agent.ingress.configuration import LONG_UPLOAD_FLAGS, configuration_of, with_servers_of
 from agent.ingress.default_certificate import self_signed
@@ -22,7 +23,6 @@ from agent.ingress.stalled_clients import drop_stalled_clients
 from agent.network.desired_state import GWBRIDGE
 from agent.network.host_network import HostNetwork
 from agent.network.proxy_access import Backends, route_through_gateway
-from agent.secrets_and_configs import write_file
 from shoal.model.errors import ClusterError
 from shoal.model.ingress.certificates import KeyPair
 from shoal.model.ingress.delivery import Routing

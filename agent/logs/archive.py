@@ -16,9 +16,9 @@ from pathlib import Path
 import msgspec
 import structlog
 
+from agent.disk.tree_removal import remove_tree
 from agent.logs.archive_layout import ArchivedLog, archived_logs, hours, logs_of_hour
 from agent.logs.files import CUT, LOG, OpenLog, rotated_files
-from agent.tree_removal import remove_tree
 from shoal.common.clock import Clock
 
 _log = structlog.get_logger(__name__)

@@ -2,7 +2,7 @@
 
 One thread reads for all, one block at a time. Because of Python's global interpreter lock, more
 threads would only delay the event loop more. Following uses inotify. Created by the engine;
-used by the API and `agent.forwarding`.
+used by the API and `agent.logs.forwarding`.
 """
 
 import asyncio

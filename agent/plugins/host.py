@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
+from agent.disk.state_files import StateFiles
 from agent.plugins.discovery import Location
 from agent.plugins.kinds import LOG_DRIVER, VOLUME_DRIVER
 from agent.plugins.mount_children import MountChildren
@@ -15,8 +16,7 @@ from agent.plugins.remote_mounts import RemoteMounts
 from agent.plugins.survey import VolumeSurvey
 from agent.plugins.volume_records import VolumeRecords
 from agent.plugins.volumes import PluginVolumes
-from agent.state_files import StateFiles
-from agent.volumes import Volumes
+from agent.volumes.local_driver import Volumes
 from shoal.common.clock import Clock
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.log_options import DRIVERS, is_log_plugin

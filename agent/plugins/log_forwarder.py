@@ -9,7 +9,7 @@ from pathlib import Path
 import structlog
 
 from agent.delays import delayed_by
-from agent.forwarding.forwarder import RETRIES, SavedPosition
+from agent.logs.forwarding.forwarder import RETRIES, SavedPosition
 from agent.logs.lines import LogLine
 from agent.logs.reader import LogReader
 from agent.plugins.log_stream import LogStream, encode

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import structlog
 
-from agent.forwarding.line_parts import LineParts
+from agent.logs.forwarding.line_parts import LineParts
 from agent.logs.lines import LogLine
 from agent.plugins.client import Answer, Plugin, Refused
 from agent.plugins.discovery import DOCKER_FIFOS

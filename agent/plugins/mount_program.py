@@ -10,9 +10,9 @@ from pathlib import Path
 
 import msgspec
 
-from agent import volume_content
 from agent.plugins import mount_calls
 from agent.runtime.oci import rootfs
+from agent.volumes import image_content
 from shoal.common.mountinfo import filesystem_at, mounts
 from shoal.model.errors import ClusterError
 
@@ -81,7 +81,7 @@ def _bind(request: Bind) -> None:
     if request.fill_from:
         # Without a marker: by the next try, another host may have written to the volume.
         root = Path(request.fill_from)
-        volume_content.fill(request.volume, root, request.destination, target, None)
+        image_content.fill(request.volume, root, request.destination, target, None)
     if request.pid:
         if request.read_only:
             mount_calls.make_read_only(target)
@@ -116,7 +116,7 @@ def _carry_out(request: Request) -> None:
             target.parent.mkdir(mode=0o700, exist_ok=True)
             rootfs.bind_subpath(Path(root), subpath, target)
         case Fill(volume, root, destination, _, marker):
-            volume_content.fill(volume, Path(root), destination, target, Path(marker))
+            image_content.fill(volume, Path(root), destination, target, Path(marker))
         case DetachDead():
             _detach_dead(target)
 

@@ -20,7 +20,7 @@ from agent.plugins.mount_program import Bind
 from agent.plugins.volume_driver import VolumeDriver
 from agent.plugins.volume_records import Reference, VolumeRecords
 from agent.plugins.volumes import PluginVolumes
-from agent.volumes import UsersOf
+from agent.volumes.local_driver import UsersOf
 from shoal.common.background import TaskOwner
 from shoal.common.backoff import Backoff
 from shoal.model.errors import ClusterError, FailedPrecondition

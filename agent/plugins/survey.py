@@ -15,11 +15,11 @@ from typing import NamedTuple
 import msgspec
 import structlog
 
-from agent import state_files
+from agent.disk import state_files
+from agent.disk.state_files import StateFiles
 from agent.plugins.kinds import VOLUME_DRIVER
 from agent.plugins.registry import PluginRegistry
 from agent.plugins.volume_driver import RemoteVolume, VolumeDriver
-from agent.state_files import StateFiles
 from shoal.common.background import TaskOwner
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError

@@ -10,9 +10,9 @@ import msgspec
 import structlog
 from typing_extensions import override
 
-from agent import state_files
-from agent.state_files import StateFiles
-from agent.volumes import Volume, Volumes
+from agent.disk import state_files
+from agent.disk.state_files import StateFiles
+from agent.volumes.local_driver import Volume, Volumes
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.local_volumes import is_on_local_disk
 

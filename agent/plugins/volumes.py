@@ -23,7 +23,7 @@ from agent.plugins.registry import PluginRegistry
 from agent.plugins.survey import MAX_WAIT_SECONDS, VolumeSurvey
 from agent.plugins.volume_driver import RemoteVolume, VolumeDriver
 from agent.plugins.volume_records import PluginVolume, Reference, VolumeRecords
-from agent.volumes import ANONYMOUS, UsersOf, Volumes
+from agent.volumes.local_driver import ANONYMOUS, UsersOf, Volumes
 from shoal.common.clock import Clock
 from shoal.common.mountinfo import is_mounted
 from shoal.common.random_values import new_hex_id

@@ -76,7 +76,7 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     """A host's copy of an image.
 
     Attributes:
-        digest: what to ask the host for, see `agent.api.image_sharing`.
+        digest: what to ask the host for, see `agent.api.images.sharing`.
         made_here: no registry has it, as far as the host knows.
         now: by the host's clock; None from version 0.2.0, which ignores tickets.
         node: the host; the agent does not send it.

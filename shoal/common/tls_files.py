@@ -1,7 +1,7 @@
 """Read and check the certificate files that a user configured for the API on TCP.
 
 They are dockerd's settings `tlscacert`, `tlscert` and `tlskey`. The agent serves with them
-(`agent.tcp_access`), `shoal doctor` checks them.
+(`agent.api.listeners.tcp_access`), `shoal doctor` checks them.
 """
 
 import shlex

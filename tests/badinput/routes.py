@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from agent.api.attach_exec_logs import ExecStart
-from agent.api.network_connect import ConnectRequest, DisconnectRequest
+from agent.api.networks.connect import ConnectRequest, DisconnectRequest
 from agent.api.volumes import VolumeCreate
 from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.container_update import ContainerUpdate

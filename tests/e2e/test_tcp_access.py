@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.tcp_access import TcpAccess
+from agent.api.listeners.tcp_access import TcpAccess
 from shoal.common.clock import SystemClock
 from shoal.common.config import HostConfig
 from tests.e2e.cluster import Cluster

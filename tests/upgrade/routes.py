@@ -56,7 +56,7 @@ class _StandIn:
 
 def _stand_in(kind: Any) -> Any:
     if getattr(kind, "__name__", "") == "Builds":  # which loads its handlers at the first build
-        from agent.api.build import BuildHandlers
+        from agent.api.build.handlers import BuildHandlers
 
         handlers: Any = BuildHandlers(_stand_in(None))
         handlers.cache_mounts = handlers.grpc = handlers.session = _StandIn()

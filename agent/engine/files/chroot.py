@@ -1,6 +1,6 @@
 """Run helper programs that work on untrusted files, each confined to one root directory.
 
-The programs are `copy_program` here and the one of `agent.building`. Files in containers and
+The programs are `copy_program` here and the one of `agent.build.builder`. Files in containers and
 images come from users, and their links may lead anywhere, so a program enters the root by
 chroot before it follows a path.
 

@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from agent.delays import cancelled_at_stop, mount_deadline
+from agent.disk.secrets_and_configs import CONFIG_FILE
 from agent.engine import hosts_and_resolv_conf
 from agent.engine.bundle_preparation import ROOT, BundlePreparer
 from agent.engine.container import Container
@@ -23,7 +24,6 @@ from agent.engine.files import chroot, diff
 from agent.engine.interfaces import Images
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
 from agent.runtime.oci import rootfs
-from agent.secrets_and_configs import CONFIG_FILE
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import Internal, NotFound, PermissionDenied, Unavailable
 

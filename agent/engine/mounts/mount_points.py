@@ -17,7 +17,7 @@ from agent.engine.mounts.requests import RequestedMount
 from agent.engine.records import MountPoint
 from agent.engine.registry import Registry
 from agent.plugins.host import HostPlugins
-from agent.volumes import Volumes
+from agent.volumes.local_driver import Volumes
 from shoal.common.dedicated_thread import run_in_dedicated_thread
 from shoal.common.uninterrupted import uninterrupted
 from shoal.model.container import ContainerConfig, HostConfig

@@ -14,7 +14,6 @@ from pathlib import Path
 import structlog
 from msgspec.structs import replace
 
-from agent import volume_content
 from agent.engine.container import Container
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
 from agent.engine.records import MountPoint
@@ -22,6 +21,7 @@ from agent.plugins.blocked_threads import blocked_threads
 from agent.plugins.host import HostPlugins
 from agent.plugins.mount_program import Bind, Fill, Subpath
 from agent.runtime.runtime import Runtime
+from agent.volumes import image_content
 from shoal.common import mountinfo
 from shoal.common.dedicated_thread import run_in_dedicated_thread
 from shoal.model.errors import ClusterError
@@ -69,10 +69,10 @@ class PluginVolumeMounts:
             if mount.subpath:
                 await children.prepare(mount.name, Subpath(mount.source, mount.subpath, target))
             if mount.destination in record.populate and await asyncio.to_thread(
-                volume_content.has_directory, root, mount.destination
+                image_content.has_directory, root, mount.destination
             ):
                 await children.exists(target)  # shows a hang sooner than the deadline of a copy
-                marker = str(volume_content.marker_of(mount.source))
+                marker = str(image_content.marker_of(mount.source))
                 request = Fill(mount.name, str(root), mount.destination, target, marker)
                 await children.prepare(mount.name, request)
 

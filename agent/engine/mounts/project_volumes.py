@@ -12,8 +12,8 @@ from pathlib import Path
 
 from agent.engine.records import MountPoint, Record
 from agent.runtime.oci import rootfs
-from agent.seeding.entries import with_parents
-from agent.seeding.volume_files import (
+from agent.volumes.seeding.entries import with_parents
+from agent.volumes.seeding.volume_files import (
     PATH_CHANGED,
     closing_descriptor,
     open_directory,

@@ -1,6 +1,6 @@
 """Parse `-v`, `--mount`, `--tmpfs` and an image's volumes into mount points. Pure.
 
-Formats and error messages are Docker's. `agent.volumes` decides which directory a named volume
+Formats and error messages are Docker's. `agent.volumes.local_driver` decides which directory a named volume
 has. Whether a source exists on the host is checked by `mount_points`.
 """
 

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from agent.disk.tree_removal import remove_tree
 from agent.images.store import ImageStore
 from agent.logs.query import LogQuery
 from agent.logs.reader import LogReader
@@ -20,7 +21,6 @@ from agent.plugins.managed.record import PluginRecord
 from agent.plugins.settings import PluginSettings
 from agent.runtime.oci import rootfs
 from agent.runtime.runtime import Bundle, Runtime
-from agent.tree_removal import remove_tree
 from shoal.common.dedicated_thread import run_in_dedicated_thread
 from shoal.common.inotify import Inotify
 from shoal.common.mountinfo import mount_points_below

@@ -9,15 +9,15 @@ from pathlib import Path
 
 from typing_extensions import override
 
-from agent import renames
+from agent.disk import renames
 from agent.images.progress import PullProgress
 from agent.runtime.task_controller import FilesMissing
-from agent.seeding.plan import OtherUsers
-from agent.seeding.progress import Progress
-from agent.seeding.record import Seed
-from agent.seeding.seeder import Seeder
-from agent.seeding.volume_seeding import SeedRequest, VolumeSeeding
-from agent.volumes import Volumes
+from agent.volumes.local_driver import Volumes
+from agent.volumes.seeding.plan import OtherUsers
+from agent.volumes.seeding.progress import Progress
+from agent.volumes.seeding.record import Seed
+from agent.volumes.seeding.seeder import Seeder
+from agent.volumes.seeding.volume_seeding import SeedRequest, VolumeSeeding
 from shoal.common.clock import SystemClock
 from shoal.model.project_binds import SeedState
 

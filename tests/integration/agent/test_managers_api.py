@@ -9,7 +9,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from agent.managers_api import ManagersApi
+from agent.api.listeners.managers_api import ManagersApi
 from shoal.common.certificates import Role
 from shoal.common.config import HostConfig
 from shoal.common.engine_http.call import Call

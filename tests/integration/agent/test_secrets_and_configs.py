@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.cluster.assignments import NOTHING
-from agent.secrets_and_configs import SecretsAndConfigs
+from agent.disk.secrets_and_configs import SecretsAndConfigs
 from shoal.model.assignment import AssignedTask, Assignments, Payload
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import ServiceID, TaskID

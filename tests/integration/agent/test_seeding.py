@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from agent.runtime.task_controller import RuntimeFailure
-from agent.seeding.plan import OtherUsers
-from agent.seeding.record import Seed
+from agent.volumes.seeding.plan import OtherUsers
+from agent.volumes.seeding.record import Seed
 from shoal.model.project_binds import content_digest
 from tests.integration.agent.seeded_host import SeededHost, write_files, write_unnoticeably
 

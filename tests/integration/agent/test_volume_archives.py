@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.backup.volume_archives import pack, unpack
+from agent.volumes.archives import pack, unpack
 from shoal.model.errors import FailedPrecondition
 
 pytestmark = pytest.mark.root

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.building.cache import BuildCache
-from agent.building.remote_cache import CachedImage, RemoteCache
-from agent.building.step_keys import OwnSteps, cache_key
+from agent.build.builder.cache import BuildCache
+from agent.build.builder.remote_cache import CachedImage, RemoteCache
+from agent.build.builder.step_keys import OwnSteps, cache_key
 from agent.images.image import Image
 from agent.images.manifest import parse_config
 from agent.images.new_image import Draft, ImageMaker, image_config

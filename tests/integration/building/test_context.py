@@ -9,7 +9,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from agent.building import context
+from agent.build.builder import context
 from shoal.model.errors import InvalidArgument, NotFound
 
 pytestmark = pytest.mark.root

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.building import context
+from agent.build.builder import context
 from shoal.model.errors import InvalidArgument
 
 pytestmark = pytest.mark.root

@@ -11,12 +11,12 @@ import grpc
 import msgspec
 import pytest
 
-from agent.building.cache_mounts import CacheMounts
-from agent.building.cache_pruning import LOCAL_SOURCE
-from agent.building.source_reader import Origin, SourceReader
-from agent.building.sources import combined_digest, find_sources
-from agent.buildkit.file_sync import FileTransfer
-from agent.buildkit.kept_contexts import KeptContexts
+from agent.build.builder.cache_mounts import CacheMounts
+from agent.build.builder.cache_pruning import LOCAL_SOURCE
+from agent.build.builder.source_reader import Origin, SourceReader
+from agent.build.builder.sources import combined_digest, find_sources
+from agent.build.buildkit.file_sync import FileTransfer
+from agent.build.buildkit.kept_contexts import KeptContexts
 from proto.buildkit.filesync_pb2 import Packet, Stat
 from shoal.common.clock import SystemClock
 from shoal.model.build_protocol import CHANGE_ID

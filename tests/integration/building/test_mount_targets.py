@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.building.mount_targets import with_real_targets
+from agent.build.builder.mount_targets import with_real_targets
 from shoal.model.container import Mount
 from shoal.model.errors import InvalidArgument
 

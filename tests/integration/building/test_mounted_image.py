@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from agent.building import mounted_image, sources
-from agent.building.mounted_image import CopyItem, MountedImage
-from agent.building.sources import Source
+from agent.build.builder import mounted_image, sources
+from agent.build.builder.mounted_image import CopyItem, MountedImage
+from agent.build.builder.sources import Source
 from agent.images.new_image import Draft, ImageMaker
 from shoal.common.clock import SystemClock
 from shoal.model.container import ContainerConfig

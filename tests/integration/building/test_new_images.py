@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.building.config_limit import ConfigLimit
+from agent.build.builder.config_limit import ConfigLimit
 from agent.images import manifest as documents
 from agent.images.new_image import ImageMaker
 from shoal.common.clock import SystemClock

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from agent.buildkit.runnable_platforms import runnable_platforms
+from agent.build.buildkit.runnable_platforms import runnable_platforms
 
 
 def test_only_emulators_that_work_in_containers(tmp_path: Path) -> None:

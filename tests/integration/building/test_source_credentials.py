@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from typing_extensions import override
 
-from agent.building import http_sources
-from agent.building.build_client import NoBuildClient
-from agent.building.git_context import GitRepository, check_out
-from agent.building.source_credentials import git_authorization, http_authorization
+from agent.build.builder import http_sources
+from agent.build.builder.build_client import NoBuildClient
+from agent.build.builder.git_context import GitRepository, check_out
+from agent.build.builder.source_credentials import git_authorization, http_authorization
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 
 pytestmark = pytest.mark.root

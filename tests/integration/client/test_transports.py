@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from agent.tcp_access import TcpAccess
+from agent.api.listeners.tcp_access import TcpAccess
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import connect
 from shoal.cli.client.endpoint import find_endpoint

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.forwarding.connection import Connection, Message
-from agent.forwarding.forwarder import POSITION_FILE, Forwarder
+from agent.logs.forwarding.connection import Connection, Message
+from agent.logs.forwarding.forwarder import POSITION_FILE, Forwarder
 from agent.logs.reader import LogReader
 from shoal.common.inotify import Inotify
 from shoal.model.log_forwarding import Address

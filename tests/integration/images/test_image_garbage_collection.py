@@ -5,15 +5,15 @@ from pathlib import Path
 
 import pytest
 
-from agent.building.cache_mounts import CacheMounts
+from agent.build.builder.cache_mounts import CacheMounts
 from agent.engine.events import EventBus
-from agent.image_garbage_collection import (
+from agent.image_cleanup.garbage_collection import (
     CACHE_AGE,
     MIN_AGE,
     ImageGarbageCollector,
     disk_usage_percent,
 )
-from agent.image_removal import ImageRemoval
+from agent.image_cleanup.removal import ImageRemoval
 from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from tests.unit.agent.images.crafting import docker_archive, entry, pieces, sha, tar

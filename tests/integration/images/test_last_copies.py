@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.image_garbage_collection import MIN_AGE
+from agent.image_cleanup.garbage_collection import MIN_AGE
 from agent.images.image import Image
 from agent.images.other_hosts import LastCopies
 from agent.images.registry.endpoints import Endpoint

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.image_garbage_collection import removable_images
+from agent.image_cleanup.garbage_collection import removable_images
 from agent.images.sharing import offered_digest
 from agent.images.store import ImageStore
 from shoal.model.errors import NotFound

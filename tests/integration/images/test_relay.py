@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 from yarl import URL
 
-from agent.api.image_relay import READER_HEADER
+from agent.api.images.relay import READER_HEADER
 from agent.cluster.images import NodeImages
 from agent.images.registry.connection import Connection, Request, open_session
 from agent.images.registry.endpoints import Endpoint, Peers, RegistrySettings

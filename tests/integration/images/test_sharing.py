@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 from yarl import URL
 
-from agent.api.image_sharing import ImageSharingHandlers
+from agent.api.images.sharing import ImageSharingHandlers
 from agent.images.image import Image
 from agent.images.read_access import ReadAccess
 from agent.images.registry.endpoints import Endpoint, Peers

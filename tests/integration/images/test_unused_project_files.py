@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from typing_extensions import override
 
+from agent.image_cleanup.unused_project_files import DEPLOY_TIME, UnusedProjectFiles
 from agent.images.new_image import ImageMaker
 from agent.images.project_files import store_files
-from agent.unused_project_files import DEPLOY_TIME, UnusedProjectFiles
 from shoal.model.errors import Unavailable
 from tests.integration.images.test_image_garbage_collection import Host
 from tests.integration.images.test_old_deploy_images import Managers

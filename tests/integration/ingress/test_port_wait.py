@@ -12,8 +12,8 @@ from typing import Any, cast
 import pytest
 
 from agent.engine.container import Container
+from agent.engine.health.health_check import Health
 from agent.engine.port_wait import PortWait
-from agent.health.health_check import Health
 from agent.network.listeners import listens_only_locally
 from shoal.model.assignment import RoutedPorts
 from shoal.model.ingress.port_readiness import IMAGE_PORT, ClosedPort, closed_port_of

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from agent.network.default_bridge import load_or_choose
-from agent.volumes import Volumes
+from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.common.known_managers import save_managers
 

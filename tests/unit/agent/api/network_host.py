@@ -10,9 +10,9 @@ import msgspec
 from aiohttp import ClientSession, UnixConnector
 
 from agent.api.cluster import ClusterGateway
-from agent.api.cluster_networks import ClusterNetworks
-from agent.api.local_networks import LocalNetworks
-from agent.api.networks import NetworkHandlers
+from agent.api.networks.cluster_networks import ClusterNetworks
+from agent.api.networks.handlers import NetworkHandlers
+from agent.api.networks.local_networks import LocalNetworks
 from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.container_inspect import predefined_network_id
 from agent.engine.events import EventBus

@@ -12,7 +12,7 @@ import pytest
 from aiohttp import ClientSession, UnixConnector, web
 
 from agent.api.cluster import ClusterGateway
-from agent.api.network_connect import NetworkConnectHandlers
+from agent.api.networks.connect import NetworkConnectHandlers
 from agent.api.other_hosts import ContainerRouter
 from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.engine import Engine

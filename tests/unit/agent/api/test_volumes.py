@@ -10,9 +10,9 @@ import pytest
 
 from agent.api import volumes
 from agent.api.system import SystemHandlers
+from agent.disk.tree_sizes import TreeSizes
 from agent.engine.engine import Engine
-from agent.tree_sizes import TreeSizes
-from agent.volumes import Volumes
+from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer

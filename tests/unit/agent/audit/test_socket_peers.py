@@ -6,8 +6,8 @@ from pathlib import Path
 import aiohttp
 from aiohttp import web
 
+from agent.api.listeners.tcp_access import TcpAccess
 from agent.audit.socket_peers import SocketPeers
-from agent.tcp_access import TcpAccess
 from shoal.common.clock import SystemClock
 from shoal.common.config import HostConfig
 from shoal.common.engine_http.call import Call

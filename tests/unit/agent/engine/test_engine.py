@@ -8,14 +8,14 @@ from typing import cast
 import pytest
 from typing_extensions import override
 
+from agent.disk.state_files import StateFiles
+from agent.disk.tree_sizes import TreeSizes
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container
 from agent.engine.engine import Engine, EngineSettings
 from agent.engine.interfaces import Images, Networking
 from agent.runtime.runtime import Runtime
-from agent.state_files import StateFiles
-from agent.tree_sizes import TreeSizes
-from agent.volumes import Volumes
+from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.query import Filters
 from shoal.model.errors import NotFound, Unavailable

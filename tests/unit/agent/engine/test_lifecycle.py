@@ -18,7 +18,7 @@ from agent.engine.lifecycle import Lifecycle
 from agent.engine.registry import Registry
 from agent.logs.archive import LogArchive
 from agent.runtime.runtime import Exit, Runtime
-from agent.volumes import Volumes
+from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.model.errors import Conflict, Unavailable
 from tests.containers import make_container, make_plugins, make_record

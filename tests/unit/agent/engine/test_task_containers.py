@@ -10,6 +10,7 @@ from typing import Any, cast
 import pytest
 from msgspec.structs import replace
 
+from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine import task_containers
 from agent.engine.background_tasks import BackgroundTasks
 from agent.engine.container import Container
@@ -24,7 +25,6 @@ from agent.engine.restart_counts import RestartCounts
 from agent.engine.task_images import ImagePuller
 from agent.runtime.runtime import Exit, Runtime
 from agent.runtime.task_controller import RuntimeFailure
-from agent.secrets_and_configs import SecretsAndConfigs
 from agent.task.manager import TaskManager
 from shoal.common.clock import SystemClock
 from shoal.model import signals

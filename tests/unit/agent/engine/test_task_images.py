@@ -8,13 +8,13 @@ from typing import cast
 import pytest
 from msgspec.structs import replace
 
+from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.controller import Credentials, EngineController
 from agent.engine.engine import Engine
 from agent.engine.task_images import TaskImages
 from agent.images.image import Image, ImageConfig, Progress
 from agent.images.progress import EXTRACTING, PullProgress
 from agent.runtime.task_controller import FilesMissing, RuntimeFailure
-from agent.secrets_and_configs import SecretsAndConfigs
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, Mount
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import structlog
 
-from agent.tcp_access import Certificates
+from agent.api.listeners.tcp_access import Certificates
 from shoal.cli.doctor import remote_access
 from shoal.cli.doctor.finding import CheckedHost, Level
 from shoal.common.clock import SystemClock

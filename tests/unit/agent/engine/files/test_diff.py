@@ -3,8 +3,8 @@
 import subprocess
 from pathlib import Path
 
+from agent.disk.tree_removal import remove_tree
 from agent.engine.files.diff import ADDED, MODIFIED, find_changes
-from agent.tree_removal import remove_tree
 
 
 def test_a_directory_around_mounts_is_no_change_unless_it_has_changed(tmp_path: Path) -> None:

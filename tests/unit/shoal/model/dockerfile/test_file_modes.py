@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from agent.building.copy_program import Copier
+from agent.build.builder.copy_program import Copier
 from shoal.model.dockerfile.file_modes import parse_file_mode
 from shoal.model.errors import InvalidArgument
 

@@ -1,0 +1,1 @@
+"""The routes that build images: `/build`, `/grpc` and `/session`."""

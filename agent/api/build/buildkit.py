@@ -1,0 +1,23 @@
+"""`/grpc` and `/session`: the two connections of buildx and `docker compose build`."""
+
+from aiohttp import web
+
+from agent.build.buildkit.connections import HTTP2, SessionOffer
+from agent.build.buildkit.server import BuildKitServer
+from shoal.common.engine_http.call import Call
+
+
+class BuildKitHandlers:
+    """Handlers of BuildKit's clients."""
+
+    def __init__(self, server: BuildKitServer) -> None:
+        self._server = server
+
+    async def grpc(self, call: Call) -> web.StreamResponse:
+        return await self._server.serve(call)
+
+    async def session(self, call: Call) -> web.StreamResponse:
+        offer = SessionOffer.from_headers(call.request.headers.items())
+        client = call.upgrade(HTTP2)
+        await self._server.sessions.serve(client, offer)
+        return client.close()

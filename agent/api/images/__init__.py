@@ -1,0 +1,1 @@
+"""The routes of images: listing, pull, push, commit, and sharing between nodes."""

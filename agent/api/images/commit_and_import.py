@@ -1,0 +1,105 @@
+"""Handles `/commit`, imports (`/images/create?fromSrc=`) and uploads of project files."""
+
+from aiohttp import web
+
+from agent.build.builder import http_sources
+from agent.engine.commit import CommitRequest, Committer
+from agent.engine.engine import Engine
+from agent.images.catalog import familiar, new_tag
+from agent.images.image import Image
+from agent.images.new_image import Draft, ImageMaker
+from agent.images.project_files import store_files
+from shoal.common.engine_http import body
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.model.container import ContainerConfig
+from shoal.model.dockerfile.changes import apply_changes
+from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.project_binds import FILES_PATH, UploadedFiles
+from shoal.model.reference import with_tag
+
+_CHUNK = 1 << 18
+
+
+class NewImageHandlers:
+    """Handlers that create images from containers and archives."""
+
+    def __init__(self, engine: Engine, maker: ImageMaker) -> None:
+        self._engine = engine
+        self._maker = maker
+        self._committing = Committer(engine, maker)
+
+    def add_routes(self, router: Router) -> None:
+        router.add("POST", "/commit", self.commit, json=True)
+        router.add("POST", FILES_PATH, self.upload_files)
+
+    async def upload_files(self, call: Call) -> web.StreamResponse:
+        archive = call.request.content.iter_chunked(_CHUNK)
+        image = await store_files(self._maker, call.text("name"), archive)
+        return call.json(UploadedFiles(image=image), 201)
+
+    async def commit(self, call: Call) -> web.StreamResponse:
+        data = await call.json_body()
+        has_config = data.strip() not in (b"", b"null")
+        request = CommitRequest(
+            config=await body.decode_paced(data, ContainerConfig) if has_config else None,
+            changes=call.texts("changes"),
+            tag=_tag(call.text("repo"), call.text("tag")),
+            author=call.text("author"),
+            comment=call.text("comment"),
+            pause=call.flag("pause", default=True),
+        )
+        container = self._engine.find(call.text("container"))
+        image = await self._committing.commit(container, request)
+        self._publish("create", image, request.tag)
+        self._engine.lifecycle.publish(
+            container,
+            "commit",
+            comment=request.comment,
+            imageID=image.id,
+            imageRef=familiar(request.tag) if request.tag else "",
+        )
+        return call.json({"Id": image.id}, 201)
+
+    async def import_image(self, call: Call) -> web.StreamResponse:
+        """Import an archive of a root file system, from the request's body or a URL."""
+        source = call.text("fromSrc")
+        if not source:
+            raise InvalidArgument(
+                "fromImage must name an image to pull, or fromSrc what to import",
+                field="fromImage",
+            )
+        draft = Draft(
+            config=apply_changes(ContainerConfig(), call.texts("changes")),
+            tag=_tag(call.text("repo"), call.text("tag")),
+            platform=self._maker.platform(call.text("platform")),
+            comment=call.text("message") or f"Imported from {source}",
+        )
+        if source == "-":
+            image = await self._maker.make(draft, call.request.content.iter_chunked(_CHUNK))
+            stream = await call.stream("application/json")
+        else:
+            url = source if "://" in source else f"http://{source}"
+            async with http_sources.http_get(url) as answer:
+                stream = await call.stream("application/json")
+                await stream.json({"status": f"Downloading from {url}"})
+                try:
+                    image = await self._maker.make(draft, http_sources.body_chunks(answer))
+                except ClusterError as error:
+                    await stream.failure(str(error))
+                    return stream.response
+        self._publish("import", image, draft.tag)
+        await stream.json({"status": image.id})
+        return stream.response
+
+    def _publish(self, action: str, image: Image, tag: str) -> None:
+        """Publish the events of a new image, and of its name if it has one."""
+        publish, labels = self._engine.events.publish_image, image.config.labels
+        if tag:
+            publish("tag", image.id, familiar(tag), labels)
+        publish(action, image.id, image.id, labels)
+
+
+def _tag(repository: str, tag: str) -> str:
+    """Return the full name for a new image; empty if none is requested."""
+    return new_tag(with_tag(repository, tag)).full if repository else ""

@@ -1,0 +1,231 @@
+"""Serves this host's images to other nodes: the pull half of the OCI distribution API.
+
+Only by digest, because managers decide what a name means. A node gets the parts of the manifest
+that its ticket names (`agent.images.read_access`).
+"""
+
+import asyncio
+from collections.abc import Mapping
+
+import structlog
+from aiohttp import web
+from msgspec.structs import replace
+
+from agent.api.images.relay import READER_HEADER, relay
+from agent.build.builder.step_keys import OwnSteps
+from agent.images import manifest as documents
+from agent.images.image import Origin
+from agent.images.pulls_under_way import GrowingFile, complete_file
+from agent.images.read_access import ReadAccess, Reader
+from agent.images.registry.endpoints import HOLDER_HEADER
+from agent.images.sharing import is_part_of, offered_digest, origin_of, required_digest
+from agent.images.store import ImageStore
+from agent.images.trust.attachments import encode_artifact, signed_digest
+from shoal.common.certificates import Peer
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import Router
+from shoal.common.process_memory import bulk_transfer
+from shoal.common.tls import peer_of_transport
+from shoal.model.built_steps import STEPS_PATH
+from shoal.model.errors import NotFound, PermissionDenied, Unavailable
+from shoal.model.reference import parse_reference
+
+_log = structlog.get_logger(__name__)
+
+ALLOW_PATH, COPY_PATH = "/shoal/images/allow", "/shoal/images/copy"
+RELAY_PATH, LAYERS_PATH = "/shoal/images/relay", "/shoal/images/layers"
+_DIGEST = "Docker-Content-Digest"
+
+
+class ImageSharingHandlers:
+    """Handlers for other nodes, and for the managers that send them here."""
+
+    def __init__(self, images: ImageStore, access: ReadAccess) -> None:
+        self._images = images
+        self._access = access
+        self._steps = OwnSteps(images)
+        self._under_way = images.puller.under_way
+
+    def add_routes(self, router: Router) -> None:
+        for method in ("GET", "HEAD"):
+            router.add(method, "/v2/{name*}/manifests/{digest}", self.manifest, stream=True)
+            router.add(method, "/v2/{name*}/blobs/{digest}", self.blob, stream=True)
+        router.add("GET", ALLOW_PATH, self.allow)
+        router.add("GET", RELAY_PATH, self.allow_relay)
+        router.add("GET", LAYERS_PATH, self.layers)
+        router.add("POST", COPY_PATH, self.copy)
+        router.add("GET", STEPS_PATH, self.steps)
+        router.add("GET", f"{STEPS_PATH}/{{digest}}/allow", self.allow_step)
+
+    async def allow(self, call: Call) -> web.StreamResponse:
+        """Tell a manager the digest to ask for, and the time for its ticket.
+
+        With `soon`, also of an image that this host is about to pull. A `node` for which the
+        manager signs no `ticket` gets a grant.
+        """
+        name = call.text("image")
+        try:
+            digest, details = offered_digest(self._images, name), self._details(name)
+        except NotFound:
+            if not call.flag("soon"):
+                raise
+            digest, details = required_digest(name), {}
+        if call.text("node") and not call.flag("ticket"):
+            self._access.granted_manifests.add(call.text("node"), digest)
+        now = self._access.clock.now().isoformat()
+        return call.json({"Digest": digest, "Now": now, **details})
+
+    def _details(self, name: str) -> dict[str, str | bool | None]:
+        image = self._images.find(name)
+        origin = origin_of(image, parse_reference(name).tagged())
+        return {
+            # A name that came with a copy is never newer than where it was given.
+            "TaggedAt": "" if origin is Origin.PEER else image.tagged_at,
+            "MadeHere": origin is not Origin.REGISTRY,
+        }
+
+    async def allow_relay(self, call: Call) -> web.StreamResponse:
+        """Tell a manager that this host relays; a node without a `ticket` gets grants."""
+        if not call.flag("ticket"):
+            for holder in call.request.query.getall("holder", ()):
+                self._access.granted_relays.add(call.text("node"), holder)
+        return call.json({"TakesTickets": True})
+
+    async def layers(self, call: Call) -> web.StreamResponse:
+        """Tell a manager since when this host pulls each of these layers; 0 if it has it."""
+        found = {}
+        for digest in filter(None, call.text("digests").split(",")):
+            documents.check_sha256(digest)
+            since = 0.0 if self._images.has_blob(digest) else self._under_way.since(digest)
+            if since is not None:
+                found[digest] = since
+        return call.json({"Since": found, "Now": self._access.clock.now().isoformat()})
+
+    async def steps(self, call: Call) -> web.StreamResponse:
+        """List the build cache, for a build on another manager."""
+        return call.json(await asyncio.to_thread(self._steps.newest))
+
+    async def allow_step(self, call: Call) -> web.StreamResponse:
+        """Confirm that the image of a step is here. Managers need no ticket for it."""
+        offered_digest(self._images, f"image@{call.parts['digest']}")
+        return call.empty(204)
+
+    async def copy(self, call: Call) -> web.StreamResponse:
+        """Get an image from another host, because managers want it to be on two."""
+        name = call.text("image")
+        required_digest(name)
+        await self._images.other_hosts.copy(name)
+        return call.empty(204)
+
+    async def manifest(self, call: Call) -> web.StreamResponse:
+        """Send a manifest, or the signatures that this host keeps for it."""
+        if HOLDER_HEADER in call.request.headers:
+            return await self._relay(call, "manifests")
+        if signed := signed_digest(call.parts["digest"]):
+            await self._check_readable(call, signed)
+            return await self._signatures(f"{call.parts['name']}@{signed}")
+        digest = call.parts["digest"]
+        await self._check_readable(call, digest)
+        if not self._images.has_blob(digest) and self._under_way.document(digest) is None:
+            await self._under_way.wait_for(digest)
+        content = self._under_way.document(digest)
+        if content is None:
+            path = self._images.blob_path(digest)
+            if path.stat().st_size > documents.DOCUMENT_LIMIT:
+                raise NotFound(f"{digest} is a layer, not a manifest")
+            content = await asyncio.to_thread(path.read_bytes)
+        return web.Response(
+            body=content,
+            content_type=documents.media_type_of(content),
+            headers={_DIGEST: digest},
+        )
+
+    async def blob(self, call: Call) -> web.StreamResponse:
+        """Send a layer or a configuration, or the part of it that the `Range` header names."""
+        if HOLDER_HEADER in call.request.headers:
+            return await self._relay(call, "blobs")
+        digest = call.parts["digest"]
+        await self._check_readable(call, digest)
+        headers = {_DIGEST: digest, "Content-Type": "application/octet-stream"}
+        if not self._images.has_blob(digest):
+            if (content := self._under_way.document(digest)) is not None:
+                return web.Response(body=content, headers=headers)
+            if (found := await self._under_way.layer(digest)) is not None:
+                return await self._send(call, *found, headers)
+        path = self._images.blob_path(digest)
+        return await self._send(call, complete_file(path), path.stat().st_size, headers)
+
+    async def _relay(self, call: Call, kind: str) -> web.StreamResponse:
+        peer, holder = _peer(call), call.request.headers[HOLDER_HEADER]
+        if peer is None:
+            raise PermissionDenied("this host relays only for nodes of its cluster")
+        reader = Reader(peer.node_id, _token(call))
+        self._access.check_relay(reader, holder)
+        # The request goes out with a manager's certificate: the node chooses only the digest.
+        digest = call.parts["digest"]
+        documents.check_sha256(signed_digest(digest) or digest)
+        endpoint = replace(self._images.other_hosts.endpoint(holder), ticket=reader.token)
+        return await relay(call.request, f"/v2/image/{kind}/{digest}", endpoint, reader.node)
+
+    async def _send(
+        self, call: Call, file: GrowingFile, size: int, headers: Mapping[str, str]
+    ) -> web.StreamResponse:
+        """Send a file, maybe while this host downloads it.
+
+        aiohttp's `FileResponse` takes four times as long with TLS: it reads 16 kB at a time.
+        """
+        try:
+            begin, end, _ = call.request.http_range.indices(size)
+        except ValueError:
+            begin, end = size, size
+        if begin >= end and size:
+            return web.Response(status=416, headers={"Content-Range": f"bytes */{size}"})
+        response = web.StreamResponse(headers=headers)
+        response.content_length = end - begin
+        if end - begin < size:
+            response.set_status(206)
+            response.headers["Content-Range"] = f"bytes {begin}-{end - 1}/{size}"
+        await response.prepare(call.request)
+        if call.request.method == "HEAD":
+            return response
+        try:
+            with bulk_transfer():
+                async for chunk in file.chunks(begin, end):
+                    await response.write(chunk)
+        except Unavailable as error:
+            _log.info("others must get a layer elsewhere", reason=str(error))
+            if call.request.transport is not None:
+                call.request.transport.close()  # the reader goes on with the next host
+            return response
+        await response.write_eof()
+        return response
+
+    async def _signatures(self, name: str) -> web.Response:
+        image = self._images.find(name)
+        evidence = await asyncio.to_thread(self._images.trust.evidence_for, image.id)
+        if not evidence.signatures:
+            raise NotFound(f"this host has no signatures of {name}")
+        content = encode_artifact(evidence.signatures)
+        return web.Response(body=content, content_type=documents.OCI_MANIFEST)
+
+    async def _check_readable(self, call: Call, digest: str) -> None:
+        if (peer := _peer(call)) is None:
+            return
+        relayed_for = call.request.headers.get(READER_HEADER, "")
+        reader = self._access.reader(peer, relayed_for, _token(call))
+        if reader and not await is_part_of(
+            self._images, self._access.manifests(reader), digest
+        ):
+            raise PermissionDenied(f"node {reader.node} has no ticket for {digest}")
+
+
+def _token(call: Call) -> str:
+    return call.request.headers.get("Authorization", "").removeprefix("Bearer ")
+
+
+def _peer(call: Call) -> Peer | None:
+    """Return the node that asks; None on the host's socket."""
+    transport = call.request.transport
+    if transport is None or transport.get_extra_info("ssl_object") is None:
+        return None
+    return peer_of_transport(transport)

@@ -1,0 +1,76 @@
+"""The Engine API for managers: mutual TLS on TCP, open while this host is in a cluster.
+
+Managers use it for `docker logs`, `exec` and `inspect` that users ask for on other hosts. A
+manager's certificate is accepted only while its node is in the manager list of the last
+assignment, so a demotion takes effect at once.
+"""
+
+from typing import Protocol
+
+from agent.cluster.cluster_agent import ClusterAgent
+from shoal.common.certificates import Role
+from shoal.common.config import HostConfig
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.server import EngineServer
+from shoal.common.identity import CurrentIdentity
+from shoal.common.tls import peer_of_transport, server_context
+from shoal.model.errors import PermissionDenied
+
+
+class Membership(Protocol):
+    """Whether this host is in a cluster, and as which node. Implemented by `HostCluster`."""
+
+    @property
+    def config(self) -> HostConfig: ...
+
+    @property
+    def agent(self) -> ClusterAgent | None: ...
+
+    @property
+    def identity(self) -> CurrentIdentity | None: ...
+
+    async def wait_for_identity(self) -> CurrentIdentity:
+        """Wait until this host is a node; return its identity."""
+        ...
+
+    async def wait_until_left(self, current: CurrentIdentity) -> None:
+        """Wait until the host is no longer that node."""
+        ...
+
+
+class ManagersApi:
+    """Serves the Engine API with the node's certificate while the host is in a cluster."""
+
+    def __init__(self, membership: Membership, server: EngineServer) -> None:
+        self._membership = membership
+        self._server = server
+
+    async def run(self) -> None:
+        """Listen whenever the host is a node, until cancelled."""
+        while True:
+            current = await self._membership.wait_for_identity()
+            host = "::" if ":" in self._membership.config.address else "0.0.0.0"  # noqa: S104 - mTLS
+            port, context = self._membership.config.agent_port, server_context(current)
+            async with self._server.listening(host, port, context, self.guard):
+                await self._membership.wait_until_left(current)
+
+    def guard(self, call: Call) -> None:
+        """Refuse a request unless it comes from a manager of this host's cluster.
+
+        Workers may read images, as far as `agent.api.images.sharing` lets them.
+        """
+        peer = peer_of_transport(call.request.transport)
+        agent, current = self._membership.agent, self._membership.identity
+        if agent is None or current is None:
+            raise PermissionDenied("this host is in no cluster")
+        if peer.cluster_id == current.get().cluster_id and _reads_image(call):
+            return
+        managers = {each.node_id for each in agent.state().managers}
+        if peer.cluster_id != current.get().cluster_id or peer.role is not Role.MANAGER:
+            raise PermissionDenied(f"node {peer.node_id} is no manager of this cluster")
+        if peer.node_id not in managers:
+            raise PermissionDenied(f"node {peer.node_id} is not a manager any more")
+
+
+def _reads_image(call: Call) -> bool:
+    return call.request.method in ("GET", "HEAD") and call.path.startswith("/v2/")

@@ -1,0 +1,1 @@
+"""The routes of networks, both this node's and the cluster's."""

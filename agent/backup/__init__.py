@@ -1,1 +1,0 @@
-"""This host's part in backups: restoring a cluster, and archives of volumes."""

@@ -1,0 +1,1 @@
+"""Image builds: the builder, and the BuildKit protocol in front of it."""

@@ -1,0 +1,111 @@
+"""The images that a build starts from or takes files from: found, pulled, and protected."""
+
+import asyncio
+import platform as machine
+from collections import defaultdict
+from functools import partial
+
+from msgspec.structs import replace
+
+from agent.build.builder.request import BuildOutput, BuildRequest
+from agent.images.image import Image, platform_of
+from agent.images.platforms import Platform, fits, parse_platform
+from agent.images.progress import run_with_progress
+from agent.images.pull import check_platform
+from agent.images.repository_check import find_in_repository
+from agent.images.store import ImageStore
+from shoal.common.random_values import new_hex_id
+from shoal.model.errors import NotFound
+from shoal.model.reference import parse_reference
+from shoal.model.registry_auth import auth_for
+
+_ID = "sha256:"
+
+
+class BaseImages:
+    """The images that one build uses. They cannot be removed before `release`."""
+
+    def __init__(self, images: ImageStore, request: BuildRequest) -> None:
+        self._images = images
+        self._request = request
+        self.platform = parse_platform(request.platform or f"linux/{machine.machine()}")
+        self._owners: list[str] = []
+        # Stages that run side by side must not pull the same image twice.
+        self._pulls: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._pulled: dict[tuple[str, str], Image] = {}
+
+    async def find_or_pull(
+        self, name: str, platform: Platform | None, output: BuildOutput
+    ) -> Image:
+        """Return an image of this host, else one that a manager has made, else pull it."""
+        wanted = platform or (self.platform if self._request.platform else None)
+        async with self._pulls[name]:
+            image = self._find(name, wanted)
+            known_as = name
+            if image is None and (pinned := await self._copy_from_manager(name)):
+                image, known_as = self._images.find(pinned), pinned
+            if image is None or not _is_for(image, wanted or self._expected_of(image)):
+                image = await self._pull(name, "" if wanted is None else str(wanted), output)
+            else:
+                await self._images.trust.check(known_as)
+                await self._images.names.check_use(known_as, "an admin's build uses it")
+        self.keep(image)
+        return image
+
+    async def _copy_from_manager(self, name: str) -> str:
+        """Return the name with a digest. A tag on the copy would hide later builds."""
+        if self._request.pull:
+            return ""
+        others = self._images.other_hosts
+        if (found := await others.describe(name)) is None:
+            return ""
+        pinned = replace(parse_reference(name).tagged(), digest=found.digest).full
+        await others.copy(pinned)
+        return pinned
+
+    def _expected_of(self, image: Image) -> Platform | None:
+        """Return the platform that an image must have even though the client names none.
+
+        A build for another platform may have pulled it, and moved the name to it.
+        """
+        return self.platform if self._request.is_buildkit and image.is_in_registry else None
+
+    def keep(self, image: Image) -> None:
+        """Protect an image from removal until the build ends."""
+        owner = new_hex_id()
+        self._images.acquire(image.id, owner)
+        self._owners.append(owner)
+
+    async def release(self) -> None:
+        """Allow the removal of the images again."""
+        for owner in self._owners:
+            await self._images.release(owner)
+
+    def _find(self, name: str, wanted: Platform | None) -> Image | None:
+        if self._request.pull and not name.startswith(_ID):
+            key = (name, "" if wanted is None else str(wanted))
+            return self._pulled.get(key) if self._request.is_buildkit else None
+        try:
+            return find_in_repository(self._images.find, name)
+        except NotFound:
+            return None
+
+    def was_pulled(self, image: Image) -> bool:
+        """Whether this build has pulled the image."""
+        return image in self._pulled.values()
+
+    async def _pull(self, name: str, platform: str, output: BuildOutput) -> Image:
+        registry = parse_reference(name).domain
+        auth = auth_for(registry, self._request.auths)
+        if self._request.credentials is not None:
+            auth = await self._request.credentials(registry)
+        pull = partial(self._images.pull, name, auth, platform or None)
+        image = await run_with_progress(pull, output.pull_progress)
+        if platform:
+            check_platform(image, name, parse_platform(platform))
+        self._pulled[name, platform] = image
+        return image
+
+
+def _is_for(image: Image, wanted: Platform | None) -> bool:
+    return wanted is None or fits(platform_of(image), wanted)

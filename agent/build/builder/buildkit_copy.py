@@ -1,0 +1,239 @@
+"""ADD and COPY for BuildKit's clients: more kinds of sources and more options.
+
+`copy_step` has the rules of Docker's classic builder, and what both share.
+"""
+
+import asyncio
+import hashlib
+import os
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+from msgspec.structs import replace
+from typing_extensions import override
+
+from agent.build.builder import http_sources, selected_sources, sources
+from agent.build.builder.build_client import BuildClient
+from agent.build.builder.copy_step import BuildFiles, LocatedSource, is_archive, unpack
+from agent.build.builder.git_context import GitRepository, check_out, parse_source
+from agent.build.builder.mounted_image import CopyItem, CopyRules, MountedImage
+from agent.build.builder.source_credentials import http_authorization
+from agent.build.builder.source_reader import Origin
+from agent.build.builder.sources import Source
+from agent.images.image import Image
+from agent.runtime.oci import rootfs
+from shoal.common.masked_urls import mask_passwords
+from shoal.model.dockerfile.context_paths import source_paths
+from shoal.model.dockerfile.file_modes import FileMode, parse_file_mode
+from shoal.model.dockerfile.heredocs import Heredoc
+from shoal.model.dockerfile.instructions import Instruction
+from shoal.model.dockerignore import IgnorePatterns
+from shoal.model.errors import InvalidArgument
+
+_TRUE, _FALSE = "true", "false"
+_MAX_EXCLUDES = 100
+_RECORDED_FLAGS = ("chown", "chmod", "parents", "link")
+
+
+class FoundSources:
+    """The sources of one instruction. As a string, they are shown as in the image history."""
+
+    def __init__(self, instruction: Instruction, located: Sequence[LocatedSource]) -> None:
+        self._flags = instruction.flags
+        self._located = located
+        mode = self._flags.get("chmod")
+        self._mode = parse_file_mode(mode) if mode is not None else FileMode()
+
+    @override
+    def __str__(self) -> str:
+        flags = [f"--{n}={self._flags[n]} " for n in _RECORDED_FLAGS if self._flags.get(n)]
+        digest = sources.combined_digest([each.source for each in self._located])
+        return f"{''.join(flags)}{digest}"
+
+    @property
+    def warnings(self) -> list[str]:
+        if "chmod" in self._flags and any(each.is_archive for each in self._located):
+            return ["--chmod does not change the modes of files that ADD unpacks"]
+        return []
+
+    async def copy_to(
+        self, image: MountedImage, target: str, owner: tuple[int, int] | None
+    ) -> None:
+        """Copy all sources to a path in an image; `owner` is what `--chown` means."""
+        await asyncio.to_thread(self._check_target, image.root, target)
+        for each in self._located:
+            if each.is_archive:
+                await unpack(each, image, target, owner)
+        items = [
+            CopyItem(root=each.root, source=each.source, destination=target)
+            for each in self._located
+            if not each.is_archive
+        ]
+        if owner is None and "from" not in self._flags:
+            owner = (0, 0)
+        if items:
+            await image.copy(items, owner, CopyRules(mode=self._mode, is_buildkit=True))
+        elif target.endswith("/"):
+            await image.make_directory(target, owner)
+
+    def _check_target(self, root: Path, target: str) -> None:
+        """Refuse to copy several files to the path of one."""
+        files = [each for each in self._located if each.source.kind == "file"]
+        if len(files) < 2 or target.endswith("/"):
+            return
+        try:
+            os.close(rootfs.open_inside(root, target, os.O_PATH | os.O_DIRECTORY))
+        except OSError as error:
+            raise InvalidArgument(
+                f"{len(files)} files cannot be copied to {target}: to make it a directory, end"
+                " it with a /"
+            ) from error
+
+
+async def find_owner(
+    files: BuildFiles, image: Image | None, name: str
+) -> tuple[int, int] | None:
+    """Return the ids that `--chown` or USER means in an image; None for an empty name.
+
+    A user's name alone stands for the user's own group, a number for the same group number.
+    """
+    if not name:
+        return None
+    async with files.mount_image(image) as mounted:
+        wanted = f"{name}:{name}" if name.isdecimal() else name
+        user = await asyncio.to_thread(rootfs.resolve_user, mounted.root, wanted)
+    return user.uid, user.gid
+
+
+@asynccontextmanager
+async def find_sources(
+    files: BuildFiles, instruction: Instruction, client: BuildClient
+) -> AsyncIterator[FoundSources]:
+    """Find the sources of an ADD or COPY.
+
+    Raises:
+        InvalidArgument: a source does not exist, or an option does not fit it.
+    """
+    origin = instruction.flags.get("from")
+    if origin is not None and "$" in origin:
+        raise InvalidArgument(
+            f"--from={origin}: variables are not replaced here. Begin a stage with"
+            f" FROM {origin} AS NAME, and copy from NAME"
+        )
+    finder = _Finder(files, instruction, client)
+    async with AsyncExitStack() as stack:
+        root, paths = None, tuple(source_paths(instruction))
+        if paths:
+            root = await stack.enter_async_context(files.source_root(origin, paths))
+        located: list[LocatedSource] = []
+        for wanted in instruction.words[:-1]:
+            located += await finder.find(wanted, root)
+        located += [await finder.write(document) for document in instruction.documents]
+        yield FoundSources(instruction, located)
+
+
+class _Finder:
+    """Finds the sources of one instruction, one after another."""
+
+    def __init__(
+        self, files: BuildFiles, instruction: Instruction, client: BuildClient
+    ) -> None:
+        self._client = client
+        self._files = files
+        self._instruction = instruction
+        self._flags = instruction.flags
+        if len(instruction.excludes) > _MAX_EXCLUDES:
+            raise InvalidArgument(f"{instruction.name} can have {_MAX_EXCLUDES} --exclude")
+        self._excludes = IgnorePatterns(instruction.excludes)
+        self._checksum = self._flags.get("checksum", "")
+
+    async def find(self, wanted: str, origin: Origin | None) -> list[LocatedSource]:
+        """Return the files of a source in the context, of a URL or of a git repository."""
+        name = self._instruction.name
+        repository = parse_source(wanted)
+        is_remote = repository is not None or http_sources.is_url(wanted)
+        if is_remote and name == "COPY":
+            raise InvalidArgument(f"COPY takes no URL: use ADD for {wanted}")
+        if self._checksum and not (is_remote and len(self._instruction.words) == 2):
+            raise InvalidArgument(
+                "--checksum needs a single source at a URL or in a git repository, not"
+                f" {wanted}"
+            )
+        if repository is not None:
+            return [await self._check_out(repository)]
+        if is_remote:
+            return [await self._download(wanted)]
+        if origin is None:
+            raise InvalidArgument(f"{name} failed: missing build context")
+        find = selected_sources.find_sources
+        if self._flags.get("parents") == _TRUE:
+            find = selected_sources.find_with_parents
+        query = (find, wanted, self._instruction.excludes)
+        matches = await self._files.read_sources(
+            self._instruction, origin, query, lambda root: find(root, wanted, self._excludes)
+        )
+        unpacks = name == "ADD" and self._flags.get("unpack") != _FALSE
+        return [await self._located(origin.root, each, unpacks=unpacks) for each in matches]
+
+    async def write(self, document: Heredoc) -> LocatedSource:
+        """Write a here-document into a file."""
+        directory = self._files.new_directory()
+
+        def write() -> Source:
+            directory.mkdir(mode=0o700, parents=True)
+            file = directory / document.name
+            file.write_bytes(document.content.encode("utf-8", "surrogateescape"))
+            file.chmod(0o644)
+            return sources.find_path(directory, document.name)
+
+        return LocatedSource(root=directory, source=await asyncio.to_thread(write))
+
+    async def _located(self, root: Path, source: Source, *, unpacks: bool) -> LocatedSource:
+        is_unpacked = unpacks and await asyncio.to_thread(is_archive, root, source)
+        return LocatedSource(root=root, source=source, is_archive=is_unpacked)
+
+    async def _download(self, url: str) -> LocatedSource:
+        found = await self._files.download(
+            url, self._instruction.words[-1], await http_authorization(self._client, url)
+        )
+        if self._checksum:
+            algorithm, _, expected = self._checksum.partition(":")
+            if algorithm != "sha256" or not expected:
+                raise InvalidArgument(f"--checksum={self._checksum}: it must be sha256:DIGEST")
+            file = found.root / found.source.path
+            digest = await self._files.reader.read(_sha256, file)
+            if digest != expected.lower():
+                raise InvalidArgument(
+                    f"{mask_passwords(url)} has the checksum sha256:{digest}, not"
+                    f" {self._checksum}"
+                )
+        return await self._located(
+            found.root, found.source, unpacks=self._flags.get("unpack") == _TRUE
+        )
+
+    async def _check_out(self, repository: GitRepository) -> LocatedSource:
+        keeps_git = self._flags.get("keep-git-dir") == _TRUE or repository.keeps_git_directory
+        found = await check_out(
+            replace(
+                repository,
+                keeps_git_directory=keeps_git,
+                commit=self._checksum or repository.commit,
+            ),
+            self._files.new_directory(),
+            self._client,
+        )
+        source = await self._files.reader.read(
+            selected_sources.find_sources, found.root, "", self._excludes
+        )
+        if keeps_git:  # the content of `.git` differs from time to time
+            what = f"{found.commit}:{repository.directory}:{self._instruction.excludes}"
+            what += f":{repository.has_submodules}"
+            digest = hashlib.sha256(what.encode()).hexdigest()
+            source = [replace(each, digest=digest) for each in source]
+        return LocatedSource(root=found.root, source=source[0])
+
+
+def _sha256(file: Path) -> str:
+    with file.open("rb") as content:
+        return hashlib.file_digest(content, "sha256").hexdigest()

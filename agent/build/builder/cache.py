@@ -1,0 +1,130 @@
+"""The build cache: finds the image that an earlier build made with the same step.
+
+The cache has no storage of its own: it consists of the images that builds leave, each with its
+parent and the step that made it, until somebody removes them. Images from registries and
+archives lack both. If `--cache-from` names such an image, its history is compared instead, and
+the image of the matching step is made again from the source's layers.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+
+import msgspec
+
+from agent.build.builder.manager_caches import ManagerCaches
+from agent.build.builder.remote_cache import RemoteCache, read_chunks
+from agent.build.builder.step_keys import key_of_image, keys_of_draft
+from agent.images.image import HistoryEntry, Image
+from agent.images.new_image import Draft, ImageMaker
+from agent.images.store import ImageStore
+from shoal.model.errors import NotFound
+
+
+class BuildCache:
+    """Finds steps of one stage that were built before.
+
+    Args:
+        images: the store to search.
+        maker: makes images out of the layers of a source.
+        sources: if not None, only steps of these images count.
+        remote: finds steps in images that are elsewhere.
+        managers: finds steps on other managers, unless there are `sources`.
+        fresh: with `--no-cache`: the only steps that count, as in `SharedSteps.fresh`.
+    """
+
+    def __init__(
+        self,
+        images: ImageStore,
+        maker: ImageMaker,
+        sources: Sequence[Image] | None,
+        remote: RemoteCache | None = None,
+        managers: ManagerCaches | None = None,
+        *,
+        fresh: dict[str, str] | None = None,
+    ) -> None:
+        self._images = images
+        self._maker = maker
+        self._sources = sources
+        self._remote = remote
+        self._managers = managers if sources is None else None
+        self._fresh = fresh
+
+    async def find(
+        self, parent: Image | None, draft: Draft, *, is_constant: bool = False
+    ) -> Image | None:
+        """Return the newest image that the draft's step has made from the parent, or None.
+
+        A step that `is_constant` cannot give another result, so `--no-cache` does not renew it.
+        """
+        if self._fresh is not None and not is_constant:
+            image_id = self._fresh.get(keys_of_draft(draft)[0])
+            with suppress(NotFound):
+                return self._images.find(image_id) if image_id else None
+            return None
+        found = await asyncio.to_thread(self._find_built, draft)
+        if self._managers is not None:
+            found = await self._managers.find(parent, draft, found)
+        if found is None:
+            found = await self._find_in_history(parent, draft)
+        if found is None and self._remote is not None:
+            found = await self._remote.find(parent, draft)
+        return found
+
+    def add(self, draft: Draft, image: Image) -> None:
+        """Record the result of a step that has just run."""
+        if self._fresh is not None:
+            self._fresh[keys_of_draft(draft)[0]] = image.id
+
+    def _find_built(self, draft: Draft) -> Image | None:
+        keys = keys_of_draft(draft)
+        built = (each for each in self._images.list() if each.built_at or each.parent)
+        children = [each for each in built if each.parent == draft.base]
+        for image in sorted(children, key=lambda each: each.built_at, reverse=True):
+            if self._is_allowed(image) and key_of_image(image) in keys:
+                return image
+        return None
+
+    def _is_allowed(self, image: Image) -> bool:
+        """Whether the image may be used: it is a source, or a source was built on it."""
+        return self._sources is None or any(_is_built_on(s, image) for s in self._sources)
+
+    async def _find_in_history(self, parent: Image | None, draft: Draft) -> Image | None:
+        """Return the image of the same step in a source's history, made again if necessary."""
+        length = len(parent.history) if parent is not None else 0
+        for source in self._sources or ():
+            if len(source.history) <= length or not _is_built_on(source, parent):
+                continue
+            entry = source.history[length]
+            if entry.cache_key != draft.cache_key:
+                continue
+            if len(source.history) == length + 1:
+                return source
+            self._sources = [source]  # later steps must come from the same image
+            return await self._rebuild_step(source, parent, entry, draft)
+        return None
+
+    async def _rebuild_step(
+        self, source: Image, parent: Image | None, entry: HistoryEntry, draft: Draft
+    ) -> Image:
+        """Make the image of a step again, from the source's layer and history entry."""
+        manifest, _ = self._images.manifest_and_config(source.id)
+        draft = msgspec.structs.replace(
+            draft,
+            created=entry.created or "",
+            author=entry.author or "",
+            comment=entry.comment or "",
+        )
+        if entry.empty_layer:
+            return await self._maker.make(draft, None)
+        layer_index = len(parent.layers) if parent is not None else 0
+        blob = self._images.blob_path(manifest.layers[layer_index].digest)
+        return await self._maker.make(draft, read_chunks(blob))
+
+
+def _is_built_on(image: Image, base: Image | None) -> bool:
+    """Whether an image has all layers and history of another below its own."""
+    return base is None or (
+        image.layers[: len(base.layers)] == base.layers
+        and image.history[: len(base.history)] == base.history
+    )

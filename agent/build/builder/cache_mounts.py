@@ -1,0 +1,268 @@
+"""The directories of `RUN --mount=type=cache`, which outlive builds, restarts and reboots.
+
+A cache belongs to a key, which the step's options make. There are several with the same key if
+builds that must not share one ran at the same time. Commands write to these directories as they
+like, so nothing here follows a link in them. `agent.build.builder.run_mounts` mounts them.
+Copies of build contexts are kept in the same way, as caches of another kind.
+"""
+
+import asyncio
+import shutil
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import Self
+from weakref import WeakValueDictionary
+
+import msgspec
+import structlog
+
+from agent.build.builder.cache_pruning import (
+    CACHE_MOUNT,
+    CacheUsage,
+    PruneRules,
+    caches_to_remove,
+    matches,
+)
+from agent.disk import state_files
+from agent.disk.tree_sizes import TreeSizes
+from shoal.common.child_processes import child_process
+from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.random_values import new_hex_id
+from shoal.common.uninterrupted import uninterrupted
+from shoal.model.dockerfile.run_options import Sharing
+
+_log = structlog.get_logger(__name__)
+_RECORD, _FILES = "cache.json", "files"
+_CHANGING = "changing"
+_UNFINISHED = ".unfinished"
+_ID_LENGTH = 25
+Fill = Callable[[Path], Awaitable[None]]
+"""Fills the directory of a new cache."""
+
+
+class _Record(msgspec.Struct, frozen=True, kw_only=True):
+    """What is stored of a cache, beside its files."""
+
+    key: str
+    description: str
+    created_at: datetime
+    last_used_at: datetime
+    usage_count: int = 0
+    kind: str = CACHE_MOUNT
+
+
+class _Cache:
+    """A cache. `users` are the steps that have it mounted; `is_shared` is for them."""
+
+    def __init__(self, directory: Path, record: _Record) -> None:
+        self.directory = directory
+        self.record = record
+        self.users = 0
+        self.is_shared = False
+        self._saving = threading.Lock()  # steps that share the cache may end at once
+
+    @property
+    def files(self) -> Path:
+        return self.directory / _FILES
+
+    def save(self) -> None:
+        """Store the record. On a full disk the previous one stays, which does no harm."""
+        try:
+            with self._saving:
+                state_files.replace(self.directory / _RECORD, msgspec.json.encode(self.record))
+        except OSError as error:
+            _log.warning("cache record not stored", path=str(self.directory), reason=str(error))
+
+
+class CacheMounts:
+    """All cache mounts of this host, below `directory`."""
+
+    def __init__(self, directory: Path, clock: Clock) -> None:
+        self._directory = directory
+        self._clock = clock
+        self._caches: dict[str, _Cache] = {}
+        self._creating = WeakValueDictionary[str, asyncio.Lock]()
+        self._released = asyncio.Event()
+        self._sizes = TreeSizes()
+
+    async def open(self) -> Self:
+        """Find the caches again; remove what an earlier agent has not finished."""
+        found = await asyncio.to_thread(self._load)
+        for directory in found:
+            await _remove(directory)
+        return self
+
+    def _load(self) -> list[Path]:
+        """Load the caches, and return the directories that are none."""
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        unusable = []
+        for directory in self._directory.iterdir():
+            try:
+                content = (directory / _RECORD).read_bytes()
+                record = msgspec.json.decode(content, type=_Record)
+            except (OSError, msgspec.MsgspecError):
+                unusable.append(directory)
+                continue
+            if directory.suffix == _UNFINISHED or (directory / _CHANGING).exists():
+                unusable.append(directory)
+            else:
+                self._caches[directory.name] = _Cache(directory, record)
+        return unusable
+
+    @asynccontextmanager
+    async def use(
+        self,
+        key: str,
+        description: str,
+        sharing: Sharing,
+        fill: Fill | None = None,
+        kind: str = CACHE_MOUNT,
+    ) -> AsyncIterator[Path]:
+        """Yield the directory of a cache; it is made and filled if there is none.
+
+        Steps with `shared` use the same directory at the same time. With `locked`, a step waits
+        until no other uses it. With `private`, it gets another one instead.
+        Deployers have their own caches, or they would write into the builds of admins.
+        """
+        key = f"deployer:{key}" if caller_is_limited() else key
+        now = self._clock.now()
+        new = _Record(
+            key=key, description=description, created_at=now, last_used_at=now, kind=kind
+        )
+        cache = await self._take(new, sharing, fill)
+        try:
+            yield cache.files
+        finally:
+            cache.users -= 1
+            cache.record = msgspec.structs.replace(cache.record, last_used_at=self._clock.now())
+            released, self._released = self._released, asyncio.Event()
+            released.set()
+            if cache.directory.name in self._caches:
+                await uninterrupted(asyncio.to_thread(cache.save))
+
+    @asynccontextmanager
+    async def changing(self, files: Path) -> AsyncIterator[None]:
+        """Remove a private cache if the block fails, or if the agent dies in it."""
+        cache = self._caches[files.parent.name]
+        marker = cache.directory / _CHANGING
+        try:
+            marker.touch()
+            yield
+            marker.unlink()
+        except BaseException:
+            await self._discard(cache)
+            raise
+
+    async def _take(self, new: _Record, sharing: Sharing, fill: Fill | None) -> _Cache:
+        key = new.key
+        lock = self._creating.setdefault(key, asyncio.Lock())
+        while True:
+            released = self._released
+            async with lock:  # of two steps that find no cache, one makes it
+                caches = [each for each in self._caches.values() if each.record.key == key]
+                cache = _choose(caches, sharing)
+                if cache is None and not (caches and sharing == "locked"):
+                    cache = await self._create(new, fill)
+                if cache is not None:
+                    cache.users += 1
+                    cache.is_shared = sharing == "shared"
+                    cache.record = msgspec.structs.replace(
+                        cache.record,
+                        usage_count=cache.record.usage_count + 1,
+                        last_used_at=self._clock.now(),
+                    )
+                    return cache
+            await released.wait()
+
+    async def _create(self, record: _Record, fill: Fill | None) -> _Cache:
+        name = new_hex_id()[:_ID_LENGTH]
+        unfinished = _Cache(self._directory / f"{name}{_UNFINISHED}", record)
+        try:
+            await uninterrupted(asyncio.to_thread(unfinished.files.mkdir, parents=True))
+            if fill is not None:
+                await fill(unfinished.files)
+            await uninterrupted(asyncio.to_thread(unfinished.save))
+            cache = _Cache(self._directory / name, record)
+            unfinished.directory.rename(cache.directory)
+        except BaseException:
+            await uninterrupted(_remove(unfinished.directory))
+            raise
+        self._caches[name] = cache
+        return cache
+
+    async def usage(self, filters: Sequence[str] = ()) -> list[CacheUsage]:
+        """Return the caches that match the filters, with their sizes."""
+        found = []
+        for name, cache in tuple(self._caches.items()):
+            size = await self._sizes.of(cache.files)
+            record = cache.record
+            usage = CacheUsage(
+                id=name,
+                description=record.description,
+                size=size,
+                created_at=record.created_at,
+                last_used_at=record.last_used_at,
+                usage_count=record.usage_count,
+                in_use=cache.users > 0,
+                kind=record.kind,
+            )
+            if matches(usage, filters):
+                found.append(usage)
+        return found
+
+    async def prune(self, rules: PruneRules) -> list[CacheUsage]:
+        """Remove caches that no step uses, and return them."""
+        usage, free = await self.usage(), await self.free_bytes()
+        chosen = caches_to_remove(usage, rules, self._clock.now(), free)
+        return [each for each in chosen if await self.remove(each.id)]
+
+    async def free_bytes(self) -> int:
+        return (await asyncio.to_thread(shutil.disk_usage, self._directory)).free
+
+    async def trim(self, kind: str, count: int, age: timedelta) -> None:
+        """Keep `count` caches of a kind at most, and none that was unused for `age`."""
+        caches = [each for each in self._caches.values() if each.record.kind == kind]
+        caches.sort(key=lambda each: each.record.last_used_at, reverse=True)
+        for number, cache in enumerate(caches):
+            if number >= count or cache.record.last_used_at < self._clock.now() - age:
+                await self.remove(cache.directory.name)
+
+    async def remove(self, cache_id: str) -> bool:
+        """Remove a cache unless it is gone or in use, and return whether that was done."""
+        cache = self._caches.get(cache_id)
+        return cache is not None and not cache.users and await self._discard(cache)
+
+    async def _discard(self, cache: _Cache) -> bool:
+        del self._caches[cache.directory.name]
+        hidden = cache.directory.with_suffix(_UNFINISHED)
+        cache.directory.rename(hidden)
+        return await uninterrupted(_remove(hidden))
+
+
+def _choose(caches: Sequence[_Cache], sharing: Sharing) -> _Cache | None:
+    """Return the cache that a step gets; None if all of them are in use by others."""
+    if sharing == "shared":
+        for cache in caches:
+            if cache.users and cache.is_shared:
+                return cache
+    return next((cache for cache in caches if not cache.users), None)
+
+
+async def _remove(directory: Path) -> bool:
+    """Remove a directory, and return whether that worked; the next start tries again.
+
+    `rm` can do that however deep commands have nested others in it.
+    """
+    command = ("rm", "-rf", "--one-file-system", "--", str(directory))
+    async with child_process(
+        *command, stderr=asyncio.subprocess.PIPE, stdin=asyncio.subprocess.DEVNULL
+    ) as process:
+        _, stderr = await process.communicate()
+    if process.returncode:
+        reason = stderr.decode(errors="replace").strip()[:500]
+        _log.warning("build cache not removed", path=str(directory), reason=reason)
+    return process.returncode == 0

@@ -1,0 +1,97 @@
+"""The build cache as `buildx du` shows it and `buildx prune` removes it.
+
+It consists of cache mounts, copies of contexts, and the images of steps that no listed image
+is made of: those of failed builds, and of builds whose results went to the client's files.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from agent.build.builder.cache_mounts import CacheMounts
+from agent.build.builder.cache_pruning import (
+    STEP,
+    CacheUsage,
+    PruneRules,
+    caches_to_remove,
+    matches,
+)
+from agent.images.image import Image
+from agent.images.store import ImageStore
+from shoal.common.clock import Clock
+from shoal.model.errors import Conflict, NotFound
+
+_ID = slice(len("sha256:"), 32)
+
+
+class BuildCacheUsage:
+    """Lists and removes the parts of this host's build cache."""
+
+    def __init__(self, caches: CacheMounts, images: ImageStore, clock: Clock) -> None:
+        self._caches = caches
+        self._images = images
+        self._clock = clock
+
+    async def usage(self, filters: Sequence[str] = ()) -> list[CacheUsage]:
+        """Return the parts that match the filters."""
+        found = await self._caches.usage()
+        for image in _unneeded_steps(self._images.list()):
+            try:
+                found.append(await self._describe(image))
+            except (NotFound, FileNotFoundError):
+                continue  # removed meanwhile
+        return await asyncio.to_thread(lambda: [one for one in found if matches(one, filters)])
+
+    async def prune(self, rules: PruneRules) -> list[CacheUsage]:
+        """Remove parts that no build uses, and return them."""
+        usage, free = await self.usage(), await self._caches.free_bytes()
+        chosen = await asyncio.to_thread(
+            caches_to_remove, usage, rules, self._clock.now(), free
+        )
+        removed: list[CacheUsage] = []
+        # A step can only go after those that were made from it.
+        while gone := [each for each in reversed(chosen) if await self._remove(each)]:
+            removed += gone
+        return removed
+
+    async def _describe(self, image: Image) -> CacheUsage:
+        """Describe a step. The image's own time may be SOURCE_DATE_EPOCH."""
+        status = await asyncio.to_thread(self._images.blob_path(image.id).stat)
+        made_at = datetime.fromtimestamp(status.st_mtime, UTC)
+        below = len(self._images.find(image.parent).layers) if image.parent else 0
+        return CacheUsage(
+            id=image.id[_ID],
+            description="".join(each.created_by or "" for each in image.history[-1:]),
+            size=sum(image.layer_sizes[below:]),
+            created_at=made_at,
+            last_used_at=made_at,
+            usage_count=1,
+            in_use=self._images.is_used(image) and not self._images.has_children(image),
+            kind=STEP,
+        )
+
+    async def _remove(self, part: CacheUsage) -> bool:
+        if part.kind != STEP:
+            return await self._caches.remove(part.id)
+        try:
+            image = self._images.find(f"sha256:{part.id}")
+            if _is_listed(image) or self._images.is_used(image):
+                return False
+            await self._images.remove(image.id, prune_parents=False)
+        except (NotFound, Conflict):
+            return False
+        return True
+
+
+def _is_listed(image: Image) -> bool:
+    return not image.is_cache or bool(image.names)
+
+
+def _unneeded_steps(images: Sequence[Image]) -> list[Image]:
+    """Return the images that are not listed, and that no listed one was made from or with."""
+    left = {each.id: each for each in images}
+    needed = [each.id for each in images if _is_listed(each)]
+    while needed:
+        if (image := left.pop(needed.pop(), None)) is not None:
+            needed += (image.parent, *image.stages)
+    return list(left.values())

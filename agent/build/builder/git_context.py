@@ -1,0 +1,205 @@
+"""Contexts and sources of ADD from git repositories: `https://HOST/NAME.git#REF:DIRECTORY`.
+
+Uses the host's `git`, without the configuration of the host's users, without hooks, and with
+remote repositories only, also for submodules. `git_access` has the credentials.
+"""
+
+import asyncio
+import os
+import shutil
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+from urllib.parse import unquote
+
+import msgspec
+
+from agent.build.builder.build_client import BuildClient
+from agent.build.builder.git_access import git_environment, without_login
+from agent.disk.tree_removal import remove_tree
+from agent.runtime.oci.rootfs import open_inside
+from shoal.common.child_processes import child_process
+from shoal.common.masked_urls import mask_passwords
+from shoal.common.uninterrupted import uninterrupted
+from shoal.model.errors import InvalidArgument, Unimplemented
+from shoal.model.numbers import parse_bool
+
+_TIMEOUT_SECONDS = 600.0
+_PREFIXES = ("git://", "git@", "ssh://", "github.com/")
+_QUERY_FIELDS = {
+    "ref": ("ref", ""),
+    "branch": ("ref", "refs/heads/"),
+    "tag": ("ref", "refs/tags/"),
+    "subdir": ("directory", ""),
+    "commit": ("commit", ""),
+    "checksum": ("commit", ""),
+}
+_QUERY_FLAGS = {"keep-git-dir": "keeps_git_directory", "submodules": "has_submodules"}
+_ENVIRONMENT = {
+    "GIT_CONFIG_GLOBAL": "/dev/null",
+    "GIT_CONFIG_NOSYSTEM": "1",
+    "GIT_TERMINAL_PROMPT": "0",
+    "HOME": "/nonexistent",
+    "LC_ALL": "C.UTF-8",
+}
+
+
+class GitRepository(msgspec.Struct, frozen=True, kw_only=True):
+    """A directory of a repository at a reference.
+
+    Attributes:
+        ref: a branch, a tag, or any other reference that the server offers.
+        commit: what the id of the commit must begin with.
+        keeps_git_directory: keep `.git`.
+        has_submodules: check them out, too.
+    """
+
+    address: str
+    ref: str = "HEAD"
+    directory: str = ""
+    commit: str = ""
+    keeps_git_directory: bool = False
+    has_submodules: bool = True
+
+
+class Checkout(msgspec.Struct, frozen=True, kw_only=True):
+    """The wanted directory of a repository, and the id of the commit."""
+
+    root: Path
+    commit: str
+
+
+def parse_repository(url: str) -> GitRepository | None:
+    """Return the repository that a URL names, or None if it is not a URL of a repository.
+
+    Instead of the `#REF:DIRECTORY` at the end, it may have a query such as `?branch=main`.
+
+    Raises:
+        InvalidArgument: the query is wrong.
+    """
+    address, _, fragment = url.partition("#")
+    address, _, query = address.partition("?")
+    if not url.startswith(_PREFIXES) and not (
+        url.startswith(("http://", "https://")) and address.endswith(".git")
+    ):
+        return None
+    ref, _, directory = fragment.partition(":")
+    if ref.startswith("-"):
+        raise InvalidArgument(f"invalid refspec: {ref}", field="remote")
+    if address.startswith("github.com/"):
+        address = f"https://{address}"
+    repository = GitRepository(address=address, ref=ref or "HEAD", directory=directory)
+    for pair in filter(None, query.split("&")):
+        repository = _with_option(repository, pair)
+    return repository
+
+
+def _with_option(repository: GitRepository, pair: str) -> GitRepository:
+    name, _, value = unquote(pair).partition("=")
+    if name in _QUERY_FLAGS and (flag := parse_bool(value or "true")) is not None:
+        return msgspec.structs.replace(repository, **{_QUERY_FLAGS[name]: flag})
+    if name not in _QUERY_FIELDS or not value or value.startswith("-"):
+        raise InvalidArgument(
+            f"{mask_passwords(repository.address)}: {pair!r} is not supported: use NAME=VALUE"
+            f" of {', '.join((*_QUERY_FIELDS, *_QUERY_FLAGS))}"
+        )
+    field, prefix = _QUERY_FIELDS[name]
+    return msgspec.structs.replace(repository, **{field: prefix + value})
+
+
+def parse_source(url: str) -> GitRepository | None:
+    """Return the repository that a source of ADD names, where `github.com/` is a directory."""
+    return None if url.startswith("github.com/") else parse_repository(url)
+
+
+async def check_out(
+    repository: GitRepository, target: Path, client: BuildClient | None = None
+) -> Checkout:
+    """Check the repository out into a new directory, with the credentials of a client.
+
+    Raises:
+        Unimplemented: git is not installed on this host.
+        InvalidArgument: the repository, reference or directory does not exist.
+    """
+    if shutil.which("git") is None:
+        raise Unimplemented("contexts out of git repositories need git on this host")
+    await uninterrupted(asyncio.to_thread(target.mkdir, mode=0o700, parents=True))
+    async with git_environment(client, repository.address, target.parent) as environment:
+        git = partial(_git, target, environment)
+        await git("init", "--quiet")
+        await git("remote", "add", "--", "origin", without_login(repository.address))
+        fetch = ("fetch", "--quiet", "--no-tags", "--no-recurse-submodules")
+        try:
+            await git(*fetch, "--depth=1", "--", "origin", repository.ref)
+        except InvalidArgument:  # plain web servers do not support shallow fetches
+            await git(*fetch, "--", "origin", repository.ref)
+        await git("checkout", "--quiet", "FETCH_HEAD")
+        commit, seconds = (await git("log", "-1", "--format=%H 0%ct")).split()
+        if not commit.startswith(repository.commit):
+            raise InvalidArgument(
+                f"{mask_passwords(repository.address)} has commit {commit} at {repository.ref},"
+                f" not {repository.commit}"
+            )
+        if repository.has_submodules and (target / ".gitmodules").exists():
+            try:
+                await git("submodule", "--quiet", "update", "--init", "--recursive")
+            except InvalidArgument as error:
+                raise InvalidArgument(
+                    f"{error}\nSubmodules over SSH need --ssh default; with ?submodules=false"
+                    " behind the repository's address, none is fetched"
+                ) from error
+    await uninterrupted(asyncio.to_thread(_tidy, target, repository, int(seconds)))
+    return await asyncio.to_thread(_wanted_directory, target, repository, commit)
+
+
+def _tidy(target: Path, repository: GitRepository, seconds: int) -> None:
+    """Remove each `.git`. Files get the commit's time, so that it always gives one image."""
+    waiting = [target]
+    while waiting:
+        path = waiting.pop()
+        if not path.is_symlink() and path.is_dir():
+            if not repository.keeps_git_directory:
+                if path == target:
+                    remove_tree(path / ".git")
+                (path / ".git").unlink(missing_ok=True)  # that of a submodule is a file
+            waiting += path.iterdir()
+        os.utime(path, (seconds, seconds), follow_symlinks=False)
+
+
+def _wanted_directory(target: Path, repository: GitRepository, commit: str) -> Checkout:
+    """Find the directory. Links cannot lead outside."""
+    directory = repository.directory
+    try:
+        descriptor = open_inside(target, f"/{directory}", os.O_PATH | os.O_DIRECTORY)
+    except OSError as error:
+        raise InvalidArgument(
+            f"error setting git context, {directory!r} is no directory of the repository"
+        ) from error
+    try:
+        root = Path(os.readlink(f"/proc/self/fd/{descriptor}"))
+        return Checkout(root=root, commit=commit)
+    finally:
+        os.close(descriptor)
+
+
+async def _git(directory: Path, environment: Mapping[str, str], *command: str) -> str:
+    async with child_process(
+        *("git", "-c", "core.hooksPath=/dev/null", "-c", "protocol.file.allow=never"),
+        *command,
+        cwd=directory,
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE,
+        umask=0o022,  # files get the modes 644 and 755
+        env={"PATH": os.environ["PATH"], **_ENVIRONMENT, **environment},
+    ) as git:
+        try:
+            async with asyncio.timeout(_TIMEOUT_SECONDS):
+                stdout, stderr = await git.communicate()
+        except TimeoutError as error:
+            reason = f"the repository does not answer in {_TIMEOUT_SECONDS:.0f} s"
+            raise InvalidArgument(reason) from error
+    if git.returncode != 0:
+        reason = mask_passwords(stderr.decode(errors="replace").strip())
+        raise InvalidArgument(f"error fetching: {reason}")
+    return stdout.decode(errors="replace")

@@ -1,0 +1,81 @@
+"""The build caches of the other managers: with them, all build the same image of a source.
+
+Commands seldom write the same bytes twice, so a step runs once and the others take its result.
+Of several results the newest counts, also if this host has one: otherwise a deploy from here
+would undo a `--no-cache` elsewhere.
+"""
+
+import asyncio
+from collections.abc import AsyncIterable, Sequence
+
+import structlog
+from msgspec.structs import replace
+
+from agent.build.builder.cached_images import RepositorySource, read_images
+from agent.build.builder.remote_cache import RemoteCache, read_chunks
+from agent.build.builder.step_keys import keys_of_draft
+from agent.images.image import Image
+from agent.images.manifest import Descriptor
+from agent.images.new_image import Draft, ImageMaker
+from agent.images.registry.connection import Connection, Request, open_session
+from agent.images.registry.errors import RegistryError
+from agent.images.registry.repository import Repository
+from agent.images.store import ImageStore
+from shoal.model.built_steps import STEPS_PATH, BuiltStep
+from shoal.model.errors import ClusterError
+from shoal.model.reference import parse_reference
+
+_log = structlog.get_logger(__name__)
+
+
+class ManagerCaches:
+    """Serves one build. Managers are asked once, and a host that fails is not tried again."""
+
+    def __init__(self, images: ImageStore, maker: ImageMaker) -> None:
+        self._images = images
+        self._maker = maker
+        self._asking = asyncio.Lock()
+        self._steps: Sequence[BuiltStep] | None = None
+        self._failed: set[str] = set()
+
+    async def find(self, parent: Image | None, draft: Draft, own: Image | None) -> Image | None:
+        """Return the newest result of a step that can be had; `own` is that of this host."""
+        for step in await self._results(keys_of_draft(draft)):
+            if own is not None and (step.image_id == own.id or step.built_at <= own.built_at):
+                break
+            if step.address in self._failed:
+                continue
+            try:
+                if (image := await self._fetch(step, parent, draft)) is not None:
+                    return image
+            except (ClusterError, RegistryError, FileNotFoundError) as error:
+                _log.warning("cached step not available", at=step.address, reason=str(error))
+            self._failed.add(step.address)
+        return own
+
+    async def _results(self, keys: Sequence[str]) -> list[BuiltStep]:
+        async with self._asking:  # stages run side by side
+            if self._steps is None:
+                self._steps = await self._images.other_hosts.built_steps()
+        found = [each for each in self._steps if each.key in keys]
+        return sorted(found, key=lambda each: each.built_at, reverse=True)
+
+    async def _fetch(self, step: BuiltStep, parent: Image | None, draft: Draft) -> Image | None:
+        """Make the step's image here. All that comes is checked by the manifest's digest."""
+        reference = parse_reference(f"image@{step.manifest}")
+        endpoint = self._images.other_hosts.endpoint(step.address)
+        async with open_session() as session:
+            connection = Connection(session, (endpoint,), self._images.registries)
+            # A host of version 0.2.0 serves nothing without this request.
+            allow = Request(path=f"{STEPS_PATH}/{step.manifest}/allow")
+            async with connection.ask(allow):
+                source = RepositorySource(Repository(reference, connection), reference)
+
+            def read(layer: Descriptor) -> AsyncIterable[bytes]:
+                if self._images.has_blob(layer.digest):  # it came with a service's image
+                    return read_chunks(self._images.blob_path(layer.digest))
+                return source.layer(layer)
+
+            found = await read_images(source, step.manifest, draft.platform)
+            cache = RemoteCache(self._maker, [replace(each, read=read) for each in found])
+            return await cache.find(parent, draft)

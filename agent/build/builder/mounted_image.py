@@ -1,0 +1,193 @@
+"""Mounts an image's files for a build: to copy from them, or to write the next layer."""
+
+import asyncio
+import errno
+import os
+import stat
+from collections.abc import AsyncIterator, Sequence
+from contextlib import ExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from agent.build.builder.sources import Source
+from agent.disk.tree_removal import remove_tree
+from agent.engine.files import chroot
+from agent.engine.files.copy import LayerTimes, layer_of
+from agent.images.written_files import WrittenFiles
+from agent.runtime.oci import rootfs
+from agent.runtime.oci.rootfs import open_inside
+from shoal.common.uninterrupted import uninterrupted
+from shoal.model.dockerfile.file_modes import FileMode
+from shoal.model.errors import InvalidArgument
+
+_COPY_PROGRAM = Path(__file__).with_name("copy_program.py")
+
+
+class CopyItem(msgspec.Struct, frozen=True, kw_only=True):
+    """A source in a directory tree, and its destination in the image."""
+
+    root: Path
+    source: Source
+    destination: str
+
+
+class CopyRules(msgspec.Struct, frozen=True, kw_only=True):
+    """How files are copied.
+
+    Attributes:
+        mode: the value of `--chmod`.
+        is_buildkit: by BuildKit's rules instead of the classic builder's, see `copy_program`.
+    """
+
+    mode: FileMode = FileMode()
+    is_buildkit: bool = False
+
+
+class MountedImage:
+    """The mounted files. What is written goes into a new layer; the image does not change."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self.root = directory / rootfs.MERGED
+
+    async def copy(
+        self,
+        items: Sequence[CopyItem],
+        owner: tuple[int, int] | None,
+        rules: CopyRules | None = None,
+    ) -> None:
+        """Copy files into the image. With `owner` None, each keeps its own owner."""
+        await copy_files(self.root, items, owner, rules)
+
+    async def make_directory(self, path: str, owner: tuple[int, int] | None = None) -> None:
+        """Make a directory unless it exists; without `owner`, it belongs to root."""
+        await asyncio.to_thread(rootfs.create_workdir, self.root, path, owner)
+
+    async def has_file(self, path: str) -> bool:
+        """Whether the path exists and is not a directory."""
+        return await asyncio.to_thread(self._has_file, path)
+
+    def _has_file(self, path: str) -> bool:
+        try:
+            descriptor = open_inside(self.root, path, os.O_PATH)
+        except OSError:
+            return False
+        try:
+            return not stat.S_ISDIR(os.fstat(descriptor).st_mode)
+        finally:
+            os.close(descriptor)
+
+    @asynccontextmanager
+    async def layer(
+        self, latest: int | None = None
+    ) -> AsyncIterator[AsyncIterator[bytes] | None]:
+        """Yield the written files as an archive for a layer, or None if nothing was written.
+
+        `latest` is as in `LayerTimes`.
+        """
+        upper = self._directory / rootfs.UPPER
+        paths = await asyncio.to_thread(_paths_below, upper)
+        if not paths:
+            yield None
+            return
+        async with layer_of(upper, paths, LayerTimes(latest=latest)) as archive:
+            yield archive
+
+    def written_files(self, latest: int | None) -> WrittenFiles:
+        """Return the files of `layer`, for the image store to take once that has been read."""
+
+        def packed_time(nanoseconds: int) -> int:
+            seconds = int(nanoseconds / 10**9)  # rounded like the float that tarfile reads
+            return seconds if latest is None else min(seconds, latest)
+
+        return WrittenFiles(
+            directory=self._directory / rootfs.UPPER,
+            unmount=partial(rootfs.unmount, self._directory),
+            packed_time=packed_time,
+        )
+
+
+async def copy_files(
+    root: Path,
+    items: Sequence[CopyItem],
+    owner: tuple[int, int] | None,
+    rules: CopyRules | None = None,
+) -> None:
+    """Copy files into a directory tree. With `owner` None, each keeps its own owner."""
+    rules = rules or CopyRules()
+    with ExitStack() as stack:
+        descriptors: list[int] = []
+
+        def keep(descriptor: int) -> int:
+            stack.callback(os.close, descriptor)
+            descriptors.append(descriptor)
+            return descriptor
+
+        order_items = []
+        for item in items:
+            source, selected = item.source, item.source.selected
+            flags = os.O_RDONLY | os.O_NONBLOCK
+            order_items.append(
+                {
+                    "source": keep(open_inside(item.root, f"/{source.path}", flags)),
+                    "name": source.name,
+                    "destination": item.destination,
+                    "selected": None if selected is None else keep(_in_memory(selected)),
+                }
+            )
+        order = {
+            "root": str(root),
+            "items": order_items,
+            "owner": owner,
+            "mode": rules.mode.mode,
+            "changes": rules.mode.changes,
+            "is_buildkit": rules.is_buildkit,
+        }
+        await chroot.run(_COPY_PROGRAM, order, descriptors=descriptors)
+
+
+def _in_memory(paths: frozenset[str]) -> int:
+    """Return an open file with the paths, each of which ends with a zero byte."""
+    descriptor = os.memfd_create("selected paths")
+    with open(descriptor, "wb", closefd=False) as content:
+        content.writelines(os.fsencode(path) + b"\0" for path in paths)
+    return descriptor
+
+
+@asynccontextmanager
+async def mount_layers(directory: Path, layers: Sequence[Path]) -> AsyncIterator[MountedImage]:
+    """Mount layers, topmost first. After the block they are unmounted and removed."""
+
+    def mount() -> None:
+        (directory / "nothing").mkdir(parents=True)
+        rootfs.mount(directory, layers or [directory / "nothing"])
+
+    def unmount() -> None:
+        rootfs.unmount(directory)
+        remove_tree(directory)
+
+    try:
+        await uninterrupted(asyncio.to_thread(mount))
+        yield MountedImage(directory)
+    finally:
+        await uninterrupted(asyncio.to_thread(unmount))
+
+
+def _paths_below(upper: Path) -> list[str]:
+    """Return all paths, sorted so that a directory comes before its content."""
+    found, waiting = [], [""]  # no recursion: a Dockerfile decides how deep directories are
+    while waiting:
+        parent = waiting.pop()
+        try:
+            with os.scandir(f"{upper}{parent}") as entries:
+                for entry in entries:
+                    found.append(f"{parent}/{entry.name}")
+                    if entry.is_dir(follow_symlinks=False):
+                        waiting.append(found[-1])
+        except OSError as error:
+            if error.errno != errno.ENAMETOOLONG:
+                raise
+            raise InvalidArgument("a path is too long: nest directories less deeply") from error
+    return sorted(found)

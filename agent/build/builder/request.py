@@ -1,0 +1,130 @@
+"""What the builder's caller provides: the options of a build, and a receiver of its output."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Protocol
+
+import msgspec
+
+from agent.build.builder.build_client import BuildClient, NoBuildClient
+from agent.build.builder.remote_cache import CachedImage
+from agent.images.image import Progress
+from shoal.model.container import HostConfig
+from shoal.model.registry_auth import RegistryAuth
+
+
+class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """The options of `docker build`.
+
+    Attributes:
+        tags: full names for the result.
+        build_args: `--build-arg` by name; None if the client has no such variable.
+        labels: for the result; they override those of the Dockerfile.
+        target: the last stage to build; empty: all.
+        use_cache: use the build cache.
+        uncached_stages: names of stages for which it is not used.
+        group: builds with the same one renew a common step only once; may be empty.
+        cache_from: if not empty, only the steps of these images count as cache.
+        cached_images: elsewhere; their steps count as cache, too.
+        pull: pull base images even if they are here.
+        remove: remove the containers of successful steps.
+        always_remove: remove the containers of failed steps, too.
+        host_config: limits, network and names for the containers.
+        platform: of the result; empty: this host's.
+        auths: credentials by registry.
+        credentials: returns those for one registry instead, where the client is asked for them.
+        is_buildkit: the client speaks BuildKit's protocol: only the stages that the target
+            needs are built, side by side, and what only BuildKit has is allowed.
+        epoch: SOURCE_DATE_EPOCH: the time of the image and of all that is newer in it.
+        client: has the secrets and SSH agents for `RUN --mount`.
+        confined: a deployer asks, so commands get no network or cgroup of the host.
+        entitlements: what the client allows the Dockerfile's commands, such as `network.host`.
+    """
+
+    tags: tuple[str, ...] = ()
+    build_args: Mapping[str, str | None] = {}
+    labels: Mapping[str, str] = {}
+    target: str = ""
+    use_cache: bool = True
+    uncached_stages: tuple[str, ...] = ()
+    group: str = ""
+    cache_from: tuple[str, ...] = ()
+    cached_images: tuple[CachedImage, ...] = ()
+    pull: bool = False
+    remove: bool = True
+    always_remove: bool = False
+    host_config: HostConfig = HostConfig()
+    platform: str = ""
+    auths: Mapping[str, RegistryAuth] = {}
+    credentials: Callable[[str], Awaitable[RegistryAuth | None]] | None = None
+    is_buildkit: bool = False
+    epoch: int | None = None
+    client: BuildClient = NoBuildClient()
+    confined: bool = False
+    entitlements: frozenset[str] = frozenset()
+
+
+class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
+    """One instruction of a Dockerfile in a build.
+
+    Attributes:
+        number: counted over the whole build, from 1.
+        count: of all steps of the build.
+        stage: the name of its stage, or `stage-0` and so on; empty before the first FROM, and
+            in a Dockerfile with one stage.
+        number_in_stage: counted over the steps of its stage that change files or pull an
+            image, from 1; 0 if this one does neither.
+        count_in_stage: of all such steps of its stage.
+        text: the instruction as written.
+        lines: where it begins and ends in the Dockerfile.
+    """
+
+    number: int
+    count: int
+    stage: str
+    number_in_stage: int
+    count_in_stage: int
+    text: str
+    lines: tuple[int, int]
+
+
+class BuildOutput(Protocol):
+    """Receives the output of a build.
+
+    `agent.api.build.handlers` sends it to clients of the classic builder, `agent.build.buildkit` to others.
+    """
+
+    def for_stage(self) -> "BuildOutput":
+        """Return the output for one stage, whose steps may run beside those of others."""
+        ...
+
+    async def step_started(self, step: BuildStep) -> None:
+        """Take the start of a step; what comes until its end belongs to it."""
+        ...
+
+    async def step_ended(self, *, is_cached: bool = False, error: str = "") -> None:
+        """Take the end of a step, and why it failed if it did."""
+        ...
+
+    async def step_cancelled(self) -> None:
+        """Take that the step was ended: another has failed, or the client has gone."""
+        ...
+
+    async def write(self, text: str) -> None:
+        """Take a message in the classic builder's words."""
+        ...
+
+    async def warn(self, text: str) -> None:
+        """Take a warning about the Dockerfile."""
+        ...
+
+    async def write_command_output(self, text: str, *, is_error: bool) -> None:
+        """Take what a command of a RUN writes, to stderr if `is_error`."""
+        ...
+
+    async def stage_built(self, image_id: str) -> None:
+        """Take the image of a finished stage."""
+        ...
+
+    async def pull_progress(self, step: Progress) -> None:
+        """Take one step of a pull."""
+        ...

@@ -1,0 +1,329 @@
+"""Makes the mounts of `RUN --mount`: files of stages and the context, caches, secrets, sockets.
+
+Nothing of them becomes part of the image. Secrets are files in memory, or variables that are
+not stored with the container. Paths in the context and in images are not trusted: they are
+resolved as if their top directory were the root directory.
+"""
+
+import asyncio
+import os
+import posixpath
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from agent.build.builder import sources
+from agent.build.builder.build_client import BuildClient
+from agent.build.builder.cache_mounts import CacheMounts
+from agent.build.builder.copy_step import BuildFiles
+from agent.build.builder.mount_targets import with_real_targets
+from agent.build.builder.mounted_image import CopyItem, copy_files
+from agent.build.builder.source_reader import Origin
+from agent.build.builder.ssh_socket import serve_ssh_socket
+from agent.disk.secrets_and_configs import mount_memory
+from agent.images.image import Image
+from agent.runtime.oci import rootfs
+from shoal.common.uninterrupted import uninterrupted
+from shoal.model.container import Mount, TmpfsOptions
+from shoal.model.dockerfile.config_instructions import resolve_path
+from shoal.model.dockerfile.run_options import RunMount, RunOptions
+from shoal.model.errors import InvalidArgument, NotFound
+
+_MAX_SECRET_SIZE = 500 << 10
+_SECRET_MODE, _SOCKET_MODE, _CACHE_MODE = 0o400, 0o600, 0o755
+_SSH_SOCKET = "/run/buildkit/ssh_agent."
+_SSH_VARIABLE = "SSH_AUTH_SOCK"
+_MOUNTABLE = ("bind", "cache")
+_IN_MEMORY = ("secret", "ssh")
+
+
+class CommandMounts(msgspec.Struct, frozen=True, kw_only=True):
+    """What the container of a RUN gets.
+
+    Attributes:
+        secret_env: variables that must not be stored.
+        env: other variables; those of the stage take precedence.
+    """
+
+    mounts: tuple[Mount, ...] = ()
+    secret_env: tuple[str, ...] = ()
+    env: tuple[str, ...] = ()
+
+
+class _OpenMount(msgspec.Struct, frozen=True, kw_only=True):
+    """A mount with the files that it comes from, if it has an origin."""
+
+    mount: RunMount
+    origin: Origin | None = None
+    source: sources.Source | None = None
+
+    @property
+    def digest(self) -> str:
+        return "" if self.source is None else sources.combined_digest([self.source])
+
+
+class RunMounts:
+    """The mounts of one build's commands.
+
+    Args:
+        files: of the context, of stages and images.
+        caches: the cache mounts of this host.
+        client: has the secrets and SSH agents.
+        namespace: separates the caches of builds that must not share them.
+    """
+
+    def __init__(
+        self, files: BuildFiles, caches: CacheMounts, client: BuildClient, namespace: str
+    ) -> None:
+        self._files = files
+        self._caches = caches
+        self._client = client
+        self._namespace = namespace
+
+    @asynccontextmanager
+    async def open(self, options: RunOptions) -> AsyncIterator["OpenMounts"]:
+        """Find the files that the mounts come from; this is enough to ask the build cache."""
+        async with AsyncExitStack() as stack:
+            found = [await self._open(mount, stack) for mount in options.mounts]
+            yield OpenMounts(found, self._files, self._caches, self._client, self._namespace)
+
+    async def _open(self, mount: RunMount, stack: AsyncExitStack) -> _OpenMount:
+        if mount.type not in _MOUNTABLE or (mount.type == "cache" and not mount.origin):
+            return _OpenMount(mount=mount)
+        mounting = (
+            self._files.mount_origin(mount.origin)
+            if mount.origin
+            else self._files.mount_context(mount.source)
+        )
+        origin = await stack.enter_async_context(mounting)
+        if mount.origin and not mount.source:
+            whole = sources.Source(path="", kind="dir", digest=origin.version)
+            return _OpenMount(mount=mount, origin=origin, source=whole)
+        try:
+            [source] = await self._files.reader.find(
+                origin,
+                ("mount", mount.source),
+                lambda root: [sources.find_path(root, mount.source)],
+            )
+        except (InvalidArgument, NotFound) as error:
+            where = f"in {mount.origin}" if mount.origin else "in the build context"
+            raise InvalidArgument(f"cannot mount /{mount.source} {where}: {error}") from error
+        return _OpenMount(mount=mount, origin=origin, source=source)
+
+
+class OpenMounts:
+    """The mounts of one RUN, whose sources are known.
+
+    Attributes:
+        digests: of the files that are mounted or fill a cache; they are inputs of the step.
+    """
+
+    def __init__(
+        self,
+        mounts: Sequence[_OpenMount],
+        files: BuildFiles,
+        caches: CacheMounts,
+        client: BuildClient,
+        namespace: str,
+    ) -> None:
+        self.digests = tuple(each.digest for each in mounts if each.source is not None)
+        self._mounts = mounts
+        self._files = files
+        self._caches = caches
+        self._client = client
+        self._namespace = namespace
+
+    @asynccontextmanager
+    async def make(self, image: Image, working_dir: str) -> AsyncIterator[CommandMounts]:
+        """Make all mounts for a command in an image, and end them after the block.
+
+        Raises:
+            InvalidArgument: the client lacks a required secret or SSH agent.
+        """
+        if not self._mounts:
+            yield CommandMounts()
+            return
+        async with AsyncExitStack() as stack:
+            memory = self._files.new_directory()
+            if any(each.mount.type in _IN_MEMORY for each in self._mounts):
+                stack.push_async_callback(_unmount, memory)
+                await uninterrupted(asyncio.to_thread(mount_memory, memory, executable=True))
+            made = _Made(stack, memory, working_dir)
+            # All builds take caches in the same order, so that none waits for another forever.
+            caches = [each for each in self._mounts if each.mount.type == "cache"]
+            for each in sorted(caches, key=self._cache_key):
+                await self._mount_cache(each, made)
+            for each in self._mounts:
+                await self._make(each, made)
+            result = made.result()
+            async with self._files.mount_image(image) as mounted:
+                mounts = await asyncio.to_thread(with_real_targets, mounted.root, result.mounts)
+            yield msgspec.structs.replace(result, mounts=mounts)
+
+    async def _make(self, opened: _OpenMount, made: "_Made") -> None:
+        mount = opened.mount
+        if mount.type == "bind" and opened.origin is not None:
+            mountpoint = self._files.new_directory()
+            made.stack.push_async_callback(_unmount, mountpoint)
+            await uninterrupted(
+                asyncio.to_thread(
+                    rootfs.bind_inside, opened.origin.root, f"/{mount.source}", mountpoint
+                )
+            )
+            made.bind(mount, mountpoint)
+        elif mount.type == "tmpfs":
+            made.add_tmpfs(mount)
+        elif mount.type == "secret":
+            await self._provide_secret(mount, made)
+        elif mount.type == "ssh":
+            await self._forward_agent(mount, made)
+
+    def _cache_key(self, opened: _OpenMount) -> str:
+        """Return the key of a cache: another base or owner makes another cache."""
+        mount = opened.mount
+        owner = (mount.mode, mount.uid, mount.gid)
+        parts = (self._namespace, mount.id, opened.digest, *map(str, owner))
+        return msgspec.json.encode(parts).decode()
+
+    async def _mount_cache(self, opened: _OpenMount, made: "_Made") -> None:
+        mount, key = opened.mount, self._cache_key(opened)
+        if key not in made.caches:  # a command may have the same cache at two places
+            description = f"cached mount {mount.target}"
+            if mount.id != posixpath.normpath(mount.target):
+                description += f' with id "{mount.id}"'
+            fill = partial(_fill_cache, opened)
+            using = self._caches.use(key, description, mount.sharing, fill)
+            made.caches[key] = await made.stack.enter_async_context(using)
+        made.bind(mount, made.caches[key])
+
+    async def _provide_secret(self, mount: RunMount, made: "_Made") -> None:
+        try:
+            value = await self._client.secret(mount.id)
+        except NotFound as error:
+            if not mount.required:
+                return
+            raise InvalidArgument(
+                f"the client has no secret {mount.id}, which is required: use --secret"
+                f" id={mount.id}"
+            ) from error
+        if len(value) > _MAX_SECRET_SIZE:
+            raise InvalidArgument(
+                f"the secret {mount.id} is larger than {_MAX_SECRET_SIZE >> 10} KiB"
+            )
+        if mount.env:
+            made.secret_env.append(f"{mount.env}={_text(mount, value)}")
+        if mount.target:
+            file = made.new_file()
+            await asyncio.to_thread(file.write_bytes, value)
+            await asyncio.to_thread(_set_owner, file, mount, _SECRET_MODE)
+            made.bind(mount, file)
+
+    async def _forward_agent(self, mount: RunMount, made: "_Made") -> None:
+        try:
+            await self._client.check_ssh_agent(mount.id)
+        except NotFound as error:
+            if not mount.required:
+                return
+            raise InvalidArgument(
+                f"the client forwards no SSH agent {mount.id}, which is required: use --ssh"
+                f" {mount.id}"
+            ) from error
+        path = made.new_file()
+        await made.stack.enter_async_context(serve_ssh_socket(self._client, mount.id, path))
+        await asyncio.to_thread(_set_owner, path, mount, _SOCKET_MODE)
+        made.add_agent(mount, path)
+
+
+class _Made:
+    """The mounts that are made so far. `stack` ends them."""
+
+    def __init__(self, stack: AsyncExitStack, memory: Path, working_dir: str) -> None:
+        self.stack = stack
+        self.caches: dict[str, Path] = {}
+        self.secret_env: list[str] = []
+        self._memory = memory
+        self._working_dir = working_dir
+        self._mounts: list[Mount] = []
+        self._env: list[str] = []
+        self._files = 0
+        self._agents = 0
+
+    def result(self) -> CommandMounts:
+        return CommandMounts(
+            mounts=tuple(self._mounts), secret_env=tuple(self.secret_env), env=tuple(self._env)
+        )
+
+    def new_file(self) -> Path:
+        """Return a path in memory, which never reaches a disk."""
+        self._files += 1
+        return self._memory / str(self._files)
+
+    def bind(self, mount: RunMount, source: Path) -> None:
+        """Add a file or directory of this host."""
+        target = self._target(mount.target)
+        self._mounts.append(
+            Mount(type="bind", source=str(source), target=target, read_only=mount.read_only)
+        )
+
+    def add_tmpfs(self, mount: RunMount) -> None:
+        options = TmpfsOptions(size_bytes=mount.size, options=(("exec",),))
+        self._mounts.append(
+            Mount(
+                type="tmpfs",
+                target=self._target(mount.target),
+                read_only=mount.read_only,
+                tmpfs_options=options,
+            )
+        )
+
+    def add_agent(self, mount: RunMount, socket: Path) -> None:
+        """Add the socket of an SSH agent; programs find the first by a variable."""
+        target = mount.target or f"{_SSH_SOCKET}{self._agents}"
+        if not self._agents:
+            self._env.append(f"{_SSH_VARIABLE}={self._target(target)}")
+        self._agents += 1
+        self.bind(msgspec.structs.replace(mount, target=target), socket)
+
+    def _target(self, wanted: str) -> str:
+        """Return the absolute path; a relative one is resolved against the WORKDIR."""
+        full = resolve_path(self._working_dir, wanted)
+        if full == "/":
+            raise InvalidArgument(f'invalid mount target "{wanted}": it is the root directory')
+        return full
+
+
+async def _fill_cache(opened: _OpenMount, directory: Path) -> None:
+    """Copy the files that a cache begins with, and set its owner and mode."""
+    if opened.origin is not None and opened.source is not None:
+        if opened.source.kind != "dir":
+            raise InvalidArgument(
+                f"/{opened.source.path} is no directory: it cannot be a cache"
+            )
+        item = CopyItem(root=opened.origin.root, source=opened.source, destination="/")
+        await copy_files(directory, [item], None)
+    await asyncio.to_thread(_set_owner, directory, opened.mount, _CACHE_MODE)
+
+
+def _set_owner(path: Path, mount: RunMount, default_mode: int) -> None:
+    os.chown(path, mount.uid or 0, mount.gid or 0)
+    path.chmod(default_mode if mount.mode is None else mount.mode)
+
+
+def _text(mount: RunMount, value: bytes) -> str:
+    """Return a secret as the value of a variable. No part of it is in the error."""
+    try:
+        text = value.decode()
+    except UnicodeDecodeError:
+        text = "\0"
+    if "\0" in text:
+        raise InvalidArgument(
+            f"the secret {mount.id} is no text, which a variable must be: use a target"
+        )
+    return text
+
+
+async def _unmount(mountpoint: Path) -> None:
+    await uninterrupted(asyncio.to_thread(rootfs.unmount_subpath, mountpoint))

@@ -1,0 +1,208 @@
+"""RUN: runs a command in an ordinary container, whose changes become the next layer."""
+
+import asyncio
+import codecs
+import contextlib
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from agent.build.builder.request import BuildOutput, BuildRequest
+from agent.build.builder.run_mounts import CommandMounts
+from agent.engine.container import Container
+from agent.engine.engine import Engine
+from agent.engine.files.copy import LayerTimes
+from agent.runtime.runtime import STDERR, STDOUT, Attachment
+from shoal.common.random_values import new_hex_id
+from shoal.common.uninterrupted import uninterrupted
+from shoal.model.container import (
+    ContainerConfig,
+    ContainerCreate,
+    HealthConfig,
+    HostConfig,
+    LogConfig,
+)
+from shoal.model.errors import ClusterError, NotFound
+
+CONTAINER_IDS = "containers"
+_SHORT_ID_LENGTH = 12
+_TEMPORARY = "build-"
+"""Begins the names of containers that no user wants to keep."""
+
+
+class CommandFailed(ClusterError):
+    """A command has ended with a code other than 0."""
+
+    def __init__(self, message: str, code: int) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class BuildContainers:
+    """The containers of one build.
+
+    Their names or ids are also file names in `id_directory`: if the agent dies, the next one
+    finds them there (`remove_abandoned`).
+    """
+
+    def __init__(
+        self, engine: Engine, request: BuildRequest, output: BuildOutput, id_directory: Path
+    ) -> None:
+        self._engine = engine
+        self._host_config = replace(request.host_config, log_config=LogConfig(type="none"))
+        self._keep_all = not (request.remove or request.always_remove)
+        self._is_buildkit = request.is_buildkit
+        self._output = output
+        self._id_directory = id_directory
+        self._container_ids: list[str] = []
+
+    async def run(
+        self,
+        image: str,
+        config: ContainerConfig,
+        command: Sequence[str],
+        variables: Sequence[str],
+        mounts: CommandMounts | None = None,
+        network: str = "",
+    ) -> Container:
+        """Run a command to its end and return its container.
+
+        `network` replaces that of the build if it is not empty.
+
+        Raises:
+            CommandFailed: the command has failed.
+        """
+        mounts = mounts or CommandMounts()
+        replaced = {entry.partition("=")[0] for entry in variables}
+        image_env = [e for e in config.env or () if e.partition("=")[0] not in replaced]
+        container_config = replace(
+            config,
+            cmd=tuple(command) or None,
+            entrypoint=("",) if command else None,
+            env=(*mounts.env, *image_env, *variables),
+            healthcheck=HealthConfig(test=("NONE",)),
+        )
+        host_config = replace(
+            self._host_config,
+            mounts=mounts.mounts,
+            network_mode=network or self._host_config.network_mode,
+        )
+        container_id = await self._create(image, container_config, host_config)
+        container = self._engine.find(container_id)
+        container.secret_env = mounts.secret_env
+        try:
+            with container.attach_waiter() as attaching:
+                await self._engine.lifecycle.start(container)
+                await self._forward_output(await attaching)
+            code = await self._engine.lifecycle.wait(container)
+        except asyncio.CancelledError:  # before the caller ends the mounts
+            await uninterrupted(_remove_running(self._engine, [container_id]))
+            raise
+        if code:
+            command_line = " ".join(command)
+            if self._is_buildkit:
+                reason = f'process "{command_line}" did not complete successfully: exit code:'
+            else:
+                reason = f"The command '{command_line}' returned a non-zero code:"
+            raise CommandFailed(f"{reason} {code}", code)
+        return container
+
+    async def create_unstarted(self, image: str, config: ContainerConfig, command: str) -> None:
+        """Create a container for a step without a command, if `--rm=false` keeps them all."""
+        if self._keep_all:
+            unstarted = replace(config, cmd=(command,), entrypoint=("",))
+            await self._create(image, unstarted, self._host_config)
+
+    async def _create(self, image: str, config: ContainerConfig, host: HostConfig) -> str:
+        fields = {name: getattr(config, name) for name in config.__struct_fields__}
+        create_request = ContainerCreate(**{**fields, "image": image}, host_config=host)
+        container_id, warnings = await uninterrupted(self._create_recorded(create_request))
+        for warning in warnings:
+            await self._output.write(f" ---> [Warning] {warning}\n")
+        await self._output.write(f" ---> Running in {container_id[:_SHORT_ID_LENGTH]}\n")
+        return container_id
+
+    async def _create_recorded(self, request: ContainerCreate) -> tuple[str, list[str]]:
+        """Create a container. Unlike its id, its name can be recorded before it exists."""
+        name = "" if self._keep_all else f"{_TEMPORARY}{new_hex_id()[:_SHORT_ID_LENGTH]}"
+        if name:
+            await asyncio.to_thread(self._record, name)
+        # BuildKit keeps what a command writes below a VOLUME; the classic builder drops it.
+        container_id, warnings = await self._engine.create(
+            request, name, image_volumes=not self._is_buildkit
+        )
+        self._container_ids.append(container_id)
+        if not name:
+            await asyncio.to_thread(self._record, container_id)
+        return container_id, warnings
+
+    def _record(self, name: str) -> None:
+        """Write the container's name or id down for the next agent, in case this one dies."""
+        self._id_directory.mkdir(exist_ok=True)
+        (self._id_directory / name).touch()
+
+    @asynccontextmanager
+    async def layer(
+        self, container: Container, times: LayerTimes
+    ) -> AsyncIterator[AsyncIterator[bytes] | None]:
+        """Yield a command's changes as a layer archive, or None if there are none."""
+        found = await self._engine.container_files.changes(container)
+        if not found:
+            yield None
+            return
+        async with self._engine.container_files.layer(container, found, times) as archive:
+            yield archive
+
+    async def remove(self) -> None:
+        """Remove the containers so far, and report it."""
+        while self._container_ids:
+            container_id = self._container_ids.pop(0)
+            try:
+                await uninterrupted(self._engine.remove(container_id, force=True, volumes=True))
+            except NotFound:
+                continue  # somebody else has removed it
+            await self._output.write(
+                f" ---> Removed intermediate container {container_id[:_SHORT_ID_LENGTH]}\n"
+            )
+
+    async def remove_cancelled(self) -> None:
+        """Remove the containers of a cancelled build; with `--rm=false`, only running ones."""
+        for container_id in self._container_ids if not self._keep_all else ():
+            with contextlib.suppress(NotFound):
+                await self._engine.remove(container_id, force=True, volumes=True)
+        await _remove_running(self._engine, self._container_ids)
+
+    async def _forward_output(self, attachment: Attachment) -> None:
+        """Pass the command's output on. A character may be split between two chunks."""
+        decoders = {
+            stream: codecs.getincrementaldecoder("utf-8")("replace")
+            for stream in (STDOUT, STDERR)
+        }
+        try:
+            async for stream, data in attachment:
+                text = decoders[stream].decode(data)
+                if text:
+                    is_error = stream == STDERR
+                    await self._output.write_command_output(text, is_error=is_error)
+        finally:
+            await attachment.detach()
+
+
+async def remove_abandoned(engine: Engine, records: Sequence[Path]) -> None:
+    """Remove the containers that the builds of a dead agent have recorded."""
+    for record in records:
+        if record.name.startswith(_TEMPORARY):
+            with contextlib.suppress(NotFound):
+                await engine.remove(record.name, force=True, volumes=True)
+        else:
+            await _remove_running(engine, [record.name])
+
+
+async def _remove_running(engine: Engine, containers: Iterable[str]) -> None:
+    """Remove the containers that run; the others were kept on purpose."""
+    for container_id in containers:
+        with contextlib.suppress(NotFound):
+            if engine.find(container_id).state.running:
+                await engine.remove(container_id, force=True, volumes=True)

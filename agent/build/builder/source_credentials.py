@@ -1,0 +1,50 @@
+"""Credentials for sources and contexts: the client's secrets that are named for a server.
+
+They are sent to that server only, as the value of the header Authorization, and stored nowhere.
+As with BuildKit, GIT_AUTH_TOKEN without a server's name is for every git server of a build.
+"""
+
+from base64 import b64encode
+from collections.abc import Sequence
+from urllib.parse import urlsplit
+
+from agent.build.builder.build_client import BuildClient
+from shoal.model.errors import InvalidArgument, NotFound
+
+_HEADER, _BEARER, _BASIC = "{}", "Bearer {}", "Basic {}"
+
+
+async def http_authorization(client: BuildClient, url: str) -> str:
+    """Return the header's value for a URL; empty if the client has no secret for its server."""
+    host = urlsplit(url).hostname or ""
+    names = ((f"HTTP_AUTH_HEADER_{host}", _HEADER), (f"HTTP_AUTH_TOKEN_{host}", _BEARER))
+    return await _first_secret(client, names)
+
+
+async def git_authorization(client: BuildClient, address: str) -> str:
+    """Return the header's value for a git repository; empty if the client has no secret."""
+    if not address.startswith(("http://", "https://")):
+        return ""
+    host = urlsplit(address).netloc.rpartition("@")[2]
+    names = (
+        (f"GIT_AUTH_HEADER.{host}", _HEADER),
+        (f"GIT_AUTH_TOKEN.{host}", _BASIC),
+        ("GIT_AUTH_HEADER", _HEADER),
+        ("GIT_AUTH_TOKEN", _BASIC),
+    )
+    return await _first_secret(client, names)
+
+
+async def _first_secret(client: BuildClient, names: Sequence[tuple[str, str]]) -> str:
+    """Return the first secret that the client has, in the form that belongs to its name."""
+    for name, form in names:
+        try:
+            value = (await client.secret(name)).strip()
+        except NotFound:
+            continue
+        if form == _BASIC:
+            value = b64encode(b"x-access-token:" + value)
+        if not value.isascii() or not value.decode("latin-1").isprintable():
+            raise InvalidArgument(f"the secret {name} cannot be sent in a header")
+        return form.format(value.decode())
+    return ""

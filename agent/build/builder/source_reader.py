@@ -1,0 +1,62 @@
+"""Reads the sources of steps in threads, and remembers their digests for later builds.
+
+Without that, a step that is cached would still read every file that it copies or mounts.
+"""
+
+import asyncio
+from collections.abc import Callable, Hashable
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from agent.build.builder.sources import Source
+
+T = TypeVar("T")
+_MAX_READERS = 2
+_MAX_ANSWERS = 500
+_MAX_PATHS = 100_000
+
+
+class Origin(msgspec.Struct, frozen=True, kw_only=True):
+    """The files of a stage, an image or a context.
+
+    Attributes:
+        version: the same only for the same files; empty if that is not known. That of an image
+            is the same on all hosts.
+    """
+
+    root: Path
+    version: str = ""
+
+
+class SourceReader:
+    """Reads sources for all builds of a host."""
+
+    def __init__(self) -> None:
+        self._limit = asyncio.Semaphore(_MAX_READERS)  # leaves threads for others
+        self._answers: dict[Hashable, list[Source]] = {}  # the one used last is the last
+
+    async def read(self, function: Callable[..., T], *arguments: Any) -> T:
+        """Call a function that reads files, which can take long."""
+        async with self._limit:
+            return await asyncio.to_thread(function, *arguments)
+
+    async def find(
+        self, origin: Origin, query: Hashable, find: Callable[[Path], list[Source]]
+    ) -> list[Source]:
+        """Return what `find` finds in an origin. `query` is all else that this depends on."""
+        key = (origin.version, query)
+        if key in self._answers:
+            return self._answers.setdefault(key, self._answers.pop(key))
+        found = await self.read(find, origin.root)
+        if origin.version:
+            self._answers[key] = found
+            paths = sum(map(_count_paths, self._answers.values()))
+            while paths > _MAX_PATHS or len(self._answers) > _MAX_ANSWERS:
+                paths -= _count_paths(self._answers.pop(next(iter(self._answers))))
+        return found
+
+
+def _count_paths(sources: list[Source]) -> int:
+    return sum(1 + len(each.selected or ()) + len(each.hard_links) for each in sources)

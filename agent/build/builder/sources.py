@@ -1,0 +1,223 @@
+"""Finds the sources of ADD and COPY in a context or an image, and computes their digests.
+
+The build cache compares digests. They cover all that a copy keeps except times: content, names,
+modes, owners, links and extended attributes.
+
+Contexts and images are not trusted: paths are resolved as if the tree were the root directory,
+and symbolic links inside a source are not followed. Functions block: call them in threads.
+"""
+
+import errno
+import hashlib
+import os
+import posixpath
+import re
+import stat
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+from typing_extensions import override
+
+from agent.build.builder.copy_program import KEPT_ATTRIBUTES
+from agent.runtime.oci.rootfs import open_inside
+from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.path_patterns import PathPattern
+
+_BLOCK = 1 << 20
+_WILDCARD = re.compile(r"(?:[^\\]|^)(?:\\\\)*[*?\[]")
+_MAX_DEPTH = 400
+
+
+class Source(msgspec.Struct, frozen=True, kw_only=True):
+    """One file or directory to copy.
+
+    Attributes:
+        path: from the root of its tree.
+        kind: `file` or `dir`.
+        digest: without the source's own name and its hard links; see `combined_digest`.
+        selected: the paths below a directory that are copied; None: all.
+        hard_links: inode and path in the source of each file that has several names.
+    """
+
+    path: str
+    kind: str
+    digest: str
+    selected: frozenset[str] | None = None
+    hard_links: tuple[tuple[int, str], ...] = ()
+
+    @property
+    def name(self) -> str:
+        return posixpath.basename(self.path)
+
+    @override
+    def __str__(self) -> str:
+        return f"{self.kind}:{self.digest}"
+
+
+def find_sources(root: Path, wanted: str) -> list[Source]:
+    """Return the sources that a path or pattern matches; none if a pattern matches nothing.
+
+    Raises:
+        NotFound: the path does not exist.
+        InvalidArgument: it is neither a file nor a directory.
+    """
+    return [find_path(root, path) for path in find_paths(root, wanted)]
+
+
+def is_pattern(wanted: str) -> bool:
+    """Whether a source has wildcards."""
+    return _WILDCARD.search(wanted) is not None
+
+
+def find_paths(root: Path, wanted: str) -> list[str]:
+    """Return the paths that a pattern matches. What is no pattern is returned as a path."""
+    plain = posixpath.normpath(wanted.lstrip("/"))
+    if plain == ".." or plain.startswith("../"):
+        raise InvalidArgument(f"forbidden path outside the build context: {wanted}")
+    plain = "" if plain == "." else plain
+    if not is_pattern(wanted):
+        return [re.sub(r"\\(.)", r"\1", plain)]
+    parts = [PathPattern(part) for part in plain.split("/")]
+    return _matches(root, parts)
+
+
+def combined_digest(sources: Sequence[Source]) -> str:
+    """Return one text for all sources of an instruction, as the image history shows it.
+
+    It also covers their names, and which of their files are hard links to each other.
+    """
+    digest = hashlib.sha256()
+    first_paths: dict[int, str] = {}
+    for number, source in enumerate(sources):
+        _hash_fields(digest, source.name, source)
+        for inode, inner in source.hard_links:
+            path = f"{number}{inner}"
+            if first_paths.setdefault(inode, path) != path:
+                _hash_fields(digest, "hard link", path, first_paths[inode])
+    return f"{sources[0].kind if len(sources) == 1 else 'multi'}:{digest.hexdigest()}"
+
+
+def _matches(root: Path, parts: Sequence[PathPattern]) -> list[str]:
+    """Return the paths whose parts all match, sorted by name."""
+    found = [""]
+    for part in parts:
+        found = [
+            posixpath.join(parent, name)
+            for parent in found
+            for name in _names_in(root, parent)
+            if part.matches(name)
+        ]
+    return found
+
+
+def _names_in(root: Path, path: str) -> list[str]:
+    """Return the sorted names in a directory; none if the path is no directory."""
+    try:
+        directory = open_inside(root, f"/{path}", os.O_RDONLY | os.O_DIRECTORY)
+    except OSError:
+        return []
+    try:
+        return sorted(os.listdir(directory))
+    finally:
+        os.close(directory)
+
+
+def find_path(root: Path, path: str, selected: frozenset[str] | None = None) -> Source:
+    """Return the file or directory at a path, which is no pattern.
+
+    Raises:
+        NotFound: the path does not exist.
+        InvalidArgument: it is neither a file nor a directory.
+    """
+    try:
+        descriptor = open_inside(root, f"/{path}", os.O_RDONLY | os.O_NONBLOCK)
+    except OSError as error:
+        raise NotFound(f"stat {path}: file does not exist") from error
+    try:
+        mode = os.fstat(descriptor).st_mode
+        if not (stat.S_ISDIR(mode) or stat.S_ISREG(mode)):
+            raise InvalidArgument(f"{path} is neither a file nor a directory")
+        tree = _TreeDigest(selected)
+        tree.add(descriptor, "")
+        return Source(
+            path=path,
+            kind="dir" if stat.S_ISDIR(mode) else "file",
+            digest=tree.digest.hexdigest(),
+            selected=selected,
+            hard_links=tuple(tree.hard_links),
+        )
+    finally:
+        os.close(descriptor)
+
+
+class _TreeDigest:
+    """The digest of a file, or of a directory and what is selected below it."""
+
+    def __init__(self, selected: frozenset[str] | None) -> None:
+        self.digest = hashlib.sha256()
+        self.hard_links: list[tuple[int, str]] = []
+        self._selected = selected
+
+    def add(self, descriptor: int, path: str) -> None:
+        """Add an open file or directory; `path` is its place in the source."""
+        status = os.fstat(descriptor)
+        self._add_metadata(path, status)
+        for name in sorted(os.listxattr(descriptor)):
+            if name.startswith(KEPT_ATTRIBUTES):
+                _hash_fields(self.digest, name, os.getxattr(descriptor, name).hex())
+        if not stat.S_ISREG(status.st_mode):
+            self._add_entries(descriptor, path)
+            return
+        _hash_fields(self.digest, status.st_size, _content_digest(descriptor, status.st_size))
+        if status.st_nlink > 1:
+            self.hard_links.append((status.st_ino, path))
+
+    def _add_entries(self, directory: int, parent: str) -> None:
+        if parent.count("/") > _MAX_DEPTH:
+            raise InvalidArgument(f"directories are nested over {_MAX_DEPTH} deep")
+        for name in sorted(os.listdir(directory)):
+            path = f"{parent}/{name}"
+            if self._selected is not None and path[1:] not in self._selected:
+                continue
+            entry = os.stat(name, dir_fd=directory, follow_symlinks=False)
+            if stat.S_ISDIR(entry.st_mode) or stat.S_ISREG(entry.st_mode):
+                flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+                child = os.open(name, flags, dir_fd=directory)
+                try:
+                    self.add(child, path)
+                finally:
+                    os.close(child)
+                continue
+            self._add_metadata(path, entry)
+            is_link = stat.S_ISLNK(entry.st_mode)
+            target = os.readlink(name, dir_fd=directory) if is_link else entry.st_rdev
+            _hash_fields(self.digest, target)
+
+    def _add_metadata(self, path: str, status: os.stat_result) -> None:
+        _hash_fields(self.digest, path, status.st_mode, status.st_uid, status.st_gid)
+
+
+def _content_digest(descriptor: int, size: int) -> str:
+    """Return the digest of a file's content, which is read in blocks.
+
+    Blocks of zeros are skipped, because the holes of a sparse file can be of any size.
+    """
+    digest, at = hashlib.sha256(), 0
+    while at < size:
+        try:
+            at = os.lseek(descriptor, at, os.SEEK_DATA) // _BLOCK * _BLOCK
+        except OSError as error:
+            if error.errno == errno.ENXIO:  # nothing but a hole is left
+                break
+            raise
+        block = os.pread(descriptor, _BLOCK, at)
+        if block.count(0) != len(block):
+            digest.update(f"{at}\0".encode() + block)
+        at += _BLOCK
+    return digest.hexdigest()
+
+
+def _hash_fields(digest: "hashlib._Hash", *fields: object) -> None:
+    """Add one record. Its fields are counted and have no zero byte, so none can shift."""
+    digest.update(os.fsencode("\0".join(map(str, (len(fields), *fields, "")))))

@@ -1,0 +1,115 @@
+"""The transfer of one of the client's directories.
+
+The client first lists its files, then sends those that are asked for by their number in the
+list. `directory_copy` writes them.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
+from typing import Any
+
+import grpc
+from google.protobuf.message import DecodeError
+
+from agent.build.buildkit.file_lists import ListedFile
+from proto.buildkit import filesync_pb2
+from shoal.model.build_protocol import CAPABILITY, CHANGE_ID
+from shoal.model.errors import InvalidArgument, Unavailable
+
+_Packet = filesync_pb2.Packet
+_MAX_FILES = 1_000_000
+_BATCH_BYTES = 2 << 20
+_BATCH_FILES = 256
+"""Files that are asked for at once. A client stops reading while its answers are not read."""
+
+Chunks = list[tuple[ListedFile, bytes]]
+
+
+class FileTransfer:
+    """An open `DiffCopy` stream whose messages are bytes. Methods raise `ClusterError`s."""
+
+    def __init__(self, call: Any) -> None:
+        self._call = call
+
+    async def read_list(self) -> list[ListedFile]:
+        """Return the client's list, which is not checked yet."""
+        found: list[ListedFile] = []
+        while batch := (await self._read(filesync_pb2.StatBatch)).stat:
+            found += map(_listed_file, batch)
+            if len(found) > _MAX_FILES:
+                raise InvalidArgument(f"the directory has more than {_MAX_FILES} files")
+        return found
+
+    async def read_contents(self, wanted: Mapping[int, ListedFile]) -> AsyncIterator[Chunks]:
+        """Yield the chunks of files, which are given by their numbers, in batches."""
+        numbers = list(wanted)
+        for start in range(0, len(numbers), _BATCH_FILES):
+            sizes = dict.fromkeys(numbers[start : start + _BATCH_FILES], 0)
+            for number in sizes:
+                await self._write(_Packet(type=_Packet.PACKET_REQ, ID=number))
+            while sizes:
+                yield await self._read_batch(wanted, sizes)
+
+    async def _read_batch(
+        self, files: Mapping[int, ListedFile], sizes: dict[int, int]
+    ) -> Chunks:
+        """Read some chunks. `sizes` has the bytes received of each file that is not complete.
+
+        A file may have another size than listed, like a log that grows. But an answer without
+        any content is how clients report a file that they cannot open.
+        """
+        chunks: Chunks = []
+        size = 0
+        while sizes and size < _BATCH_BYTES:
+            packet = await self._read()
+            number, data = packet.ID, packet.data
+            if packet.type != _Packet.PACKET_DATA or number not in sizes:
+                raise InvalidArgument("the client sends a file that was not asked for")
+            if data:
+                chunks.append((files[number], data))
+                sizes[number] += len(data)
+                size += len(data)
+            elif not sizes.pop(number):
+                raise InvalidArgument(
+                    f"the client cannot read {files[number].path}, or it was emptied or removed"
+                    " during the build: check its permissions, or add it to .dockerignore"
+                )
+        return chunks
+
+    async def finish(self) -> None:
+        """Tell the client that no more files are needed."""
+        await self._write(_Packet(type=_Packet.PACKET_FIN))
+        await self._call.read()  # the client's own FIN
+
+    async def _write(self, packet: Any) -> None:
+        """Send a packet. If the client has ended the transfer, the next read says why."""
+        with suppress(asyncio.InvalidStateError):
+            await self._call.write(packet.SerializeToString())
+
+    async def _read(self, kind: Any = _Packet) -> Any:
+        message = await self._call.read()
+        if message is grpc.aio.EOF:
+            raise Unavailable("the client has ended the transfer of its files")
+        try:
+            packet = kind.FromString(message)
+        except DecodeError as error:
+            raise InvalidArgument(
+                "the name of a file in the context is not UTF-8: rename it, or add it to"
+                " .dockerignore. `find . | grep -axv '.*'` shows it"
+            ) from error
+        if packet.type == _Packet.PACKET_ERR:
+            reason = packet.data.decode(errors="replace")
+            raise InvalidArgument(f"the client cannot send its files: {reason}")
+        return packet
+
+
+def _listed_file(stat: Any) -> ListedFile:
+    """Convert an entry of the list. Other attributes are dropped: checkouts differ in them."""
+    attributes = stat.xattrs
+    extra = (
+        (attributes.get(CAPABILITY, b""), attributes.get(CHANGE_ID, b"")) if attributes else ()
+    )
+    return ListedFile(
+        stat.path, stat.mode, stat.uid, stat.gid, stat.size, stat.modTime, stat.linkname, *extra
+    )

@@ -1,0 +1,86 @@
+"""Named contexts that are images without a name: results of other builds, and OCI layouts."""
+
+from collections.abc import Callable, Container
+
+from agent.build.builder.http_sources import write_chunks
+from agent.build.buildkit.client_blobs import ClientBlobs
+from agent.build.buildkit.client_session import ClientSession
+from agent.images import manifest as documents
+from agent.images.archive_reader import IncomingImage
+from agent.images.image import Image
+from agent.images.store import ImageStore
+from shoal.model.errors import InvalidArgument, NotFound
+
+OCI_LAYOUT = "oci-layout://"
+_MAX_NESTING = 4
+
+
+class ImageContexts:
+    """Finds such images for one build.
+
+    Args:
+        results: ids of the images that recent builds on this host have made.
+        keep: protects the image with an id from removal until the build ends.
+    """
+
+    def __init__(
+        self, images: ImageStore, results: Container[str], keep: Callable[[str], None]
+    ) -> None:
+        self._images = images
+        self._results = results
+        self._keep = keep
+
+    def by_name(self, name: str) -> Image | str:
+        """Return the result of another build, or the name of any other image.
+
+        Such a result is like a stage: the trust policy has judged what it was built from.
+        """
+        if name not in self._results:
+            return name
+        self._keep(name)
+        return self._images.find(name)
+
+    async def from_layout(self, session: ClientSession, url: str, platform: str) -> Image:
+        """Return the image of `oci-layout://STORE[:TAG]@DIGEST`, a directory of the client's.
+
+        Raises:
+            ClusterError: it is damaged, is not for the platform, or the policy refuses it.
+        """
+        store, _, digest = url.removeprefix(OCI_LAYOUT).partition("@")
+        blobs = session.blobs(f"oci:{store.partition(':')[0]}")
+        documents.check_sha256(digest)
+        for _level in range(_MAX_NESTING):
+            content = await blobs.read_document(digest)
+            manifest = documents.parse_manifest(content)
+            if isinstance(manifest, documents.Manifest):
+                break
+            digest = documents.choose_manifest(manifest, self._images.platform(platform)).digest
+        else:
+            raise InvalidArgument(f"the OCI layout nests {_MAX_NESTING} indexes or more")
+        try:
+            image = self._images.find(manifest.config.digest)
+        except NotFound:
+            image = await self._add(blobs, manifest, content)
+        self._keep(image.id)
+        await self._images.trust.check(image.id)
+        return image
+
+    async def _add(
+        self, blobs: ClientBlobs, manifest: documents.Manifest, content: bytes
+    ) -> Image:
+        config = await blobs.read_document(manifest.config.digest)
+        documents.check_image(manifest, config)
+        digest = documents.digest_of(content)
+        async with self._images.temporary_directory() as work:
+            staged = {each.digest: work / each.digest[7:] for each in manifest.layers}
+            for layer, file in staged.items():
+                await write_chunks(file, blobs.read(layer))
+            incoming = IncomingImage(
+                manifest_digest=digest,
+                manifest=manifest,
+                config=config,
+                documents={digest: content, manifest.config.digest: config},
+                staged=staged,
+                is_cache=True,
+            )
+            return await self._images.add(incoming)

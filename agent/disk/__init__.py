@@ -1,0 +1,1 @@
+"""The agent's files on disk: state files, secrets, and directory trees."""

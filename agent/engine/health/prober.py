@@ -1,0 +1,136 @@
+"""Runs a container's health check at its interval, as long as the container runs.
+
+`health_check` decides what the results mean. Started by the engine beside a running container.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from datetime import datetime
+from typing import Any, NamedTuple, Protocol
+
+from agent.engine.health.health_check import (
+    Health,
+    ProbeResult,
+    add_early_success,
+    add_result,
+    seconds_until_early,
+    seconds_until_next,
+    timeout_seconds,
+)
+from shoal.common.clock import Clock
+from shoal.model.container import HealthConfig
+from shoal.model.errors import ClusterError
+from shoal.model.units import go_duration
+
+
+class ProbeRunner(Protocol):
+    """The part of the container runtime that runs probes."""
+
+    async def probe(
+        self, container: str, process: Mapping[str, Any], timeout: float
+    ) -> tuple[int, bytes]: ...
+
+
+Process = Callable[[], Awaitable[Mapping[str, Any]]]
+"""Returns the OCI process of the health check; called for each probe."""
+
+
+class Trial:
+    """A probe on request, before the first regular one, which by default comes after 30 s.
+
+    It only tells people what to expect: it counts for nothing, and is in no log.
+    """
+
+    def __init__(self) -> None:
+        self.wanted = asyncio.Event()
+        self.has_result = asyncio.Event()
+        self.result: ProbeResult | None = None
+
+
+class EarlyProbes(NamedTuple):
+    """How a task is probed between the regular probes, until its first success.
+
+    Attributes:
+        is_premature: whether a success at this moment is to be ignored.
+    """
+
+    runtime: ProbeRunner
+    is_premature: Callable[[], Awaitable[bool]]
+
+
+class Prober:
+    """Runs the health check of one container until it stops."""
+
+    def __init__(
+        self,
+        runtime: ProbeRunner,
+        clock: Clock,
+        container: str,
+        early: EarlyProbes | None = None,
+    ) -> None:
+        self._runtime = runtime
+        self._clock = clock
+        self._container = container
+        self._early = early
+        self._probe_seconds = 0.0
+
+    async def run(
+        self,
+        config: HealthConfig,
+        process: Process,
+        started: datetime,
+        report: Callable[[Health], None],
+        health: Health,
+    ) -> None:
+        """Probe until cancelled; call `report` with the health after each probe."""
+        now = asyncio.get_running_loop().time
+        while True:
+            due = now() + seconds_until_next(config, health, started, self._clock.now())
+            if health.status == "healthy":
+                self._early = None
+            elif success := await self._probe_early(config, process, started, due):
+                health, self._early = add_early_success(health, success), None
+                report(health)
+            await asyncio.sleep(due - now())
+            result = await self._probe(self._runtime, config, process)
+            health = add_result(config, health, started, result)
+            report(health)
+
+    async def _probe_early(
+        self, config: HealthConfig, process: Process, started: datetime, due: float
+    ) -> ProbeResult | None:
+        """Return the first success before the next regular probe is due."""
+        while self._early is not None:
+            age = (self._clock.now() - started).total_seconds()
+            pause = seconds_until_early(config, age, self._probe_seconds)
+            if asyncio.get_running_loop().time() + pause >= due:
+                break
+            await asyncio.sleep(pause)
+            result = await self._probe(self._early.runtime, config, process)
+            if result.exit_code == 0 and not await self._early.is_premature():
+                return result
+        return None
+
+    async def run_trials(self, config: HealthConfig, process: Process, trial: Trial) -> None:
+        """Probe whenever that is wanted, until one probe has passed."""
+        while trial.result is None or trial.result.exit_code:
+            await trial.wanted.wait()
+            trial.result = await self._probe(self._runtime, config, process)
+            trial.wanted.clear()
+            trial.has_result.set()
+
+    async def _probe(
+        self, runtime: ProbeRunner, config: HealthConfig, process: Process
+    ) -> ProbeResult:
+        start, limit = self._clock.now(), timeout_seconds(config)
+        try:
+            code, output = await runtime.probe(self._container, await process(), limit)
+            text = output.decode(errors="replace")
+            if code == -1:
+                timeout_message = f"Health check exceeded timeout ({go_duration(limit)})"
+                text = f"{timeout_message}: {text}" if text else timeout_message
+        except ClusterError as error:
+            code, text = -1, str(error)
+        end = self._clock.now()
+        self._probe_seconds = (end - start).total_seconds()
+        return ProbeResult(start=start, end=end, exit_code=code, output=text)

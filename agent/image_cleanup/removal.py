@@ -1,0 +1,116 @@
+"""Removes images and publishes the `untag` and `delete` events that `docker events` shows.
+
+Called by the API, and by `agent.image_cleanup.garbage_collection` when a disk fills up. The last copy
+of an image that a service needs and no registry has is only removed by force.
+"""
+
+import contextlib
+
+import structlog
+
+from agent.engine.events import EventBus
+from agent.images.image import Image
+from agent.images.other_hosts import LastCopies
+from agent.images.repository_check import find_in_repository
+from agent.images.store import ImageStore
+from shoal.model.errors import Conflict, NotFound, PermissionDenied, Unavailable
+
+_log = structlog.get_logger(__name__)
+
+Removed = tuple[tuple[str, str], ...]
+"""Pairs of `Untagged` or `Deleted` and the name or id."""
+
+
+class ImageRemoval:
+    """Removes images from the store; `agent.images.removal` decides what that includes."""
+
+    def __init__(self, store: ImageStore, events: EventBus) -> None:
+        self._store = store
+        self._events = events
+
+    async def remove(
+        self, name: str, *, force: bool = False, prune_parents: bool = True
+    ) -> Removed:
+        """Remove an image by name or id.
+
+        Raises:
+            Conflict: it is in use, or the last copy of what a service needs.
+        """
+        image = find_in_repository(self._store.find, name)
+        going = self._going_with(image, name, force=force)
+        async with contextlib.AsyncExitStack() as stack:
+            last: LastCopies = {}
+            try:
+                last = await stack.enter_async_context(self._store.other_hosts.removing(going))
+            except Unavailable as error:
+                if not force:
+                    raise _conflict(
+                        image, f"no manager can tell whether a service needs it: {error}"
+                    ) from error
+                _log.warning("removed by force, maybe the last copy", image=image.id)
+            own = image.unpublished_manifests
+            services = " and ".join(sorted({s for each in own for s in last.get(each, ())}))
+            if services and not force:
+                raise _conflict(
+                    image,
+                    f"service {services} needs it, and neither another host nor a registry has"
+                    " it: without it, new tasks cannot start",
+                )
+            prune_parents = prune_parents and not set(last) - set(own)
+            removed = await self._remove(image, name, force=force, prune_parents=prune_parents)
+        if services:
+            _log.warning("last copy removed by force", image=image.id, services=services)
+            text = f"the last copy, so new tasks of service {services} cannot start"
+            return (*removed, ("Deleted", text))
+        return removed
+
+    async def _remove(
+        self, image: Image, name: str, *, force: bool, prune_parents: bool
+    ) -> Removed:
+        known = {each.id for each in self._store.list()}
+        removed = await self._store.remove(name, force=force, prune_parents=prune_parents)
+        for action, target in removed:
+            if action == "Untagged":
+                self._events.publish_image("untag", image.id, image.id, image.config.labels)
+            elif target in known:
+                self._events.publish_image("delete", target, target)
+        return removed
+
+    def _going_with(self, image: Image, name: str, *, force: bool) -> list[str]:
+        """Return the unpublished manifests that may go: of it, unnamed parents and stages."""
+        is_id = image.id.removeprefix("sha256:").startswith(name.removeprefix("sha256:"))
+        if (len(image.names) > 1 and not is_id) or (not force and self._store.is_used(image)):
+            return []  # it only loses a name, or the store refuses
+        unnamed = {each.id: each for each in self._store.list() if not each.names}
+        digests, waiting = list[str](), [image]
+        while waiting:
+            going = waiting.pop()
+            digests += going.unpublished_manifests
+            origins = {going.parent, *going.stages} & unnamed.keys()
+            waiting += [unnamed.pop(origin) for origin in origins]
+        return digests
+
+    async def _is_last(self, image: Image) -> bool:
+        try:
+            async with self._store.other_hosts.removing(image.unpublished_manifests) as last:
+                return bool(last)
+        except Unavailable as error:
+            _log.info("image kept", image=image.id, reason=str(error))
+            return True
+
+    async def remove_unused(self, image: Image) -> list[tuple[str, str]]:
+        """Remove an image with all its names, unless a container, image or service needs it."""
+        removed: list[tuple[str, str]] = []
+        if len(image.names) > 1 and await self._is_last(image):
+            return []  # before it loses its first name
+        for name in image.names or (image.id,):
+            # Conflict: it is in use. NotFound: it went with another of its names.
+            # PermissionDenied: a deployer prunes, and the name is a privileged service's.
+            with contextlib.suppress(Conflict, NotFound, PermissionDenied):
+                removed += await self.remove(name)
+        return removed
+
+
+def _conflict(image: Image, reason: str) -> Conflict:
+    short = image.id.removeprefix("sha256:")[:12]
+    return Conflict(f"conflict: unable to delete {short} (must be forced) - {reason}")

@@ -1,0 +1,358 @@
+"""Named volumes of this host: directories that outlive containers (Docker's `local` driver).
+
+A volume is the directory `<directory>/<name>/_data`, with its record beside it. Which
+containers use it is not stored here: the engine's container records tell. Which services
+claim it is in the assignments. Called by the engine and the API, from several threads at once;
+blocking.
+"""
+
+import contextlib
+import re
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from pathlib import Path
+from shlex import quote
+
+import msgspec
+import structlog
+
+from agent.disk.tree_removal import remove_tree_if_possible
+from agent.volumes import sources
+from shoal.common.clock import Clock
+from shoal.common.mountinfo import is_mounted
+from shoal.common.programs import run_program
+from shoal.common.random_values import new_hex_id
+from shoal.common.synced_files import replace_synced, sync_directory
+from shoal.model.access.privileges import is_host_volume
+from shoal.model.assignment import AssignedVolumes, OutdatedVolume
+from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unimplemented
+from shoal.model.local_volumes import is_on_local_disk
+from shoal.model.volume_locations import MAX_REPORTED, VolumeReport
+
+_log = structlog.get_logger(__name__)
+
+_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
+_RECORD = "volume.json"
+_OUTDATED = "outdated.json"
+_OPTIONS = ("type", "o", "device")
+_REMOVED = ".removed-"
+_STAGING = ".staging"
+UsersOf = Callable[[str], Sequence[str]]
+"""Returns the containers that use a volume."""
+ANONYMOUS = "com.docker.volume.anonymous"
+
+
+class Volume(msgspec.Struct, frozen=True, kw_only=True):
+    """A volume; `mountpoint` is its directory on the host."""
+
+    name: str
+    created_at: datetime
+    mountpoint: str
+    labels: Mapping[str, str] = {}
+    options: Mapping[str, str] = {}
+
+    @property
+    def anonymous(self) -> bool:
+        """Whether it was created for one container, without a name from the user."""
+        return ANONYMOUS in self.labels
+
+    @property
+    def is_host_mount(self) -> bool:
+        """Whether it is a directory or a device of the host under another name."""
+        return is_host_volume("local", self.options)
+
+    def to_wire(self) -> dict[str, object]:
+        """Return the volume as Docker's JSON."""
+        return {
+            "CreatedAt": self.created_at.strftime("%Y-%m-%dT%H:%M:%SZ"),
+            "Driver": "local",
+            "Labels": dict(self.labels) or None,
+            "Mountpoint": self.mountpoint,
+            "Name": self.name,
+            "Options": dict(self.options) or None,
+            "Scope": "local",
+        }
+
+
+class Volumes:
+    """All volumes of this host.
+
+    Attributes:
+        assigned: what the managers last said about them.
+        outdated: the marks of the copies that a service has moved away from, by volume.
+    """
+
+    def __init__(self, directory: Path, clock: Clock) -> None:
+        self._directory = directory
+        self._clock = clock
+        self._lock = threading.Lock()  # held only while a volume is created or removed
+        self._claims: dict[str, set[str]] = {}
+        remove_tree_if_possible(directory / _STAGING)
+        self._volumes = {volume.name: volume for volume in _load(directory)}
+        self._others: Sequence[tuple[Volume, bool]] = ()
+        self._changes = 0
+        self._reported = (-1, VolumeReport(), tuple[str, ...]())
+        self.assigned = AssignedVolumes()
+        self.outdated = {mark.name: mark for mark in _load_marks(directory, self._volumes)}
+        self._half_removed = list(directory.glob(f"{_REMOVED}*"))  # by a crash
+
+    @property
+    def report(self) -> VolumeReport:
+        """What managers are told. Made on request, since that takes a look at every volume."""
+        return self._current_report()[1]
+
+    @property
+    def host_mounts(self) -> tuple[str, ...]:
+        """The named volumes of any driver that are a directory or a device of the host."""
+        return self._current_report()[2]
+
+    def _current_report(self) -> tuple[int, VolumeReport, tuple[str, ...]]:
+        changes = self._changes  # read first: a thread may change the volumes meanwhile
+        if self._reported[0] != changes:
+            local = ((v, is_on_local_disk("local", v.options)) for v in self)
+            tracked = {*self.outdated, *(claim.name for claim in self.assigned.claimed)}
+            volumes = [
+                (volume, is_here)
+                for volume, is_here in (*local, *self._others)
+                if not volume.anonymous or volume.name in tracked
+            ]
+            mounts = sorted(volume.name for volume, _ in volumes if volume.is_host_mount)
+            self._reported = changes, _report(volumes), tuple(mounts[:MAX_REPORTED])
+        return self._reported
+
+    def assign(self, assigned: AssignedVolumes) -> None:
+        """Mark the copies that have become outdated, and replace the services' claims."""
+        with self._lock:
+            for mark in set(assigned.outdated).difference(self.assigned.outdated):
+                self._mark(mark)
+            self.assigned = assigned
+            self._changes += 1
+
+    def _mark(self, mark: OutdatedVolume) -> None:
+        if (volume := self._volumes.get(mark.name)) is None or volume.options:
+            return
+        try:
+            if volume.anonymous and not any(Path(volume.mountpoint).iterdir()):
+                return  # there is no data to keep
+            self.outdated[mark.name] = mark
+            replace_synced(self._directory / mark.name / _OUTDATED, msgspec.json.encode(mark))
+        except OSError as error:  # the managers' record still keeps tasks away
+            _log.warning("outdated volume not marked", volume=mark.name, reason=str(error))
+
+    def unmark(self, name: str) -> None:
+        """Let tasks use an outdated copy again. Idempotent."""
+        with self._lock:
+            if name in self.outdated:
+                (self._directory / name / _OUTDATED).unlink(missing_ok=True)
+                sync_directory(self._directory / name)
+                del self.outdated[name]
+                self._changes += 1
+
+    def services_of(self, name: str) -> list[str]:
+        """Return the services that claim a volume of any driver."""
+        return sorted({claim.service for claim in self.assigned.claimed if claim.name == name})
+
+    def is_adoptable(self, name: str) -> bool:
+        """Whether a volume is anonymous, and has its data on this host's disk."""
+        volume = self._volumes.get(name)
+        return volume is not None and volume.anonymous and not volume.options
+
+    def adopted_by(self, service: str) -> dict[str, str]:
+        """Return the anonymous volumes that a new task of a service adopts, by path."""
+        return {
+            claim.adopted_at: claim.name
+            for claim in self.assigned.claimed
+            if claim.service == service and claim.adopted_at
+            if self.is_adoptable(claim.name) and claim.name not in self.outdated
+        }
+
+    def __iter__(self) -> Iterator[Volume]:
+        return iter(sorted(self._volumes.values(), key=lambda volume: volume.name))
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._volumes
+
+    def report_also(self, others: Sequence[tuple[Volume, bool]]) -> None:
+        """Report the volumes of plugins too, each with whether only this host has its data."""
+        with self._lock:
+            self._others = others
+            self._changes += 1
+
+    def get(self, name: str) -> Volume:
+        """Return a volume by name.
+
+        Raises:
+            NotFound: there is none.
+        """
+        volume = self._volumes.get(name)
+        if volume is None:
+            raise NotFound(f"get {name}: no such volume")
+        return volume
+
+    def ensure(
+        self,
+        name: str = "",
+        *,
+        driver: str = "",
+        labels: Mapping[str, str] | None = None,
+        options: Mapping[str, str] | None = None,
+        claimed_by: str = "",
+    ) -> Volume:
+        """Return the volume of that name, created if missing; without a name an anonymous one.
+
+        `claimed_by` is the id of a container that is being created and will use the volume. The
+        claim protects the volume from removal until `release`.
+        """
+        labels = dict(labels or {})
+        if not name:
+            name = new_hex_id()
+            labels[ANONYMOUS] = ""
+        with self._lock:
+            if name not in self._volumes:
+                check_volume(name, driver, options or {})
+                self._volumes[name] = self._make(name, labels, options or {})
+                self._changes += 1
+            if claimed_by:
+                self._claims.setdefault(claimed_by, set()).add(name)
+            return self._volumes[name]
+
+    def claim(self, name: str, container: str) -> None:
+        """Protect a volume until `release`, for a container that is being created."""
+        with self._lock:
+            self._claims.setdefault(container, set()).add(name)
+
+    def release(self, container: str) -> None:
+        """Drop a container's claims: its record names its volumes, or its creation failed."""
+        self._claims.pop(container, None)
+
+    def new_staging_directory(self) -> Path:
+        """Return a directory on the volumes' file system; the next start deletes it."""
+        directory = self._directory / _STAGING / new_hex_id()
+        directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        directory.mkdir(mode=0o755)
+        return directory
+
+    def _make(self, name: str, labels: Mapping[str, str], options: Mapping[str, str]) -> Volume:
+        volume = Volume(
+            name=name,
+            created_at=self._clock.now(),
+            mountpoint=str(self._directory / name / "_data"),
+            labels=dict(labels),
+            options=dict(options),
+        )
+        Path(volume.mountpoint).mkdir(parents=True, mode=0o755, exist_ok=True)
+        replace_synced(self._directory / name / _RECORD, msgspec.json.encode(volume))
+        sync_directory(self._directory)
+        return volume
+
+    def mount(self, volume: Volume) -> None:
+        """Mount what the volume's options name, unless it is mounted already.
+
+        Raises:
+            InvalidArgument: mount(8) failed.
+        """
+        if not is_mounted(Path(volume.mountpoint)):
+            sources.mount(volume.name, volume.options, Path(volume.mountpoint))
+
+    def unmount(self, volume: Volume) -> None:
+        """Unmount what `mount` mounted. Idempotent."""
+        if not is_mounted(Path(volume.mountpoint)):
+            return
+        # Without the flag, umount asks the file system, which may hang.
+        answer = run_program(["umount", "--no-canonicalize", "--", volume.mountpoint])
+        if answer.status != 0:
+            raise Conflict(f"volume {volume.name} could not be unmounted: {answer.output}")
+
+    def remove(
+        self, name: str, users_of: UsersOf = lambda _: (), *, if_claimed: bool = False
+    ) -> None:
+        """Delete a volume, but never the files of a remote share or device that it mounts.
+
+        Raises:
+            Conflict: a container uses it; or a service claims it, unless `if_claimed` is set.
+        """
+        volume = self.get(name)
+        self.check_unused(name, users_of, if_claimed=if_claimed)
+        self.unmount(volume)
+        directory = self._directory / name
+        with self._lock:
+            self.check_unused(name, users_of, if_claimed=if_claimed)
+            if self._volumes.pop(name, None) is None:
+                raise NotFound(f"get {name}: no such volume")
+            self._changes += 1
+            self.outdated.pop(name, None)
+            (directory / _RECORD).unlink(missing_ok=True)
+            (directory / _OUTDATED).unlink(missing_ok=True)
+            with contextlib.suppress(OSError):  # it is gone, or something is mounted there
+                directory = directory.rename(self._directory / f"{_REMOVED}{new_hex_id()}")
+            earlier, self._half_removed = self._half_removed, []
+        for removed in (directory, *earlier):
+            remove_tree_if_possible(removed)
+
+    def check_unused(self, name: str, users_of: UsersOf, *, if_claimed: bool = False) -> None:
+        """Refuse to remove a volume of any driver that a container or a service needs."""
+        claims = list(self._claims.items())
+        users = [*users_of(name), *(container for container, names in claims if name in names)]
+        if users:
+            raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]")
+        if not if_claimed and (services := self.services_of(name)):
+            raise Conflict(
+                f"remove {name}: volume is in use by service {', '.join(services)}. Remove the"
+                " service first; or, to delete the volume and its data anyway, run on this"
+                f" node: shoal volume rm {quote(name)}"
+            )
+
+
+def _report(named: Iterable[tuple[Volume, bool]]) -> VolumeReport:
+    newest = sorted(named, key=lambda pair: (pair[0].created_at, pair[0].name))[-MAX_REPORTED:]
+    is_local = {volume.name: is_here for volume, is_here in newest}
+    return VolumeReport(
+        local=tuple(name for name, local in is_local.items() if local),
+        other=tuple(name for name, local in is_local.items() if not local),
+    )
+
+
+def check_volume(name: str, driver: str, options: Mapping[str, str]) -> None:
+    if len(name) > 255 or not _NAME.fullmatch(name):
+        name = name[:256]
+        raise InvalidArgument(
+            f'create {name}: "{name}" includes invalid characters for a local volume name, only'
+            ' "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. If you intended to pass a host'
+            " directory, use absolute path",
+            field="Name",
+        )
+    if driver not in ("", "local"):
+        raise NotFound(f'error looking up volume plugin {driver}: plugin "{driver}" not found')
+    for option in options:
+        if option == "size":
+            raise Unimplemented(f"volume {name}: DriverOpts.size: quotas are not supported")
+        if option not in _OPTIONS:
+            raise InvalidArgument(
+                f'volume {name}: invalid option: "{option}": the local driver has'
+                f" {', '.join(_OPTIONS)}",
+                field=f"DriverOpts.{option}",
+            )
+    for option in ("type", "device"):
+        is_empty_type = option == "type" and option in options  # a bind needs none
+        if options and not (options.get(option) or is_empty_type):
+            raise InvalidArgument(
+                f'volume {name}: missing required option: "{option}"',
+                field=f"DriverOpts.{option}",
+            )
+
+
+def _load(directory: Path) -> Iterator[Volume]:
+    if not directory.is_dir():
+        return
+    for each in directory.iterdir():
+        record = each / _RECORD
+        # A power cut could leave an earlier version's record empty; a use writes it anew.
+        if record.is_file() and (content := record.read_bytes()):
+            yield msgspec.json.decode(content, type=Volume)
+
+
+def _load_marks(directory: Path, names: Iterable[str]) -> Iterator[OutdatedVolume]:
+    for name in names:
+        if (file := directory / name / _OUTDATED).is_file():
+            yield msgspec.json.decode(file.read_bytes(), type=OutdatedVolume)

@@ -1,0 +1,228 @@
+"""Decides which files of a volume a seeding creates, replaces and deletes. Pure.
+
+A path may change only while it has exactly what the last seeding put there; owner and mode do
+not count. The files of a database change all together or not at all.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from enum import Enum, auto
+
+import msgspec
+from msgspec.structs import replace
+
+from agent.volumes.seeding.databases import Databases
+from agent.volumes.seeding.entries import (
+    ROOT,
+    Entries,
+    Entry,
+    Kind,
+    is_directory,
+    parent_of,
+    same_content,
+    with_parents,
+)
+from agent.volumes.seeding.record import Record
+
+
+class Action(Enum):
+    """`REWRITE` keeps the file's inode, because another container has mounted it."""
+
+    DELETE = auto()
+    CREATE = auto()
+    REPLACE = auto()
+    REWRITE = auto()
+    CHMOD = auto()
+
+
+class Step(msgspec.Struct, frozen=True):
+    """One change.
+
+    Attributes:
+        present: what the path must still have when the change is made.
+        seeded: the path's new entry in the record.
+        mode, owner: of the new file; unlike those of `seeded`, they keep the app's changes.
+    """
+
+    action: Action
+    path: str
+    present: Entry | None
+    seeded: Entry | None
+    mode: int = 0
+    owner: tuple[int, int] = (0, 0)
+
+
+class OtherUsers(msgspec.Struct, frozen=True, kw_only=True):
+    """How running containers use the volume.
+
+    Attributes:
+        writable: the paths that they have mounted writable.
+        pinned: paths that must keep their inode: those, and mount points of nested mounts.
+        mounted: paths that must not be deleted: those, and read-only mounts.
+    """
+
+    writable: frozenset[str] = frozenset()
+    pinned: frozenset[str] = frozenset()
+    mounted: frozenset[str] = frozenset()
+
+
+class Plan(msgspec.Struct, kw_only=True):
+    """The steps in their order.
+
+    Attributes:
+        files: the record's entries before the first step.
+        left_out: files that are not written, to keep the app's.
+        is_postponed: some changes wait until other containers have stopped.
+    """
+
+    files: dict[str, Entry]
+    steps: list[Step] = []
+    left_out: set[str] = set()
+    is_postponed: bool = False
+
+
+def plan_seeding(
+    record: Record, found: Entries, seed: Entries, others: OtherUsers, *, keep_untracked: bool
+) -> Plan:
+    """Plan the changes to a volume. `record` is reconciled with `found`.
+
+    With `keep_untracked`, untracked files of earlier seeds stay even in an unwritten volume.
+    """
+    if is_written := record.summary.is_written:
+        seed = {path: entry for path, entry in seed.items() if entry.is_tracked}
+    planner = _Planner(record, found, seed, others)
+    # A copy of the project without `.git` has no tracked files, but has not deleted them.
+    is_without_git = is_written and seed.keys() == {ROOT}
+    obsolete = [
+        path
+        for path, seeded in record.files.items()
+        if path not in seed
+        and (not is_without_git if seeded.is_tracked else not (is_written or keep_untracked))
+    ]
+    retyped = [
+        path
+        for path, entry in seed.items()
+        if path in record.files and is_directory(entry) != is_directory(record.files[path])
+    ]
+    for path in sorted({*obsolete, *retyped} - {ROOT}, reverse=True):  # children first
+        planner.delete(path)
+    for path in sorted(seed):
+        planner.write(path, seed[path])
+    return planner.plan
+
+
+class _Planner:
+    """Collects steps, and tracks what the volume has after them."""
+
+    def __init__(
+        self, record: Record, found: Entries, seed: Entries, others: OtherUsers
+    ) -> None:
+        self.plan = Plan(files=dict(record.files))
+        self._is_written = record.summary.is_written
+        self._seeded = dict(record.files)
+        self._present = dict(found)
+        self._children = Counter(parent_of(path) for path in found if path != ROOT)
+        self._seed = seed
+        self._others = others
+        self._databases = Databases({*record.files, *found, *seed})
+        self._written_databases = {
+            self._databases.containing(path)
+            for path in {*record.files, *found}
+            if not self._is_unchanged(path)
+            and not (
+                is_directory(found.get(path)) and path not in record.files and path in seed
+            )
+        } - {None}
+
+    def delete(self, path: str) -> None:
+        present = self._present.get(path)
+        if not self._is_unchanged(path) or self._children[path] or self._is_protected(path):
+            return
+        if path in self._others.mounted:
+            self.plan.is_postponed = True
+            return
+        self.plan.steps.append(Step(Action.DELETE, path, present, None))
+        self._children[parent_of(path)] -= 1
+        del self._present[path], self._seeded[path]
+
+    def write(self, path: str, entry: Entry) -> None:
+        seeded, present = self._seeded.get(path), self._present.get(path)
+        if self._is_written and seeded is not None and not seeded.is_tracked:
+            entry = replace(entry, is_tracked=False)  # it came as data, so it is never deleted
+        if seeded is not None and same_content(seeded, entry):
+            self._keep_content(path, seeded, entry)
+        elif not self._may_write(path, entry):
+            if not is_directory(entry) and not same_content(present, entry):
+                self.plan.left_out.add(path)
+        elif seeded is None or present is None:
+            self._add(
+                Step(Action.CREATE, path, None, entry, entry.mode, self._owner(path, entry))
+            )
+        else:
+            is_pinned = path in self._others.pinned and present.kind is entry.kind is Kind.FILE
+            action = Action.REWRITE if is_pinned else Action.REPLACE
+            mode = _mode(seeded, present, entry)
+            self._add(Step(action, path, present, entry, mode, present.owner))
+
+    def _keep_content(self, path: str, seeded: Entry, entry: Entry) -> None:
+        self.plan.files[path] = seeded = replace(seeded, is_tracked=entry.is_tracked)
+        present = self._present.get(path)
+        if present is None or seeded.mode == entry.mode or not self._is_unchanged(path):
+            return
+        is_data = self._is_written and not seeded.is_tracked
+        has_mode = entry.kind in (Kind.FILE, Kind.DIRECTORY)
+        if has_mode and not is_data and not self._is_protected(path):
+            mode = _mode(seeded, present, entry)
+            step = Step(Action.CHMOD, path, present, replace(seeded, mode=entry.mode), mode)
+            self.plan.steps.append(step)
+
+    def _add(self, step: Step) -> None:
+        self.plan.steps.append(step)
+        if step.seeded is not None:
+            self._seeded[step.path] = step.seeded
+            self._present[step.path] = replace(step.seeded, owner=step.owner)
+
+    def _is_unchanged(self, path: str) -> bool:
+        return same_content(self._seeded.get(path), self._present.get(path))
+
+    def _may_write(self, path: str, entry: Entry) -> bool:
+        present = self._present.get(path)
+        return (
+            self._is_unchanged(path)
+            and is_directory(self._present.get(parent_of(path)))
+            and (present is None or not (is_directory(present) or is_directory(entry)))
+            and not self._is_protected(path)
+        )
+
+    def _is_protected(self, path: str) -> bool:
+        """Whether the path is part of a database that the app has written, or could be now."""
+        database = self._databases.containing(path)
+        if database is None:
+            return False
+        if database in self._written_databases:
+            return True
+        is_in_use = _overlaps(database, self._others.writable)
+        self.plan.is_postponed |= is_in_use
+        return is_in_use
+
+    def _owner(self, path: str, entry: Entry) -> tuple[int, int]:
+        """Return the owner of the file's directory, unless the seed gives it its own.
+
+        Owners of tracked files depend on who checked them out, so they differ between deploys.
+        """
+        parent = parent_of(path)
+        seeded, present = self._seeded.get(parent), self._present[parent]
+        if seeded is None or seeded.owner != present.owner:  # the app has chosen it
+            return present.owner
+        is_like_parent = entry.is_tracked and entry.owner == self._seed[parent].owner
+        return present.owner if is_like_parent else entry.owner
+
+
+def _mode(seeded: Entry, present: Entry, entry: Entry) -> int:
+    """Return the present mode with the bits that differ between the two seeds changed."""
+    changed = seeded.mode ^ entry.mode
+    return present.mode & ~changed | entry.mode & changed
+
+
+def _overlaps(path: str, others: Iterable[str]) -> bool:
+    return any(other in with_parents(path) or path in with_parents(other) for other in others)

@@ -1,0 +1,102 @@
+"""Stores a volume's seed record beside its files, where no archive includes it. Blocking.
+
+The file is one line of JSON, the summary, and then the entries as MessagePack, because file
+names need not be UTF-8.
+"""
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+import structlog
+
+from agent.disk import state_files
+from agent.volumes.seeding.entries import Entry
+from agent.volumes.seeding.record import Record, Seed, Summary
+from shoal.common.synced_files import sync_directory
+
+log = structlog.get_logger(__name__)
+
+T = TypeVar("T")
+
+
+class _Entries(msgspec.Struct):
+    files: Mapping[bytes, Entry]
+    pending: Mapping[bytes, Entry | None]
+    rewritten: list[bytes]
+
+
+class RecordFile:
+    """The record of the volume whose files are in `root`."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._file = root.with_name("seed-record")
+        self._origin = root.with_name("seed-origin")
+
+    def summary(self) -> Summary | None:
+        """Return None if there is no record, or if it describes another directory."""
+        try:
+            with self._file.open("rb") as file:
+                summary = msgspec.json.decode(file.readline(), type=Summary)
+        except FileNotFoundError:
+            return None
+        except msgspec.DecodeError as error:
+            log.warning("seed record is damaged", path=str(self._file), reason=str(error))
+            return None
+        return summary if summary.inode == self._root.stat().st_ino else None
+
+    def load(self) -> Record | None:
+        if (summary := self.summary()) is None:
+            return None
+        try:
+            body = self._file.read_bytes().partition(b"\n")[2]
+            entries = msgspec.msgpack.decode(body, type=_Entries)
+        except msgspec.DecodeError as error:
+            log.warning("seed record is damaged", path=str(self._file), reason=str(error))
+            return None
+        return Record(
+            summary=summary,
+            files=_decoded(entries.files),
+            pending=_decoded(entries.pending),
+            rewritten=frozenset(map(os.fsdecode, entries.rewritten)),
+        )
+
+    def save(self, record: Record) -> None:
+        rewritten = [os.fsencode(path) for path in record.rewritten]
+        entries = _Entries(_encoded(record.files), _encoded(record.pending), rewritten)
+        self._write(record.summary, msgspec.msgpack.encode(entries))
+
+    def save_summary(self, summary: Summary) -> None:
+        self._write(summary, self._file.read_bytes().partition(b"\n")[2])
+
+    def last_seed(self) -> Seed | None:
+        """Return the seed that the volume got last, here or before its move to this host."""
+        if (summary := self.summary()) is not None:
+            return summary.applied
+        try:
+            return msgspec.json.decode(self._origin.read_bytes(), type=Seed)
+        except FileNotFoundError:
+            return None
+
+    def save_origin(self, seed: Seed) -> None:
+        state_files.replace(self._origin, msgspec.json.encode(seed))
+
+    def delete(self) -> None:
+        self._origin.unlink(missing_ok=True)
+        self._file.unlink(missing_ok=True)
+        sync_directory(self._file.parent)
+
+    def _write(self, summary: Summary, body: bytes) -> None:
+        state_files.replace(self._file, msgspec.json.encode(summary) + b"\n" + body)
+        sync_directory(self._file.parent)
+
+
+def _encoded(entries: Mapping[str, T]) -> dict[bytes, T]:
+    return {os.fsencode(path): entry for path, entry in entries.items()}
+
+
+def _decoded(entries: Mapping[bytes, T]) -> dict[str, T]:
+    return {os.fsdecode(path): entry for path, entry in entries.items()}

@@ -1,0 +1,156 @@
+"""Lists and copies the files of a seed's unpacked images. Blocking.
+
+Images do not change, so paths are safe here as long as no symlink is followed.
+"""
+
+import errno
+import hashlib
+import os
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from agent.volumes.seeding.entries import ROOT, Entry, Kind, child_of, is_directory, parent_of
+from agent.volumes.seeding.progress import Progress
+
+_CHUNK = 1 << 20
+_BLOCK = 4096
+_KINDS = {stat.S_IFDIR: Kind.DIRECTORY, stat.S_IFREG: Kind.FILE, stat.S_IFLNK: Kind.SYMLINK}
+
+
+class SeedDirectories(msgspec.Struct, frozen=True, kw_only=True):
+    """Where the images are unpacked; None for one that the seed lacks or that is not needed."""
+
+    tracked: Path | None = None
+    untracked: Path | None = None
+
+    def walk(self) -> Iterator[tuple[str, str, Entry]]:
+        """Yield path, source and entry without digest; parents first, tracked files first."""
+        tracked: dict[str, Entry] = {}
+        for root, is_tracked in ((self.tracked, True), (self.untracked, False)):
+            pending = [(ROOT, str(root))] if root is not None else []
+            while pending:
+                path, source = pending.pop()
+                status = os.lstat(source)
+                entry = replace(entry_of(status), is_tracked=is_tracked)
+                if entry.kind is Kind.SPECIAL and not stat.S_ISFIFO(status.st_mode):
+                    continue
+                if path not in tracked:
+                    yield path, source, entry
+                if is_tracked:
+                    tracked[path] = entry
+                if is_directory(entry) and is_directory(tracked.get(path, entry)):
+                    pending += (
+                        (child_of(path, n), f"{source}/{n}") for n in os.listdir(source)
+                    )
+
+    def source(self, path: str) -> str:
+        """Return the file that `walk` yields for a path."""
+        if self.tracked is not None and _exists_without_symlinks(self.tracked, path):
+            return f"{self.tracked}/{path}"
+        return f"{self.untracked}/{path}"
+
+
+def _exists_without_symlinks(root: Path, path: str) -> bool:
+    parent = root / parent_of(path)
+    return os.path.lexists(root / path) and parent.resolve() == root.resolve() / parent_of(path)
+
+
+def list_seed(directories: SeedDirectories, progress: Progress) -> dict[str, Entry]:
+    """Return all entries with their digests."""
+    entries = {}
+    for path, source, entry in directories.walk():
+        progress.advance(files=1)
+        digest = b""
+        if entry.kind is Kind.SYMLINK:
+            digest = link_digest(os.readlink(source))
+        elif entry.kind is Kind.FILE:
+            with open(source, "rb", buffering=0) as file:
+                digest = read_content(file.fileno(), progress)
+        entries[path] = replace(entry, digest=digest)
+    return entries
+
+
+def entry_of(status: os.stat_result) -> Entry:
+    kind = _KINDS.get(stat.S_IFMT(status.st_mode), Kind.SPECIAL)
+    return Entry(
+        kind=kind,
+        size=status.st_size if kind is Kind.FILE else 0,
+        mode=stat.S_IMODE(status.st_mode),
+        owner=(status.st_uid, status.st_gid),
+    )
+
+
+def link_digest(target: str) -> bytes:
+    return hashlib.sha256(os.fsencode(target)).digest()
+
+
+def read_content(source: int, progress: Progress, copy_to: int | None = None) -> bytes:
+    """Return the digest of an open file, and copy it with its holes to an empty one."""
+    digest, offset = hashlib.sha256(), 0
+    status = os.fstat(source)
+    is_sparse = status.st_blocks * 512 < status.st_size
+    while offset < status.st_size and (chunk := os.pread(source, _CHUNK, offset)):
+        progress.advance(size=len(chunk))
+        digest.update(chunk)
+        if copy_to is not None:
+            for start, data in _without_zeros(chunk) if is_sparse else ((0, chunk),):
+                written = 0
+                while written < len(data):
+                    written += os.pwrite(copy_to, data[written:], offset + start + written)
+        offset += len(chunk)
+    if copy_to is not None and is_sparse:
+        os.ftruncate(copy_to, offset)
+    return digest.digest()
+
+
+def _without_zeros(chunk: bytes) -> Iterator[tuple[int, bytes]]:
+    if chunk != bytes(len(chunk)):
+        for start in range(0, len(chunk), _BLOCK):
+            if (block := chunk[start : start + _BLOCK]) != bytes(len(block)):
+                yield start, block
+
+
+def copy_entry(source: str, target: str, entry: Entry, progress: Progress) -> bytes:
+    """Copy one entry to a directory that only the agent can reach; return its digest.
+
+    The copy has the owner and mode of `entry`, and the times and attributes of the source.
+    """
+    progress.advance(files=1)
+    digest = b""
+    if entry.kind is Kind.DIRECTORY:
+        os.makedirs(target, exist_ok=True)
+    elif entry.kind is Kind.SYMLINK:
+        os.symlink(link := os.readlink(source), target)
+        digest = link_digest(link)
+    elif entry.kind is Kind.FILE:
+        with open(source, "rb", buffering=0) as file, open(target, "xb", buffering=0) as copy:
+            digest = read_content(file.fileno(), progress, copy.fileno())
+    else:
+        os.mkfifo(target)
+    os.lchown(target, *entry.owner)
+    if entry.kind is not Kind.SYMLINK:
+        os.chmod(target, entry.mode)  # after chown, which clears the set-user-ID bit
+        _copy_attributes(source, target)
+    copy_times(source, target)
+    return digest
+
+
+def _copy_attributes(source: str, target: str) -> None:
+    try:
+        names = os.listxattr(source)
+    except OSError as error:
+        if error.errno != errno.ENOTSUP:
+            raise
+        return
+    for name in names:
+        if name.startswith(("user.", "security.capability")):
+            os.setxattr(target, name, os.getxattr(source, name))
+
+
+def copy_times(source: str, target: str) -> None:
+    status = os.lstat(source)
+    os.utime(target, ns=(status.st_atime_ns, status.st_mtime_ns), follow_symlinks=False)

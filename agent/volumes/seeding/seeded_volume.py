@@ -1,0 +1,252 @@
+"""Seeds one volume: the first copy, later updates, and the state that managers ask for.
+
+Blocking; `Seeder` calls it in a thread, with the volume's lock held.
+"""
+
+import errno
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from agent.disk.tree_removal import remove_tree_if_possible
+from agent.images.blobs import sync_file_system
+from agent.volumes.image_content import is_empty
+from agent.volumes.seeding.entries import ROOT, Entries, Entry, Kind, is_directory
+from agent.volumes.seeding.plan import Action, OtherUsers, Plan, plan_seeding
+from agent.volumes.seeding.progress import Progress
+from agent.volumes.seeding.record import (
+    MAX_UNTRACKED_FILES,
+    Record,
+    Seed,
+    Summary,
+    changed_files,
+    reconcile,
+)
+from agent.volumes.seeding.record_file import RecordFile
+from agent.volumes.seeding.seed_files import SeedDirectories, copy_entry, copy_times, entry_of
+from agent.volumes.seeding.steps import Result, StepRunner
+from agent.volumes.seeding.volume_files import scan, stamp_of
+from shoal.common.synced_files import sync_directory
+from shoal.model.project_binds import SeedState, content_digest, is_data_image
+
+log = structlog.get_logger(__name__)
+
+_MAX_NAMED = 20
+
+
+class UnpackedSeed(msgspec.Struct, frozen=True, kw_only=True):
+    """A seed with the images that are needed and available; `entries` lists those."""
+
+    seed: Seed
+    directories: SeedDirectories
+    entries: Entries = {}
+
+    @property
+    def lacks_untracked(self) -> bool:
+        return bool(self.seed.untracked) and self.directories.untracked is None
+
+
+class SeededVolume:
+    """The volume whose files are in `root`."""
+
+    def __init__(
+        self, root: Path, new_staging_directory: Callable[[], Path], progress: Progress
+    ) -> None:
+        self.record_file = RecordFile(root)
+        self._root = root
+        self._new_staging_directory = new_staging_directory
+        self._progress = progress
+
+    def is_new(self, seed: Seed) -> bool:
+        """Whether to fill it as a whole: it is empty, but not because the app emptied it."""
+        if not is_empty(self._root):
+            return False
+        if (record := self.record_file.load()) is None:
+            return self.record_file.last_seed() is None
+        if record.summary.is_written or record.files.keys() != {ROOT}:
+            return False
+        return record.summary.applied == Seed() or is_data_image(seed.untracked)
+
+    def fill(self, unpacked: UnpackedSeed, summary: Summary) -> None:
+        """Replace the empty directory, which no container uses, by a complete copy."""
+        with self._staging() as staged:
+            files, is_listed = self._copy(unpacked.directories, staged)
+            sync_file_system(staged)
+            summary = replace(
+                summary,
+                inode=staged.stat().st_ino,
+                applied=unpacked.seed,
+                untracked=unpacked.seed.untracked,
+                is_written=not is_listed,
+                is_interrupted=False,
+                is_postponed=False,
+            )
+            # The record counts only once its directory is in place. The rename fails if
+            # somebody has written to the volume meanwhile.
+            self.record_file.save(Record(summary=summary, files=files))
+            staged.rename(self._root)
+            sync_directory(self._root.parent)
+
+    def _copy(self, seed: SeedDirectories, staged: Path) -> tuple[dict[str, Entry], bool]:
+        """Return the entries for the record, and whether they are complete."""
+        files = {ROOT: entry_of(staged.stat())}
+        directories: list[tuple[str, str]] = []
+        linked: dict[int, tuple[str, bytes]] = {}
+        untracked = 0
+        for path, source, entry in seed.walk():
+            target, status = f"{staged}/{path}", os.lstat(source)
+            if status.st_ino in linked:
+                first, digest = linked[status.st_ino]
+                os.link(first, target, follow_symlinks=False)
+            else:
+                digest = copy_entry(source, target, entry, self._progress)
+            if is_directory(entry):
+                directories.append((source, target))
+            elif status.st_nlink > 1:
+                linked[status.st_ino] = target, digest
+            untracked += not entry.is_tracked
+            if untracked <= MAX_UNTRACKED_FILES:
+                files[path] = replace(entry, digest=digest)
+        for source, target in directories:
+            copy_times(source, target)
+        for path, entry in files.items():
+            if entry.kind is Kind.FILE:
+                stamp = stamp_of(os.lstat(f"{staged}/{path}"), is_private=True)
+                files[path] = replace(entry, stamp=stamp)
+        return files, untracked <= MAX_UNTRACKED_FILES
+
+    def rebuild_record(self, unpacked: UnpackedSeed, mount_points: frozenset[str]) -> None:
+        """Assume that the volume got this seed, so that all differences are the app's."""
+        status = self._root.stat()
+        summary = Summary(inode=status.st_ino, mount_points=mount_points)
+        files = {ROOT: entry_of(status)}
+        if not is_empty(self._root) or self.record_file.last_seed() is not None:
+            files.update(unpacked.entries)
+            summary = replace(
+                summary,
+                applied=unpacked.seed,
+                untracked="" if unpacked.lacks_untracked else unpacked.seed.untracked,
+                is_written=unpacked.lacks_untracked,
+            )
+        record = Record(summary=summary, files=files)
+        found = scan(self._root, record, {}, self._progress)
+        record = reconcile(record, found)
+        # A written volume may never have got an untracked file, so its absence is no deletion.
+        files = {
+            p: entry for p, entry in record.files.items() if entry.is_tracked or p in found
+        }
+        self.record_file.save(replace(record, files=files))
+
+    def update(
+        self,
+        unpacked: UnpackedSeed,
+        others: OtherUsers,
+        finish: Callable[[Summary], Summary],
+    ) -> None:
+        """Apply a seed file by file. `finish` adds to the summary when that is done."""
+        if (record := self.record_file.load()) is None:
+            raise FileNotFoundError(errno.ENOENT, "its seed record was deleted")
+        seed, before = unpacked.seed, record.summary
+        found = scan(self._root, record, unpacked.entries, self._progress)
+        record = reconcile(record, found)
+        # A rollback could not bring back the files of a data image.
+        keeps_data = not seed.untracked and is_data_image(before.untracked)
+        keep_untracked = unpacked.lacks_untracked or keeps_data
+        plan = plan_seeding(
+            record, found, unpacked.entries, others, keep_untracked=keep_untracked
+        )
+        summary = record.summary
+        sets_untracked = not (summary.is_written or keep_untracked)
+        if plan.steps:
+            if sets_untracked:
+                summary = replace(summary, untracked="")
+            self._run(plan, summary, unpacked.directories)
+        if sets_untracked and not plan.is_postponed:
+            summary = replace(summary, untracked=seed.untracked)
+        lacks_files = content_digest(seed.untracked) not in (
+            "",
+            content_digest(summary.untracked),
+        )
+        untracked = sum(not entry.is_tracked for entry in plan.files.values())
+        summary = replace(
+            summary,
+            applied=seed,
+            is_written=summary.is_written or untracked > MAX_UNTRACKED_FILES + 1,
+            is_interrupted=False,
+            is_postponed=plan.is_postponed or (lacks_files and not summary.is_written),
+            left_out=_first_names(sorted(plan.left_out)),
+            left_out_count=len(plan.left_out),
+        )
+        self.record_file.save(Record(summary=finish(summary), files=plan.files))
+
+    def _run(self, plan: Plan, summary: Summary, seed: SeedDirectories) -> None:
+        """Run the steps, and note their results in the plan."""
+        with self._staging() as staging:
+            runner = StepRunner(self._root, staging, plan.steps, self._progress)
+            runner.stage(seed)
+            intent = Record(
+                summary=replace(summary, is_interrupted=True),
+                files=plan.files,
+                pending={step.path: step.seeded for step in plan.steps},
+                rewritten=frozenset(s.path for s in plan.steps if s.action is Action.REWRITE),
+            )
+            self.record_file.save(intent)
+            for number, step in enumerate(plan.steps):
+                if (result := runner.run(number)) is not Result.DONE:
+                    plan.is_postponed |= result is Result.BUSY
+                    if step.seeded is not None and not is_directory(step.seeded):
+                        plan.left_out.add(step.path)
+                elif step.seeded is None:
+                    del plan.files[step.path]
+                else:
+                    plan.files[step.path] = step.seeded
+            runner.sync()
+
+    def state(self) -> SeedState:
+        """Check the volume for writes, and remember them."""
+        if (record := self.record_file.load()) is None:
+            return self.recorded_state()
+        found = scan(self._root, record, {}, self._progress)
+        current = reconcile(record, found)
+        if current != record:
+            try:
+                self.record_file.save(current)
+            except OSError as error:  # the next check finds the same writes
+                log.warning("seed record not saved", path=str(self._root), reason=str(error))
+        changed = changed_files(current, found)
+        state = _state_of(current.summary)
+        return replace(state, changed=_first_names(changed), changed_count=len(changed))
+
+    def recorded_state(self) -> SeedState:
+        """Return the state as of the last check. Needs no lock."""
+        if (summary := self.record_file.summary()) is None:
+            return SeedState(exists=True, is_written=not is_empty(self._root))
+        return _state_of(summary)
+
+    @contextmanager
+    def _staging(self) -> Iterator[Path]:
+        directory = self._new_staging_directory()
+        try:
+            yield directory
+        finally:
+            remove_tree_if_possible(directory)
+
+
+def _state_of(summary: Summary) -> SeedState:
+    images = (summary.applied.tracked, summary.untracked)
+    return SeedState(
+        exists=True,
+        is_written=summary.is_written,
+        applied=tuple(content_digest(image) for image in images if image),
+        left_out=summary.left_out,
+        left_out_count=summary.left_out_count,
+    )
+
+
+def _first_names(paths: list[str]) -> tuple[str, ...]:
+    return tuple(os.fsencode(path).decode(errors="replace") for path in paths[:_MAX_NAMED])

@@ -1,0 +1,109 @@
+"""Runs the seedings of this host: one at a time for each volume, each in a thread."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import TypeVar
+from weakref import WeakValueDictionary
+
+from agent.images.progress import PullProgress
+from agent.volumes.local_driver import Volume, Volumes
+from agent.volumes.seeding.progress import Progress
+from agent.volumes.seeding.record import Seed
+from agent.volumes.seeding.record_file import RecordFile
+from agent.volumes.seeding.seeded_volume import SeededVolume
+from shoal.common.dedicated_thread import run_in_dedicated_thread
+from shoal.common.uninterrupted import uninterrupted
+from shoal.model.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, SeedState
+
+T = TypeVar("T")
+
+_LOCK_SECONDS = 3.0
+"""How long a request for the state waits for a seeding."""
+
+
+class Seeder:
+    """Gives exclusive access to the seeding of a volume.
+
+    Attributes:
+        downloads: of the task that holds a volume's lock, for the tasks that wait for it.
+    """
+
+    def __init__(
+        self, volumes: Volumes, new_progress: Callable[[], Progress] = Progress
+    ) -> None:
+        self.volumes = volumes
+        self.downloads: dict[str, PullProgress] = {}
+        self._new_progress = new_progress
+        self._progress: dict[str, Progress] = {}
+        self._locks = WeakValueDictionary[str, asyncio.Lock]()
+
+    def lock(self, name: str) -> asyncio.Lock:
+        return self._locks.setdefault(name, asyncio.Lock())
+
+    def progress(self, name: str) -> str:
+        """Describe the work on a volume; empty if there is none."""
+        if (progress := self._progress.get(name)) is not None:
+            return (
+                f"seeding volume {name}: {progress.files} files, {progress.size / 1e6:.1f} MB"
+            )
+        return str(self.downloads.get(name, ""))
+
+    async def run(self, name: str, work: Callable[[Progress], T]) -> T:
+        """Run blocking work under the caller's lock; cancellation stops it and waits for it."""
+        progress = self._progress[name] = self._new_progress()
+        ended, loop = asyncio.Event(), asyncio.get_running_loop()
+
+        def run() -> T:
+            try:
+                return work(progress)
+            finally:
+                loop.call_soon_threadsafe(ended.set)
+
+        try:
+            return await run_in_dedicated_thread(run)
+        except asyncio.CancelledError:
+            progress.is_cancelled = True
+            await uninterrupted(ended.wait())
+            raise
+        finally:
+            del self._progress[name]
+
+    async def run_on(self, volume: Volume, work: Callable[[SeededVolume], T]) -> T:
+        return await self.run(volume.name, lambda progress: work(self._open(volume, progress)))
+
+    def _open(self, volume: Volume, progress: Progress) -> SeededVolume:
+        root = Path(volume.mountpoint)
+        return SeededVolume(root, self.volumes.new_staging_directory, progress)
+
+    async def state(self, volume: Volume) -> SeedState:
+        """Check a volume for writes; during a long seeding, answer from its record."""
+        async with AsyncExitStack() as stack:
+            try:
+                async with asyncio.timeout(_LOCK_SECONDS):
+                    await stack.enter_async_context(self.lock(volume.name))
+            except TimeoutError:
+                return await self.recorded_state(volume)
+            return await self.run_on(volume, SeededVolume.state)
+
+    async def recorded_state(self, volume: Volume) -> SeedState:
+        """Return the state as of the last check, without reading the volume's files."""
+        return await asyncio.to_thread(self._open(volume, Progress()).recorded_state)
+
+    async def labels(self, volume: Volume) -> Mapping[str, str]:
+        """Return a volume's labels with its last seed, which a move passes to `replacing`."""
+        file = RecordFile(Path(volume.mountpoint))
+        seed = await asyncio.to_thread(file.last_seed) or Seed()
+        images = {TRACKED_LABEL: seed.tracked, UNTRACKED_LABEL: seed.untracked}
+        kept = {key: value for key, value in volume.labels.items() if key not in images}
+        return kept | {label: image for label, image in images.items() if image}
+
+    @asynccontextmanager
+    async def replacing(self, volume: Volume, labels: Mapping[str, str]) -> AsyncIterator[None]:
+        """Drop the record of a volume whose files the block replaces; hold the lock for it."""
+        file, origin = RecordFile(Path(volume.mountpoint)), Seed.of_labels(labels)
+        await asyncio.to_thread(file.delete)
+        yield
+        if origin.tracked:
+            await asyncio.to_thread(file.save_origin, origin)

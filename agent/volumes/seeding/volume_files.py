@@ -1,0 +1,178 @@
+"""Reads a volume that containers may change at any moment. Blocking.
+
+Every access goes through a descriptor of the parent directory, which the kernel opened without
+following a symlink, so no path leads out of the volume.
+"""
+
+import errno
+import os
+import time
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from agent.runtime.oci import rootfs
+from agent.volumes.seeding.databases import MARKER_NAMES, main_file, with_journals
+from agent.volumes.seeding.entries import (
+    ROOT,
+    Entries,
+    Entry,
+    Kind,
+    child_of,
+    is_directory,
+    same_content,
+    with_parents,
+)
+from agent.volumes.seeding.progress import Progress
+from agent.volumes.seeding.record import Record
+from agent.volumes.seeding.seed_files import entry_of, link_digest, read_content
+
+MAX_VERIFIED_BYTES = 256 << 20
+"""How much untracked data one scan reads after a `chown -R`. The rest counts as written."""
+PATH_CHANGED = frozenset(
+    {errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EEXIST, errno.ENOTEMPTY, errno.EISDIR}
+)
+"""Errors that mean that the app has put something else at a path."""
+_MAX_NAME = 255
+_SECOND = 1_000_000_000
+_CLOCK_TICK = 20_000_000
+
+
+@contextmanager
+def closing_descriptor(descriptor: int) -> Iterator[int]:
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+@contextmanager
+def open_directory(root: Path, path: str) -> Iterator[int]:
+    flags = os.O_RDONLY | os.O_DIRECTORY
+    with closing_descriptor(rootfs.open_without_symlinks(root, path or ".", flags)) as opened:
+        yield opened
+
+
+@contextmanager
+def open_entry(directory: int, name: str) -> Iterator[int]:
+    """Hold an entry of any type without opening it, which could block or start a device."""
+    flags = os.O_PATH | os.O_NOFOLLOW
+    with closing_descriptor(os.open(name or ".", flags, dir_fd=directory)) as held:
+        yield held
+
+
+def reopen(held: int, flags: int) -> int:
+    return os.open(f"/proc/self/fd/{held}", flags | os.O_NONBLOCK)
+
+
+def stamp_of(status: os.stat_result, *, is_private: bool = False) -> tuple[int, int] | None:
+    """Return None if a write right now could leave the change time as it is.
+
+    `is_private`: no container can reach the file for at least a clock tick.
+    """
+    is_coarse = status.st_ctime_ns % _SECOND == 0
+    tick = 2 * _SECOND if is_coarse else 0 if is_private else _CLOCK_TICK
+    is_settled = status.st_ctime_ns + tick <= time.time_ns()
+    return (status.st_ino, status.st_ctime_ns) if is_settled else None
+
+
+def inspect(
+    held: int, expected: Iterable[Entry | None], progress: Progress, *, may_read: bool = True
+) -> Entry:
+    """Describe a held entry. A file is read only if it could be one of `expected`."""
+    status = os.fstat(held)
+    entry, stamp = entry_of(status), stamp_of(status)
+    if entry.kind is Kind.SYMLINK:
+        return replace(entry, digest=link_digest(os.readlink("", dir_fd=held)))
+    if entry.kind is not Kind.FILE:
+        return entry
+    candidates = [e for e in expected if e and e.kind is Kind.FILE and e.size == entry.size]
+    for candidate in candidates:
+        if candidate.stamp == (status.st_ino, status.st_ctime_ns):
+            return replace(entry, digest=candidate.digest, stamp=candidate.stamp)
+    if entry.size and not (candidates and may_read):
+        return entry
+    with closing_descriptor(reopen(held, os.O_RDONLY)) as file:
+        return replace(entry, digest=read_content(file, progress), stamp=stamp)
+
+
+def scan(root: Path, record: Record, seed: Entries, progress: Progress) -> dict[str, Entry]:
+    """Return the entries that decide a seeding, however many files the app has added.
+
+    These are the paths of the record and the seed and, in each of their directories, the files
+    that mark a database and one other entry.
+    """
+    return _Scan(root, record, seed, progress).run()
+
+
+def _is_possible(name: str) -> bool:
+    return len(os.fsencode(name)) <= _MAX_NAME
+
+
+class _Scan:
+    def __init__(self, root: Path, record: Record, seed: Entries, progress: Progress) -> None:
+        self._root, self._record, self._seed, self._progress = root, record, seed, progress
+        self._budget = MAX_VERIFIED_BYTES
+        self._found: dict[str, Entry] = {}
+        is_written = record.summary.is_written
+        seeded = (p for p, entry in record.files.items() if entry.is_tracked or not is_written)
+        self._names = defaultdict[str, set[str]](set)
+        for path in (*seeded, *seed, *record.pending, *record.summary.mount_points):
+            for ancestor in with_parents(path):
+                parent, _, name = ancestor.rpartition("/")
+                if ancestor == ROOT or name in self._names[parent]:
+                    break
+                self._names[parent].add(name)
+
+    def run(self) -> dict[str, Entry]:
+        self._found[ROOT] = entry_of(self._root.stat())
+        pending = [ROOT]
+        while pending:
+            path = pending.pop()
+            try:
+                with open_directory(self._root, path) as directory:
+                    self._read_directory(path, directory)
+            except OSError as error:
+                if error.errno not in PATH_CHANGED or path == ROOT:
+                    raise
+                del self._found[path]
+            children = (child_of(path, name) for name in self._names[path])
+            pending += (child for child in children if is_directory(self._found.get(child)))
+        return self._found
+
+    def _read_directory(self, path: str, directory: int) -> None:
+        known = self._names[path]
+        with os.scandir(directory) as entries:
+            other = next((entry.name for entry in entries if entry.name not in known), None)
+        for name in known:
+            if _is_possible(name):
+                self._read_entry(child_of(path, name), directory, name)
+        if other is None:
+            return
+        changing = (name for name in known if self._may_change(child_of(path, name)))
+        journals = {journal for name in changing for journal in with_journals(name)}
+        for name in {other, *MARKER_NAMES, *journals} - known:
+            with suppress(FileNotFoundError):
+                if _is_possible(name):
+                    status = os.lstat(name, dir_fd=directory)
+                    self._found[child_of(path, name)] = entry_of(status)
+
+    def _may_change(self, path: str) -> bool:
+        seeded, entry = self._record.files.get(path), self._seed.get(path)
+        is_same = same_content(seeded, entry) and path not in self._record.pending
+        return not is_same or main_file(path) != path
+
+    def _read_entry(self, path: str, directory: int, name: str) -> None:
+        self._progress.advance(files=1)
+        seeded, entry = self._record.files.get(path), self._seed.get(path)
+        is_data = seeded is not None and not seeded.is_tracked and entry is None
+        may_read = seeded is None or not is_data or seeded.size <= self._budget
+        expected = (seeded, self._record.pending.get(path), entry)
+        read_before = self._progress.size
+        with suppress(FileNotFoundError), open_entry(directory, name) as held:
+            self._found[path] = inspect(held, expected, self._progress, may_read=may_read)
+        if is_data:
+            self._budget -= self._progress.size - read_before

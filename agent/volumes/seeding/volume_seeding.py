@@ -1,0 +1,217 @@
+"""Seeds one volume for one task, and does the slow parts while the old task still runs."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+from shlex import quote
+from typing import Protocol
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from agent.images.progress import PullProgress
+from agent.runtime.task_controller import FilesMissing, RuntimeFailure
+from agent.volumes.image_content import is_empty
+from agent.volumes.local_driver import Volume
+from agent.volumes.seeding.entries import Entries
+from agent.volumes.seeding.plan import OtherUsers
+from agent.volumes.seeding.record import Seed, ServiceSeed, Summary, is_due, with_service
+from agent.volumes.seeding.record_file import RecordFile
+from agent.volumes.seeding.seed_files import SeedDirectories, list_seed
+from agent.volumes.seeding.seeded_volume import SeededVolume, UnpackedSeed
+from agent.volumes.seeding.seeder import Seeder
+from shoal.model.project_binds import content_digest, is_data_image
+
+log = structlog.get_logger(__name__)
+
+
+class SeedImages(Protocol):
+    """Implemented by `agent.engine.task_images.TaskImages`."""
+
+    progress: PullProgress
+
+    def unpacked(self, name: str) -> AbstractAsyncContextManager[Path]:
+        """Fetch an image and yield its files; raise `FilesMissing` if no node has it."""
+        ...
+
+
+class SeedRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """What a task's mounts ask of a volume. `path` is the bind's source in the project."""
+
+    volume: str
+    path: str
+    seed: Seed
+    service_id: str
+    service_name: str
+
+
+class VolumeSeeding:
+    """`other_users` tells how running containers use the volume; None if none does."""
+
+    def __init__(
+        self,
+        seeder: Seeder,
+        request: SeedRequest,
+        images: SeedImages,
+        other_users: Callable[[], OtherUsers | None],
+    ) -> None:
+        self.request = request
+        self._seeder = seeder
+        self._images = images
+        self._other_users = other_users
+        self._listed: dict[SeedDirectories, Entries] = {}
+        self._missing: set[str] = set()
+        self._mount_points = frozenset[str]()
+
+    def set_mount_points(self, paths: frozenset[str]) -> None:
+        """Name the paths that are created for the task's mounts, and so are no app's writes."""
+        self._mount_points = paths
+
+    async def fetch(self) -> None:
+        """Get the images of a first seeding, so that no empty volume is created without."""
+        if self.request.volume not in self._seeder.volumes:
+            async with self._unpacked(self.request.seed, is_required=True):
+                pass
+
+    async def prepare(self) -> None:
+        """Fill a new volume. For any other, get and read what `apply` will need."""
+        await self._seed(may_update=False)
+
+    async def apply(self) -> None:
+        """Bring the volume up to date; call it just before the container starts."""
+        await self._seed(may_update=True)
+
+    async def _seed(self, *, may_update: bool) -> None:
+        async with self._locked():
+            volume = self._seeder.volumes.get(self.request.volume)
+            file, seed = RecordFile(Path(volume.mountpoint)), self.request.seed
+            summary = await asyncio.to_thread(file.summary)
+            if summary is None or is_due(summary, self.request.service_id, seed):
+                if await self._fill_if_new(volume, summary or Summary()):
+                    return
+                if await asyncio.to_thread(file.load) is None:
+                    await self._rebuild_record(volume, file)
+                await self._update_if_due(volume, file, may_update=may_update)
+                summary = await asyncio.to_thread(file.summary)
+            if may_update and summary and (noted := self._with_task(summary)) != summary:
+                await asyncio.to_thread(file.save_summary, noted)
+
+    async def _fill_if_new(self, volume: Volume, summary: Summary) -> bool:
+        seed = self.request.seed
+        if seed == Seed() or not await self._seeder.run_on(volume, lambda v: v.is_new(seed)):
+            return False
+        async with self._unpacked(seed, is_required=True) as unpacked:
+            if self._other_users() is not None:
+                return False
+            summary = self._with_task(summary)
+            await self._seeder.run_on(volume, lambda files: files.fill(unpacked, summary))
+        return True
+
+    async def _rebuild_record(self, volume: Volume, file: RecordFile) -> None:
+        """Compare with the seed that the volume had before its move, or else with this one."""
+        origin, current = await asyncio.to_thread(file.last_seed), self.request.seed
+        is_other = origin is not None and origin.key != current.key
+        for seed in (origin, current) if origin and is_other else (current,):
+            try:
+                await self._compare_with(volume, seed)
+            except FilesMissing as error:  # a comparison changes no file, so the task can start
+                log.warning("volume not compared", volume=volume.name, reason=str(error))
+            else:
+                return
+
+    async def _compare_with(self, volume: Volume, seed: Seed) -> None:
+        async with self._unpacked(seed, skip_untracked=is_data_image(seed.untracked)) as files:
+            listed = await self._with_entries(files)
+            await self._seeder.run_on(
+                volume, lambda seeded: seeded.rebuild_record(listed, self._mount_points)
+            )
+
+    async def _update_if_due(
+        self, volume: Volume, file: RecordFile, *, may_update: bool
+    ) -> None:
+        seed, summary = self.request.seed, await asyncio.to_thread(file.summary)
+        if summary is None or not is_due(summary, self.request.service_id, seed):
+            return
+        is_held = content_digest(summary.untracked) == content_digest(seed.untracked)
+        is_written = summary.is_written
+        if not may_update or (seed.untracked and not is_held and not is_written):
+            is_written = (await self._seeder.run_on(volume, SeededVolume.state)).is_written
+        is_incomplete = summary.applied == Seed() or summary.is_interrupted
+        is_required = is_incomplete or await asyncio.to_thread(
+            is_empty, Path(volume.mountpoint)
+        )
+        async with self._unpacked(
+            seed, skip_untracked=is_written or is_held, is_required=is_required
+        ) as unpacked:
+            listed = await self._with_entries(unpacked)
+            if may_update:
+                others = self._other_users() or OtherUsers()
+                await self._seeder.run_on(
+                    volume, lambda files: files.update(listed, others, self._with_task)
+                )
+
+    def _with_task(self, summary: Summary) -> Summary:
+        request = self.request
+        service = ServiceSeed(request.service_name, request.seed.key)
+        if summary.services.get(request.service_id) != service:
+            claimants = self._seeder.volumes.services_of(request.volume)
+            summary = with_service(summary, request.service_id, service, claimants)
+        return replace(summary, mount_points=summary.mount_points | self._mount_points)
+
+    async def _with_entries(self, unpacked: UnpackedSeed) -> UnpackedSeed:
+        if (directories := unpacked.directories) not in self._listed:
+            entries = await self._seeder.run(
+                self.request.volume, partial(list_seed, directories)
+            )
+            self._listed = {directories: entries}
+        return replace(unpacked, entries=self._listed[directories])
+
+    @asynccontextmanager
+    async def _unpacked(
+        self, seed: Seed, *, skip_untracked: bool = False, is_required: bool = False
+    ) -> AsyncIterator[UnpackedSeed]:
+        """Hold the images. Unless `is_required`, go on without a missing untracked one."""
+        async with AsyncExitStack() as stack:
+            tracked = untracked = None
+            if seed.tracked:
+                tracked = await stack.enter_async_context(self._images.unpacked(seed.tracked))
+            is_gone = seed.untracked in self._missing and not is_required
+            if seed.untracked and not skip_untracked and not is_gone:
+                try:
+                    image = self._images.unpacked(seed.untracked)
+                    untracked = await stack.enter_async_context(image)
+                except FilesMissing as error:
+                    self._missing.add(seed.untracked)
+                    if is_required:
+                        raise RuntimeFailure(self._lost_data()) from error
+            if not all(path.is_dir() for path in (tracked, untracked) if path is not None):
+                raise RuntimeFailure(
+                    f"the seed of volume {self.request.volume} is no directory"
+                )
+            directories = SeedDirectories(tracked=tracked, untracked=untracked)
+            yield UnpackedSeed(seed=seed, directories=directories)
+
+    def _lost_data(self) -> str:
+        name, path = self.request.volume, self.request.path
+        return (
+            f"volume {name} does not have the data of {path}, and no node has the uploaded copy"
+            f" any more. Restore a backup with: shoal volume restore {quote(name)} FILE; or run"
+            f" shoal deploy in the project's folder to upload {path} again"
+        )
+
+    @asynccontextmanager
+    async def _locked(self) -> AsyncIterator[None]:
+        name = self.request.volume
+        async with self._seeder.lock(name):
+            self._seeder.downloads[name] = self._images.progress
+            try:
+                yield
+            except OSError as error:
+                raise RuntimeFailure(
+                    f"cannot copy {self.request.path} to volume {name}: {error.strerror}"
+                ) from error
+            finally:
+                del self._seeder.downloads[name]

@@ -1,0 +1,50 @@
+"""Which requests of other nodes an agent answers."""
+
+from datetime import UTC, datetime
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from agent.api.listeners import managers_api
+from agent.api.listeners.managers_api import ManagersApi
+from shoal.common.certificates import Peer, Role
+from shoal.model.errors import PermissionDenied
+from shoal.model.ids import ClusterID, NodeID
+from tests.badinput.routes import CLUSTER, HOST, UNBUILT
+
+ROUTES = [entry.route for entry in (*CLUSTER, *HOST)] + list(UNBUILT)
+
+
+def answers(monkeypatch: pytest.MonkeyPatch, route: str, node: str, **peer: Any) -> bool:
+    """Whether the agent of a host in cluster `c` answers a node; `m` is its only manager."""
+    fields: Any = {"role": Role.WORKER, "cluster_id": ClusterID("c"), **peer}
+    found = Peer(node_id=NodeID(node), not_after=datetime(2027, 1, 1, tzinfo=UTC), **fields)
+    monkeypatch.setattr(managers_api, "peer_of_transport", lambda _: found)
+    identity = SimpleNamespace(cluster_id="c")
+    state = SimpleNamespace(managers=[SimpleNamespace(node_id="m")])
+    membership: Any = SimpleNamespace(
+        agent=SimpleNamespace(state=lambda: state),
+        identity=SimpleNamespace(get=lambda: identity),
+    )
+    unused: Any = None
+    method, path = route.split(" ", 1)
+    call: Any = SimpleNamespace(
+        request=SimpleNamespace(transport=None, method=method), path=path
+    )
+    try:
+        ManagersApi(membership, unused).guard(call)
+    except PermissionDenied:
+        return False
+    return True
+
+
+@pytest.mark.parametrize("route", sorted(ROUTES))
+def test_workers_read_images_and_nothing_else(
+    monkeypatch: pytest.MonkeyPatch, route: str
+) -> None:
+    reads_image = route.startswith(("GET /v2/", "HEAD /v2/"))
+    assert answers(monkeypatch, route, "w") is reads_image
+    assert not answers(monkeypatch, route, "w", cluster_id=ClusterID("other"))
+    assert answers(monkeypatch, route, "m", role=Role.MANAGER)
+    assert answers(monkeypatch, route, "former", role=Role.MANAGER) is reads_image

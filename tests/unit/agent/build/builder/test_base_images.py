@@ -1,0 +1,55 @@
+"""The images that a build starts from."""
+
+from typing import Any
+
+from agent.build.builder.base_images import BaseImages
+from agent.build.builder.request import BuildRequest
+from agent.images.catalog import Catalog
+from agent.images.image import Image, ImageConfig
+from agent.images.name_guard import NameGuard
+
+
+class _Trust:
+    async def check(self, _: str) -> None:
+        """Accept every image."""
+
+
+class _Store:
+    """An image store that has one image, and counts pulls."""
+
+    def __init__(self, image: Image) -> None:
+        self.image = image
+        self.pulled: list[str] = []
+        self.trust = _Trust()
+        self.names = NameGuard(lambda: Catalog({}))
+
+    def find(self, _: str) -> Image:
+        return self.image
+
+    def acquire(self, image_id: str, owner: str) -> None:
+        """Keep nothing."""
+
+    async def pull(self, name: str, *_: Any) -> Image:
+        self.pulled.append(name)
+        return self.image
+
+
+class _Output:
+    async def pull_progress(self, _: Any) -> None:
+        """Show nothing."""
+
+
+async def test_stages_pull_an_image_once_and_ids_never() -> None:
+    image = Image(
+        id="sha256:1",
+        manifest_digest="sha256:2",
+        config=ImageConfig(),
+        architecture="amd64",
+        os="linux",
+    )
+    store: Any = _Store(image)
+    output: Any = _Output()
+    images = BaseImages(store, BuildRequest(pull=True, is_buildkit=True))
+    for name in ("a", "a", "sha256:1", "b"):
+        assert await images.find_or_pull(name, None, output) == store.image
+    assert store.pulled == ["a", "b"]

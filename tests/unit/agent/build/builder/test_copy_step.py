@@ -1,0 +1,20 @@
+"""Where ADD and COPY put things."""
+
+import pytest
+
+from agent.build.builder.copy_step import destination
+
+
+@pytest.mark.parametrize(
+    ("directory", "wanted", "found"),
+    [
+        ("", "a", "/a"),
+        ("/w", "a/", "/w/a/"),
+        ("/w", ".", "/w/"),
+        ("/w", "./a/.", "/w/a/"),
+        ("/w", "../..", "/"),
+        ("/w", "/a//b", "/a/b"),
+    ],
+)
+def test_destination(directory: str, wanted: str, found: str) -> None:
+    assert destination(directory, wanted) == found

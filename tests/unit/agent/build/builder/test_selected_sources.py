@@ -1,0 +1,87 @@
+"""What `--exclude` and `--parents` take of a tree."""
+
+from pathlib import Path
+
+import pytest
+
+from agent.build.builder.selected_sources import find_sources, find_with_parents
+from shoal.model.dockerignore import IgnorePatterns
+from shoal.model.errors import InvalidArgument, NotFound
+
+FILES = ("a.txt", "x/b.txt", "x/c.md", "x/y/d.txt", "x2/y/d.txt", "!z")
+
+
+@pytest.fixture
+def tree(tmp_path: Path) -> Path:
+    for name in FILES:
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(name)
+    (tmp_path / "empty").mkdir()
+    (tmp_path / "out").symlink_to("/etc")
+    return tmp_path
+
+
+def shown(root: Path, paths: frozenset[str] | None) -> list[str]:
+    """Return the selected paths that are no directories with content."""
+    chosen = sorted(paths or ())
+    return [p for p in chosen if not any(q.startswith(f"{p}/") for q in chosen)]
+
+
+@pytest.mark.parametrize(
+    ("wanted", "excluded", "found"),
+    [
+        ("x", ["*.txt"], {"x": ["c.md", "y/d.txt"]}),
+        ("/../x/", ["**/*.txt"], {"x": ["c.md", "y"]}),
+        ("x", ["y"], {"x": ["b.txt", "c.md"]}),
+        ("x", ["*", "!y/d*"], {"x": ["y/d.txt"]}),
+        ("x*", ["y/[a-c]*", "*.*"], {"x": ["y/d.txt"], "x2": ["y/d.txt"]}),
+        ("*", ["[xy]*", "*.*"], {"!z": [], "empty": [], "x": [], "x2": []}),
+        ("x/*.txt", ["*.txt"], {}),
+        ("[!a]*", [], {"!z": [], "a.txt": []}),
+        ("none*", [], {}),
+    ],
+)
+def test_excluding(
+    tree: Path, wanted: str, excluded: list[str], found: dict[str, list[str]]
+) -> None:
+    (tree / "out").unlink()
+    sources = find_sources(tree, wanted, IgnorePatterns(excluded))
+    assert {each.path: shown(tree, each.selected) for each in sources} == found
+
+
+@pytest.mark.parametrize(
+    ("wanted", "excluded", "found"),
+    [
+        ("x/b.txt", [], {"": ["x/b.txt"]}),
+        ("./x/./y/*.txt", [], {"x": ["y/d.txt"]}),
+        ("**/*.txt", [], {"": ["a.txt", "x/b.txt", "x/y/d.txt", "x2/y/d.txt"]}),
+        ("x*/./**/d.txt", [], {"x": ["y/d.txt"], "x2": ["y/d.txt"]}),
+        ("x", ["x/y"], {"": ["x/b.txt", "x/c.md"]}),
+        ("x/./.", [], {"x": ["b.txt", "c.md", "y/d.txt"]}),
+        ("none*/a", [], {}),
+        ("out/host*", [], {}),
+    ],
+)
+def test_parents(
+    tree: Path, wanted: str, excluded: list[str], found: dict[str, list[str]]
+) -> None:
+    sources = find_with_parents(tree, wanted, IgnorePatterns(excluded))
+    assert {each.path: shown(tree, each.selected) for each in sources} == found
+
+
+def test_the_digest_is_of_what_is_selected(tree: Path) -> None:
+    excludes = IgnorePatterns(["*.md"])
+    [before] = find_sources(tree, "x", excludes)
+    (tree / "x" / "c.md").write_text("changed")
+    assert find_sources(tree, "x", excludes) == [before]
+    (tree / "x" / "b.txt").write_text("changed")
+    assert find_sources(tree, "x", excludes) != [before]
+
+
+def test_what_is_not_there(tree: Path) -> None:
+    with pytest.raises(NotFound):
+        find_with_parents(tree, "x/none", IgnorePatterns([]))
+    with pytest.raises(NotFound):
+        find_sources(tree, "none", IgnorePatterns(["a"]))
+    with pytest.raises((NotFound, InvalidArgument)):
+        find_sources(tree, "out/hostname", IgnorePatterns([]))

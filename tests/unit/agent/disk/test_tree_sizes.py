@@ -1,0 +1,49 @@
+"""Sizes of directories: measured for all who ask meanwhile, and never before they ask."""
+
+import asyncio
+import os
+import subprocess
+from pathlib import Path
+from unittest.mock import patch
+
+from agent.disk import tree_sizes
+from agent.disk.tree_sizes import TreeSizes
+
+MANY = 20
+
+
+async def test_many_who_ask_at_once_cost_little(tmp_path: Path) -> None:
+    sizes, counted = TreeSizes(), 0
+    (tmp_path / "a").write_bytes(b"12345")
+
+    def size_of(directory: Path) -> int:
+        nonlocal counted
+        counted += 1
+        return measure(directory)
+
+    measure = tree_sizes.size_of
+    with patch.object(tree_sizes, "size_of", size_of):
+        async with asyncio.TaskGroup() as group:
+            asked = [group.create_task(sizes.of(tmp_path)) for _ in range(MANY)]
+        assert {each.result() for each in asked} == {5}
+        assert counted <= 2
+        (tmp_path / "b").write_bytes(b"678")
+        assert await sizes.of(tmp_path) == 8
+
+
+def test_a_tree_that_is_deeper_than_the_stack(tmp_path: Path) -> None:
+    (tmp_path / "file").write_bytes(b"12345")
+    os.link(tmp_path / "file", tmp_path / "same")
+    start = os.open(".", os.O_RDONLY)
+    try:
+        os.chdir(tmp_path)
+        for _ in range(1_500):
+            os.mkdir("d")
+            os.chdir("d")
+    finally:
+        os.fchdir(start)
+        os.close(start)
+    try:
+        assert tree_sizes.size_of(tmp_path) == 5
+    finally:  # pytest's own removal cannot go so deep
+        subprocess.run(["rm", "-rf", str(tmp_path / "d")], check=True)

@@ -1,0 +1,73 @@
+"""What a probe's end is told as."""
+
+import asyncio
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+
+from agent.engine.health.health_check import Health
+from agent.engine.health.prober import Prober, Trial
+from shoal.common.clock import SystemClock
+from shoal.model.container import HealthConfig
+from shoal.model.errors import ClusterError, Conflict
+
+pytestmark = pytest.mark.looptime
+
+CONFIG = HealthConfig(test=("CMD", "check"), interval=10**9, timeout=50 * 10**6, retries=1)
+
+
+class Runtime:
+    """Ends every probe in one way."""
+
+    def __init__(self, end: tuple[int, bytes] | ClusterError) -> None:
+        self.end = end
+
+    async def probe(
+        self, container: str, process: Mapping[str, Any], timeout: float
+    ) -> tuple[int, bytes]:
+        if isinstance(self.end, ClusterError):
+            raise self.end
+        return self.end
+
+
+async def process() -> Mapping[str, Any]:
+    return {}
+
+
+async def told(end: tuple[int, bytes] | ClusterError) -> tuple[int, str, str]:
+    heard: asyncio.Queue[Health] = asyncio.Queue()
+
+    prober = Prober(Runtime(end), SystemClock(), "web")
+    started = datetime(2026, 1, 1, tzinfo=UTC)
+    running = prober.run(CONFIG, process, started, heard.put_nowait, Health())
+    async with asyncio.TaskGroup() as group:
+        probing = group.create_task(running)
+        health = await heard.get()
+        probing.cancel()
+    return health.log[0].exit_code, health.log[0].output, health.status
+
+
+async def test_the_end_of_a_probe() -> None:
+    late = "Health check exceeded timeout (50ms)"
+    assert await told((0, b"fine\n")) == (0, "fine\n", "healthy")
+    assert await told((-1, b"")) == (-1, late, "unhealthy")
+    assert await told((-1, b"slow\n")) == (-1, f"{late}: slow\n", "unhealthy")
+    assert await told(Conflict("it is paused")) == (-1, "it is paused", "unhealthy")
+
+
+async def test_trials_run_on_request_until_one_passes() -> None:
+    runtime, trial = Runtime((1, b"no")), Trial()
+    async with asyncio.TaskGroup() as group:
+        group.create_task(
+            Prober(runtime, SystemClock(), "web").run_trials(CONFIG, process, trial)
+        )
+        await asyncio.sleep(60)
+        assert not trial.has_result.is_set()
+        trial.wanted.set()
+        await trial.has_result.wait()
+        runtime.end = (0, b"yes")
+        trial.wanted.set()
+    assert trial.result is not None
+    assert trial.result.output == "yes"

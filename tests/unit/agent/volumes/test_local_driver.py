@@ -1,0 +1,118 @@
+"""Volumes that several ask for at once."""
+
+import shutil
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import TypeVar
+
+import pytest
+
+from agent.volumes.local_driver import Volumes
+from shoal.common.clock import SystemClock
+from shoal.model.assignment import AssignedVolumes, ClaimedVolume, OutdatedVolume
+from shoal.model.errors import Conflict, NotFound
+
+T = TypeVar("T")
+AT_ONCE = 8
+
+
+def at_once(work: Callable[[], T]) -> list[T]:
+    """What each of many threads gets that begin together."""
+    gate = threading.Barrier(AT_ONCE)
+
+    def run(_: int) -> T:
+        gate.wait()
+        return work()
+
+    with ThreadPoolExecutor(AT_ONCE) as threads:
+        return list(threads.map(run, range(AT_ONCE)))
+
+
+@pytest.fixture
+def volumes(tmp_path: Path) -> Volumes:
+    return Volumes(tmp_path / "volumes", SystemClock())
+
+
+def test_a_new_volume_is_made_once(volumes: Volumes, tmp_path: Path) -> None:
+    for number in range(20):
+        made = at_once(lambda name=f"v{number}": volumes.ensure(name))  # type: ignore[misc]
+        assert made == made[:1] * AT_ONCE
+    again = Volumes(tmp_path / "volumes", SystemClock())
+    assert list(again) == list(volumes)
+
+
+def test_a_volume_that_is_about_to_be_used_stays(volumes: Volumes) -> None:
+    volumes.ensure("v", claimed_by="web")
+    with pytest.raises(Conflict, match=r"volume is in use - \[web\]"):
+        volumes.remove("v")
+    volumes.release("web")
+    with pytest.raises(Conflict, match=r"in use - \[db\]"):
+        volumes.remove("v", lambda _: ["db"])
+    volumes.remove("v")
+    with pytest.raises(NotFound):
+        volumes.remove("v")
+
+
+def test_one_removal_of_many_succeeds(volumes: Volumes, tmp_path: Path) -> None:
+    volumes.ensure("v")
+
+    def removed() -> bool:
+        try:
+            volumes.remove("v")
+        except NotFound:
+            return False
+        return True
+
+    assert sorted(at_once(removed)) == [False] * (AT_ONCE - 1) + [True]
+    assert not list((tmp_path / "volumes").iterdir())
+
+
+def test_what_is_deleted_by_hand_can_be_removed(volumes: Volumes, tmp_path: Path) -> None:
+    volumes.ensure("v")
+    shutil.rmtree(tmp_path / "volumes" / "v")
+    volumes.remove("v")
+    assert not list(volumes)
+
+
+def test_one_volume_costs_nothing_for_the_others(
+    volumes: Volumes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    volumes.ensure("kept")
+    assert "kept" in volumes.report.local
+    with monkeypatch.context() as patch:
+        patch.setattr("agent.volumes.local_driver.is_on_local_disk", None)
+        patch.setattr(Path, "glob", None)
+        volumes.remove(volumes.ensure().name)
+        volumes.ensure("new")
+    assert volumes.report.local == ("kept", "new")
+
+
+def test_a_removal_completes_one_that_a_crash_has_interrupted(tmp_path: Path) -> None:
+    (tmp_path / ".removed-1" / "_data").mkdir(parents=True)
+    volumes = Volumes(tmp_path, SystemClock())
+    volumes.remove(volumes.ensure().name)
+    assert not list(tmp_path.iterdir())
+
+
+def test_claimed_volume_is_removed_only_on_request(volumes: Volumes) -> None:
+    volumes.ensure("data")
+    volumes.assign(AssignedVolumes(claimed=(ClaimedVolume(name="data", service="db"),)))
+    with pytest.raises(Conflict, match="in use by service db"):
+        volumes.remove("data")
+    volumes.remove("data", if_claimed=True)
+    assert "data" not in volumes
+
+
+def test_mark_of_outdated_copy_outlasts_assignments_and_restart(
+    volumes: Volumes, tmp_path: Path
+) -> None:
+    volumes.ensure("data")
+    mark = OutdatedVolume(name="data", service="db", moved_to="w2")
+    volumes.assign(AssignedVolumes(outdated=(mark,)))
+    volumes.assign(AssignedVolumes())
+    restarted = Volumes(tmp_path / "volumes", SystemClock())
+    assert restarted.outdated == {"data": mark}
+    restarted.unmark("data")
+    assert Volumes(tmp_path / "volumes", SystemClock()).outdated == {}
