@@ -66,19 +66,22 @@ from agent.runtime.oci.capabilities import from_mask
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
 from agent.volumes.local_driver import Volumes
 from shoal.common import log as logging
-from shoal.common import oci_runtimes
+from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.clock import SystemClock
-from shoal.common.config import HostConfig, load_config
-from shoal.common.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.log_limit import log_limit
-from shoal.common.mountinfo import filesystem_at, mounts
-from shoal.common.new_host import record_new_host
-from shoal.common.process_memory import STARTUP_SECONDS, StartupMemory
+from shoal.common.host import oci_runtimes
+from shoal.common.host.config import HostConfig, load_config
+from shoal.common.host.log_limit import log_limit
+from shoal.common.host.new_host import record_new_host
+from shoal.common.host.supervisor_client import SupervisorClient
+from shoal.common.host.supervisor_messages import (
+    MACHINE_SHUTDOWN_SIGNAL,
+    STOP_CONTAINERS_SECONDS,
+)
+from shoal.common.linux.mountinfo import filesystem_at, mounts
+from shoal.common.linux.process_memory import STARTUP_SECONDS, StartupMemory
 from shoal.common.random_values import new_hex_id
-from shoal.common.supervisor_client import SupervisorClient
-from shoal.common.supervisor_messages import MACHINE_SHUTDOWN_SIGNAL, STOP_CONTAINERS_SECONDS
 from shoal.model.audit import HOST_AUDIT_PATH
 from shoal.model.errors import ClusterError
 from shoal.model.resources import parse_generic_resources

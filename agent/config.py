@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.common.config import HostConfig
+from shoal.common.host.config import HostConfig
 
 
 class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):

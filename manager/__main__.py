@@ -39,24 +39,24 @@ from manager.store.etcd import connect
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from shoal.common import log
-from shoal.common.advertise import with_advertised_addresses
-from shoal.common.background_loops import LoopSupervisor
+from shoal.common.aio.background_loops import LoopSupervisor
 from shoal.common.clock import SystemClock
-from shoal.common.config import HostConfig
+from shoal.common.cluster.advertise import with_advertised_addresses
+from shoal.common.cluster.known_managers import load_managers
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.force_new_cluster_request import (
+from shoal.common.host.config import HostConfig
+from shoal.common.host.force_new_cluster_request import (
     clear_force_new_cluster_request,
     is_force_new_cluster_requested,
 )
-from shoal.common.identity import CurrentIdentity, Identity, IdentityStore
-from shoal.common.known_managers import load_managers
-from shoal.common.process_memory import STARTUP_SECONDS, StartupMemory
+from shoal.common.host.restore_request import take_restore_request, unfinished_restore_path
+from shoal.common.host.supervisor_client import SupervisorClient
+from shoal.common.linux.process_memory import STARTUP_SECONDS, StartupMemory
+from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.common.random_values import SystemIds, random_bytes
-from shoal.common.restore_request import take_restore_request, unfinished_restore_path
-from shoal.common.supervisor_client import SupervisorClient
 from shoal.model.backup import HostState
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.spec.cluster import InitRequest

@@ -72,14 +72,14 @@ from proto.ca_pb2_grpc import add_CAServicer_to_server
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
 from proto.images_pb2_grpc import add_ImagesServicer_to_server
 from proto.members_pb2_grpc import add_MembersServicer_to_server
-from shoal.common.background_loops import LoopSupervisor
-from shoal.common.certificate_renewal import follow_identity
-from shoal.common.certificates import Peer, Role
+from shoal.common.aio.background_loops import LoopSupervisor
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
-from shoal.common.identity import CurrentIdentity, IdentityStore
+from shoal.common.cluster.certificate_renewal import follow_identity
+from shoal.common.cluster.rpc import Access, bind, server
+from shoal.common.host.config import HostConfig
+from shoal.common.pki.certificates import Peer, Role
+from shoal.common.pki.identity import CurrentIdentity, IdentityStore
 from shoal.common.random_values import random_bytes
-from shoal.common.rpc import Access, bind, server
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.states import NodeRole

@@ -20,7 +20,7 @@ from manager.store.election import Candidate, Election, Leader
 from manager.store.keys import LEADER_KEY
 from manager.store.kv import KV
 from manager.store.memory import Memory
-from shoal.common.background_loops import LoopSupervisor, RestartPolicy, in_own_task
+from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy, in_own_task
 from shoal.model.errors import Unavailable
 from shoal.model.ids import IdSource
 

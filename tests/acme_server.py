@@ -8,9 +8,9 @@ from http.client import HTTPSConnection
 from pathlib import Path
 
 from manager.ca.authority import IngressAuthority
-from shoal.common.certificates import new_key_pem
 from shoal.common.clock import SystemClock
-from shoal.common.http_client import public_tls_context
+from shoal.common.outbound.http_client import public_tls_context
+from shoal.common.pki.certificates import new_key_pem
 from tests.e2e.cluster import eventually
 from tests.tools import tool
 

@@ -21,9 +21,7 @@ from aiohttp import web
 
 from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.join_and_leave import JoinRequest
-from shoal.common.advertise import is_beside_swarm
-from shoal.common.config import HostConfig
-from shoal.common.data_key_files import LOCKED_MESSAGE
+from shoal.common.cluster.advertise import is_beside_swarm
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_line
@@ -37,7 +35,9 @@ from shoal.common.engine_http.error_responses import error_from_status
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.plain_requests import PlainRequest
 from shoal.common.engine_http.router import Router
-from shoal.common.swarm_ports import describe_ports
+from shoal.common.host.config import HostConfig
+from shoal.common.host.data_key_files import LOCKED_MESSAGE
+from shoal.common.host.swarm_ports import describe_ports
 from shoal.model.assignment import Assignments
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.routes import RouteConflicts

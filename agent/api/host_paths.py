@@ -11,10 +11,10 @@ from aiohttp import web
 
 from agent.plugins.host import HostPlugins
 from agent.plugins.remote_mounts import RemoteMounts
-from shoal.common.dedicated_thread import run_in_dedicated_thread
+from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
-from shoal.common.mountinfo import filesystem_at, mounts
+from shoal.common.linux.mountinfo import filesystem_at, mounts
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.host_path_api import HOST_PATHS_PATH, MAX_PATHS, PathKind, PathState
 from shoal.model.local_volumes import is_network_filesystem

@@ -14,7 +14,7 @@ from agent.engine.events import Subscription
 from agent.engine.log_settings import is_readable
 from agent.logs.search.child import RunningSearch, start_search
 from agent.logs.search.messages import ContainerLog, SearchRequest
-from shoal.common.background_loops import stoppable_group
+from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.engine_http.call import Call, Stream
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.log_search import CONTENT_TYPE, LogPage, LogSearch

@@ -18,11 +18,11 @@ from agent.metrics.listener import serve_metrics
 from agent.metrics.meter import Meter
 from agent.metrics.recent_activity import RecentActivity
 from agent.metrics.recorder import ChartRecorder
-from shoal.common.background_loops import LoopSupervisor
+from shoal.common.aio.background_loops import LoopSupervisor
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
-from shoal.common.late_imports import import_in_thread
 from shoal.model.charts import ChartQuery
 
 

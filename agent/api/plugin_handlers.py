@@ -16,10 +16,10 @@ from agent.plugins.managed import copies
 from agent.plugins.managed.config import privileges_of
 from agent.plugins.managed.lifecycle import ManagedPlugins
 from agent.plugins.managed.record import Content, local_name
+from shoal.common.aio.pacing import in_thread_if_large
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
-from shoal.common.pacing import in_thread_if_large
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.plugins import PluginCopy, Privilege
 from shoal.model.registry_auth import RegistryAuth

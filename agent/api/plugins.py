@@ -5,9 +5,9 @@ from functools import partial
 from aiohttp import web
 
 from agent.engine.managed_plugins import ManagedPluginLoader
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
-from shoal.common.late_imports import import_in_thread
 from shoal.model.errors import NotFound
 from shoal.model.plugins import COPIES_PATH
 

@@ -8,7 +8,7 @@ from aiohttp import web
 from shoal import __version__
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
-from shoal.common.release_files import load_member_format
+from shoal.common.host.release_files import load_member_format
 from shoal.model.releases import HOST_RELEASE_PATH, HostRelease
 
 

@@ -26,14 +26,14 @@ from agent.runtime.oci import cdi
 from agent.runtime.oci.apparmor import AppArmor
 from shoal import __version__
 from shoal.common.clock import Clock
-from shoal.common.disk_space import full_disk_warning
 from shoal.common.engine_http import versions
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.versions import Version
-from shoal.common.masked_urls import mask_credentials
-from shoal.common.proxies import proxy_variable
+from shoal.common.linux.disk_space import full_disk_warning
+from shoal.common.outbound.masked_urls import mask_credentials
+from shoal.common.outbound.proxies import proxy_variable
 from shoal.model.errors import InvalidArgument
 from shoal.model.log_options import DRIVERS
 from shoal.model.reference import DEFAULT_DOMAIN

@@ -15,9 +15,9 @@ from agent.metrics.recent_activity import RecentActivity
 from agent.network.peer_probe import PeerProbe
 from shoal import __version__
 from shoal.common.clock import SystemClock
-from shoal.common.disk_space import full_disk_warning
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
+from shoal.common.linux.disk_space import full_disk_warning
 from shoal.model.host_usage import (
     HEALTH_TRIAL_PATH,
     USAGE_PATH,

@@ -16,10 +16,10 @@ from agent.images.blobs import sync_file_system
 from agent.volumes import archives
 from agent.volumes.image_content import is_empty
 from agent.volumes.local_driver import Volume, check_volume
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
 from shoal.model.project_binds import SEED_PATH, SeedState
 from shoal.model.volume_transfer import (

@@ -10,11 +10,11 @@ from aiohttp import web
 
 from agent.engine.engine import Engine
 from agent.volumes.local_driver import Volume
+from shoal.common.aio.pacing import paced
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.shared_filters import PruneFilters
-from shoal.common.pacing import paced
 from shoal.model.container import EngineJSON
 from shoal.model.errors import Conflict, NotFound, Unimplemented
 from shoal.model.plugins import short_name

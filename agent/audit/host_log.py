@@ -11,7 +11,7 @@ from typing import BinaryIO
 import msgspec
 import structlog
 
-from shoal.common.pacing import paced
+from shoal.common.aio.pacing import paced
 from shoal.model.audit import Entry, Selection, bounded
 from shoal.model.objects import EPOCH
 

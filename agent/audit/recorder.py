@@ -12,13 +12,13 @@ from aiohttp import web
 
 from agent.audit.actions import action_of, name_and_detail
 from agent.audit.host_log import HostLog
+from shoal.common.aio.pacing import LARGE_BYTES
 from shoal.common.clock import Clock
 from shoal.common.engine_http.audit_query import parse_selection
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.error_responses import status_of
 from shoal.common.engine_http.router import Route
-from shoal.common.pacing import LARGE_BYTES
 from shoal.model.audit import SHOAL, Entries, Entry
 from shoal.model.errors import ClusterError
 

@@ -2,17 +2,17 @@
 
 If the certificate has expired because the host was off, managers refuse ordinary calls. Then
 the join port makes it valid again first. When to renew is decided by
-`shoal.common.certificate_renewal`, which calls `CertificateClient.renew`.
+`shoal.common.cluster.certificate_renewal`, which calls `CertificateClient.renew`.
 """
 
 from collections.abc import Callable, Sequence
 
 from agent.cluster.manager_calls import ask_in_turn
 from proto import ca_pb2, ca_pb2_grpc
-from shoal.common.certificate_renewal import IssuedCertificate
 from shoal.common.clock import Clock
-from shoal.common.identity import CurrentIdentity
-from shoal.common.join_client import renew_expired
+from shoal.common.cluster.certificate_renewal import IssuedCertificate
+from shoal.common.cluster.join_client import renew_expired
+from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.errors import ClusterError, Unauthenticated, Unavailable
 
 

@@ -19,9 +19,9 @@ from agent.cluster.journal import without_secrets
 from agent.cluster.manager_choice import KnownManagers
 from agent.cluster.session import MessageStream, Session
 from agent.cluster.worker import Worker
-from shoal.common.background_loops import stoppable_group
-from shoal.common.backoff import Backoff
-from shoal.common.identity import CurrentIdentity, Identity
+from shoal.common.aio.background_loops import stoppable_group
+from shoal.common.aio.backoff import Backoff
+from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.assignment import Assignments, ManagerAddress, ManagerSet, Stamp
 from shoal.model.backup import HostState
 from shoal.model.errors import ClusterError, Internal, PermissionDenied, Unavailable

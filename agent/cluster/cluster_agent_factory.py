@@ -26,8 +26,8 @@ from agent.images.store import ImageStore
 from agent.ingress.proxies import Proxies
 from agent.network.host_network import HostNetwork
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
-from shoal.common.identity import CurrentIdentity
+from shoal.common.host.config import HostConfig
+from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.assignment import Assignments, ManagerAddress
 
 

@@ -23,11 +23,11 @@ from agent.images.project_files import unpacked_files
 from agent.images.registry.endpoints import NO_PEERS, Endpoint, Peers
 from agent.images.store import ImageStore
 from proto import images_pb2, images_pb2_grpc
-from shoal.common.certificates import Role
-from shoal.common.identity import CurrentIdentity
-from shoal.common.image_tickets import Signers
-from shoal.common.rpc import UnaryMethod
-from shoal.common.tls import client_context
+from shoal.common.cluster.rpc import UnaryMethod
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.identity import CurrentIdentity
+from shoal.common.pki.image_tickets import Signers
+from shoal.common.pki.tls import client_context
 from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import (
     ClusterError,

@@ -24,19 +24,19 @@ from agent.cluster.local_manager import (
     check_restore_in_place,
 )
 from agent.cluster.network_attachment import Attachment, AttachmentClient, AttachRequest
-from shoal.common import advertise
-from shoal.common.background_loops import StoppableGroup, stoppable_group
-from shoal.common.certificate_renewal import RenewalLoop, follow_identity
-from shoal.common.certificates import Role, new_key_pem
+from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
-from shoal.common.data_key_files import LOCKED_MESSAGE, is_locked
+from shoal.common.cluster import advertise
+from shoal.common.cluster.certificate_renewal import RenewalLoop, follow_identity
+from shoal.common.cluster.join_client import JoiningHost, join
+from shoal.common.cluster.known_managers import load_managers, save_managers
 from shoal.common.engine_http.body import decode
-from shoal.common.identity import CurrentIdentity, Identity, IdentityStore
-from shoal.common.join_client import JoiningHost, join
-from shoal.common.known_managers import load_managers, save_managers
-from shoal.common.ports import AGENT_PORT, MANAGER_PORTS, check_free
-from shoal.common.supervisor_client import SupervisorClient
+from shoal.common.host.config import HostConfig
+from shoal.common.host.data_key_files import LOCKED_MESSAGE, is_locked
+from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, check_free
+from shoal.common.host.supervisor_client import SupervisorClient
+from shoal.common.pki.certificates import Role, new_key_pem
+from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.model.assignment import Assignments, ManagerAddress
 from shoal.model.backup import RESTORE_PATH, VERIFY_PATH, HostState
 from shoal.model.defaults import spec_of_init

@@ -16,20 +16,20 @@ import aiohttp
 import msgspec
 import structlog
 
-from shoal.common import advertise
-from shoal.common.certificates import Role
-from shoal.common.config import HostConfig
-from shoal.common.data_key_files import LOCKED_MESSAGE, is_locked, remove_unlocked_key
+from shoal.common.cluster import advertise
+from shoal.common.cluster.known_managers import save_managers
 from shoal.common.engine_http.callers import CALLER, current_caller, encode_caller
 from shoal.common.engine_http.error_responses import error_from_status
-from shoal.common.force_new_cluster_request import (
+from shoal.common.host.config import HostConfig
+from shoal.common.host.data_key_files import LOCKED_MESSAGE, is_locked, remove_unlocked_key
+from shoal.common.host.force_new_cluster_request import (
     clear_force_new_cluster_request,
     request_force_new_cluster,
 )
-from shoal.common.known_managers import save_managers
-from shoal.common.ports import AGENT_PORT, MANAGER_PORTS, check_free
-from shoal.common.restore_request import request_restore, unfinished_restore_path
-from shoal.common.supervisor_client import SupervisorClient
+from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, check_free
+from shoal.common.host.restore_request import request_restore, unfinished_restore_path
+from shoal.common.host.supervisor_client import SupervisorClient
+from shoal.common.pki.certificates import Role
 from shoal.model.backup import HostState
 from shoal.model.defaults import spec_of_init, with_cluster_defaults, with_init_settings
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable

@@ -5,8 +5,8 @@ from typing import TypeVar
 
 import grpc.aio
 
-from shoal.common.identity import CurrentIdentity
-from shoal.common.rpc import UnaryMethod, channel, unary
+from shoal.common.cluster.rpc import UnaryMethod, channel, unary
+from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.errors import Unavailable
 
 CALL_SECONDS = 10.0

@@ -7,7 +7,7 @@ so that a manager that is back is soon used again. The random source is an argum
 
 from collections.abc import Iterable
 
-from shoal.common.backoff import RandomSource
+from shoal.common.aio.backoff import RandomSource
 from shoal.model.assignment import ManagerAddress
 
 BEST = 16

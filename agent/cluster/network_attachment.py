@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from agent.cluster.manager_calls import ask_in_turn
 from proto import dispatcher_pb2, dispatcher_pb2_grpc
-from shoal.common.identity import CurrentIdentity
+from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.assignment import AssignedNetwork, TaskNetwork
 from shoal.model.ids import TaskID
 

@@ -9,9 +9,9 @@ import platform
 from typing import Protocol
 
 from agent.plugins.host import HostPlugins
-from shoal.common.config import HostConfig, label_map
 from shoal.common.engine_http import versions
-from shoal.common.identity import CurrentIdentity
+from shoal.common.host.config import HostConfig, label_map
+from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
 from shoal.model.objects import (
     EngineDescription,

@@ -11,8 +11,8 @@ import grpc
 import grpc.aio
 
 from proto import dispatcher_pb2, dispatcher_pb2_grpc
-from shoal.common.identity import Identity
-from shoal.common.rpc import channel, from_status
+from shoal.common.cluster.rpc import channel, from_status
+from shoal.common.pki.identity import Identity
 from shoal.model.errors import ClusterError, Unavailable
 
 CONNECT_SECONDS = 2.0

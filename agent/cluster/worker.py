@@ -19,7 +19,7 @@ from agent.cluster.status_report import Reports
 from agent.runtime.task_controller import Controller
 from agent.task import machine
 from agent.task.manager import TaskManager
-from shoal.common.backoff import Backoff
+from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import Clock
 from shoal.model.assignment import (
     AssignedNetwork,

@@ -7,8 +7,8 @@ import tempfile
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from shoal.common.programs import run_program
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.linux.programs import run_program
 
 _SECONDS = 3600.0
 

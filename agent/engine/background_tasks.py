@@ -21,10 +21,10 @@ from agent.network.listeners import listens_only_locally
 from agent.runtime.oci import conmon
 from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Runtime
-from shoal.common import inotify
-from shoal.common.background_loops import stoppable_group
+from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import Clock
-from shoal.common.inotify import Inotify
+from shoal.common.linux import inotify
+from shoal.common.linux.inotify import Inotify
 from shoal.common.random_values import new_hex_id
 
 log = structlog.get_logger(__name__)

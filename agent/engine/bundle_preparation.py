@@ -35,7 +35,7 @@ from agent.runtime.oci.seccomp import compile_profile, default_profile, parse_pr
 from agent.runtime.oci.security import security
 from agent.runtime.runtime import Bundle
 from agent.volumes import image_content
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.container import BindOptions, HostConfig
 from shoal.model.linux import CAPABILITIES
 from shoal.model.project_binds import bind_path

@@ -7,7 +7,7 @@ from typing import Any
 
 from agent.engine import container_inspect
 from agent.engine.container_inspect import ContainerView
-from shoal.common.pacing import LARGE_BYTES, in_thread_if_large
+from shoal.common.aio.pacing import LARGE_BYTES, in_thread_if_large
 
 
 async def inspect(view: ContainerView) -> dict[str, Any]:

@@ -34,8 +34,8 @@ from agent.images.platforms import fits, parse_platform
 from agent.network.desired_state import Attachment
 from agent.runtime.oci.bundle import MASKED_PATHS, READONLY_PATHS, restricted_paths
 from agent.runtime.oci.security import security
+from shoal.common.aio.pacing import in_thread_if_large
 from shoal.common.clock import Clock
-from shoal.common.pacing import in_thread_if_large
 from shoal.common.random_values import new_hex_id
 from shoal.model.container import (
     ContainerConfig,

@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterable
 from agent.engine.container_inspect import ContainerView
 from agent.engine.networks import published_ports
 from agent.engine.networks.network_settings import names_and_ids, shown_networks
+from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.query import Filters
-from shoal.common.pacing import paced
 
 FILTERS = frozenset(
     {

@@ -78,7 +78,7 @@ from agent.volumes.seeding.seeder import Seeder
 from shoal.common.clock import Clock
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.shared_filters import PruneFilters
-from shoal.common.inotify import Inotify
+from shoal.common.linux.inotify import Inotify
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound
 

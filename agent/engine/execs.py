@@ -18,7 +18,7 @@ from agent.engine.events import EventBus
 from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Attachment, ExecProcess, ExecSpec, Runtime
 from agent.runtime.task_controller import RuntimeFailure
-from shoal.common.background import TaskOwner
+from shoal.common.aio.background import TaskOwner
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError, Conflict, Internal, InvalidArgument, NotFound
 

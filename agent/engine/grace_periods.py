@@ -1,7 +1,7 @@
 """How long a container has between its stop signal and SIGKILL."""
 
 from agent.engine.container import Container
-from shoal.common.supervisor_messages import (
+from shoal.common.host.supervisor_messages import (
     MAX_STOP_CONTAINERS_SECONDS,
     STOP_CONTAINERS_SECONDS,
 )

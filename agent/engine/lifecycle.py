@@ -21,7 +21,7 @@ from agent.engine.events import EventBus
 from agent.engine.grace_periods import grace_at_shutdown, grace_period
 from agent.engine.health.health_check import ended_health
 from agent.runtime.runtime import Exit, Runtime
-from shoal.common.background import TaskOwner
+from shoal.common.aio.background import TaskOwner
 from shoal.common.clock import Clock
 from shoal.model import signals
 from shoal.model.errors import ClusterError, Conflict, NotFound, ResourceExhausted, Unavailable

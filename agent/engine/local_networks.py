@@ -24,8 +24,8 @@ from agent.network.dns.upstream import is_address
 from agent.network.host_routes import HostRoutes
 from agent.network.local_networks import LocalNetwork, Pool, interface_type
 from shoal.common.clock import Clock
+from shoal.common.linux.synced_files import replace_synced
 from shoal.common.random_values import new_hex_id
-from shoal.common.synced_files import replace_synced
 from shoal.model.assignment import Assignments, MeshPart
 from shoal.model.errors import (
     AlreadyExists,

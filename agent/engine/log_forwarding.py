@@ -19,7 +19,7 @@ from agent.logs.forwarding.formats import ForwardingSource, format_for
 from agent.logs.forwarding.forwarder import Forwarder
 from agent.logs.reader import LogReader
 from agent.plugins.host import HostPlugins
-from shoal.common.background import TaskOwner
+from shoal.common.aio.background import TaskOwner
 from shoal.model.log_forwarding import FORWARDING_DRIVERS
 from shoal.model.log_options import is_log_plugin
 from shoal.model.plugins import short_name

@@ -9,8 +9,8 @@ from agent.logs.reader import LogReader
 from agent.plugins.host import HostPlugins
 from agent.plugins.settings import PluginSettings
 from agent.runtime.runtime import Runtime
-from shoal.common.background import TaskOwner
-from shoal.common.inotify import Inotify
+from shoal.common.aio.background import TaskOwner
+from shoal.common.linux.inotify import Inotify
 
 if TYPE_CHECKING:
     from agent.plugins.managed.lifecycle import ManagedPlugins

@@ -9,7 +9,7 @@ from typing import Any
 from agent.engine.container import Container
 from agent.engine.container_inspect import NEVER, format_time
 from agent.runtime.runtime import Runtime, Stats
-from shoal.common.child_processes import child_process
+from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import Conflict, InvalidArgument
 
 _STATS_SECONDS = 1.0

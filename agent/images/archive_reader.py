@@ -25,7 +25,7 @@ from agent.images.image import Origin
 from agent.images.manifest import Descriptor, Index, Manifest
 from agent.images.platforms import Platform, fits
 from agent.images.written_files import WrittenFiles
-from shoal.common.uninterrupted import open_in_thread
+from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model.errors import InvalidArgument, NotFound, ResourceExhausted
 from shoal.model.reference import parse_reference
 

@@ -15,7 +15,7 @@ from agent.images import manifest as documents
 from agent.images.catalog import Catalog, ImageRecord, familiar
 from agent.images.image import unix_seconds
 from agent.images.manifest import Descriptor, Manifest
-from shoal.common.uninterrupted import open_in_thread
+from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model.errors import NotFound
 from shoal.model.reference import parse_reference
 

@@ -10,7 +10,7 @@ import os
 from pathlib import Path
 from typing import IO
 
-from shoal.common.synced_files import sync_directory
+from shoal.common.linux.synced_files import sync_directory
 from shoal.model.errors import NotFound
 
 _CHUNK = 1 << 20

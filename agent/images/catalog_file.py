@@ -7,7 +7,7 @@ import structlog
 
 from agent.disk.state_files import StateFiles
 from agent.images.catalog import Catalog, decode_catalog, encode_catalog, with_inferred_origins
-from shoal.common.synced_files import replace_synced
+from shoal.common.linux.synced_files import replace_synced
 
 _log = structlog.get_logger(__name__)
 

@@ -22,10 +22,10 @@ from agent.images.progress import wait_for_retry
 from agent.images.pulls_under_way import GrowingFile, PullsUnderWay
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository
+from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.error_responses import disk_full_error
-from shoal.common.process_memory import bulk_transfer
-from shoal.common.uninterrupted import open_in_thread, uninterrupted
+from shoal.common.linux.process_memory import bulk_transfer
 from shoal.model.errors import InvalidArgument, Unavailable
 
 ATTEMPTS = 5

@@ -12,7 +12,7 @@ from typing import Protocol
 
 from agent.images.image import Image, RemoteDescriptor
 from agent.images.registry.endpoints import Endpoint
-from shoal.common.image_tickets import Signers
+from shoal.common.pki.image_tickets import Signers
 from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import FailedPrecondition
 

@@ -16,9 +16,9 @@ from agent.images.image import Image
 from agent.images.new_image import Draft, ImageMaker
 from agent.images.store import ImageStore
 from agent.images.unpack import PROJECT_FILES_HEADER
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.error_responses import disk_full_error
 from shoal.common.random_values import new_hex_id
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.container import ContainerConfig
 from shoal.model.errors import InvalidArgument, ResourceExhausted
 from shoal.model.project_binds import CONTENT_ROOT, is_upload_name

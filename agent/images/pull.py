@@ -42,7 +42,7 @@ from agent.images.trust.attachments import is_attachment
 from agent.images.trust.image_trust import ImageTrust
 from agent.images.trust.pull_check import OpenRepository, PullCheck
 from agent.images.trust.signatures import Evidence
-from shoal.common.credential_helpers import helper_for
+from shoal.common.outbound.credential_helpers import helper_for
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.reference import Reference, parse_reference
 from shoal.model.registry_auth import RegistryAuth

@@ -26,8 +26,8 @@ from agent.images.registry import errors
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository, open_repository
 from agent.images.store import ImageStore
-from shoal.common.credential_helpers import helper_for
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.outbound.credential_helpers import helper_for
 from shoal.model.errors import InvalidArgument, NotFound, Unavailable
 from shoal.model.reference import Reference, parse_reference
 from shoal.model.registry_auth import RegistryAuth

@@ -1,6 +1,6 @@
 """Decides which manifests another node may read from this host, and for whom this one relays.
 
-A node shows a ticket (`shoal.common.image_tickets`). Version 0.2.0 has none: if it is among the
+A node shows a ticket (`shoal.common.pki.image_tickets`). Version 0.2.0 has none: if it is among the
 hosts of a transfer, the manager has this host remember a grant instead, in memory.
 """
 
@@ -9,9 +9,9 @@ from datetime import datetime
 
 import msgspec
 
-from shoal.common.certificates import Peer
 from shoal.common.clock import Clock
-from shoal.common.image_tickets import LIFETIME, Signers
+from shoal.common.pki.certificates import Peer
+from shoal.common.pki.image_tickets import LIFETIME, Signers
 from shoal.model.errors import PermissionDenied
 
 

@@ -11,7 +11,7 @@ from agent.images.registry.connection import Connection, Request, open_session
 from agent.images.registry.endpoints import RegistrySettings, direct_endpoints
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.tokens import basic_header
-from shoal.common.http_client import read_small_body
+from shoal.common.outbound.http_client import read_small_body
 from shoal.model.errors import InvalidArgument, NotFound, Unavailable
 from shoal.model.json_names import fold_keys
 from shoal.model.reference import DEFAULT_DOMAIN

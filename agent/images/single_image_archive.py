@@ -18,7 +18,7 @@ from agent.images.manifest import Descriptor, Manifest
 from agent.images.manifest_formats import ManifestFormat, reformat
 from agent.images.push import compress, link_blobs
 from agent.images.store import ImageStore
-from shoal.common.synced_files import write_synced
+from shoal.common.linux.synced_files import write_synced
 
 
 class PackedImage(msgspec.Struct, frozen=True):

@@ -58,8 +58,8 @@ from agent.images.registry.endpoints import NO_PEERS, Peers
 from agent.images.removal import decide_removal
 from agent.images.settings import ImageSettings
 from agent.images.trust.image_trust import ImageTrust
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.reference import Reference, parse_reference
 from shoal.model.registry_auth import RegistryAuth

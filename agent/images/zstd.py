@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from shoal.common.uninterrupted import open_in_thread
+from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model.errors import InvalidArgument, Unimplemented
 
 _MAGIC = b"\x28\xb5\x2f\xfd"

@@ -16,8 +16,8 @@ from typing import Generic, Self, TypeVar
 from agent.logs.files import OpenLog
 from agent.logs.lines import LineAssembler, LogLine
 from agent.logs.query import LogQuery, Span, find_span
-from shoal.common import inotify
-from shoal.common.inotify import Inotify
+from shoal.common.linux import inotify
+from shoal.common.linux.inotify import Inotify
 
 _BLOCK = 128 * 1024  # about 1 ms of work, the longest delay for the event loop
 _WATCHED = inotify.MODIFY | inotify.CREATE | inotify.MOVED_FROM | inotify.MOVED_TO

@@ -20,8 +20,8 @@ import structlog
 from agent.logs.compressed import compress
 from agent.logs.files import COMPRESSED, CUT, LOG, File, is_same, open_file, rotated_files
 from agent.logs.lines import LineAssembler
-from shoal.common import inotify
-from shoal.common.inotify import Inotify
+from shoal.common.linux import inotify
+from shoal.common.linux.inotify import Inotify
 from shoal.model.errors import Internal
 
 _TAIL_BYTES = 64 * 1024  # of a file; they contain the last record of each unfinished line

@@ -6,7 +6,7 @@ import structlog
 
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.tcp_hosts import parse_metrics_address
+from shoal.common.host.tcp_hosts import parse_metrics_address
 
 _log = structlog.get_logger(__name__)
 

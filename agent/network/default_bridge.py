@@ -13,7 +13,7 @@ from agent.network.host_routes import read_host_routes
 from agent.network.link_plan import kernel_names
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel
-from shoal.common.synced_files import replace_synced
+from shoal.common.linux.synced_files import replace_synced
 from shoal.model.addresses import AnyNetwork
 from shoal.model.routes import find_avoiding_routes
 

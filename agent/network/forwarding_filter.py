@@ -11,9 +11,9 @@ from pathlib import Path
 import structlog
 
 from agent.network.sysctls import forwarded_families
-from shoal.common.config import HostConfig
-from shoal.common.new_host import is_new_host
-from shoal.common.synced_files import replace_synced
+from shoal.common.host.config import HostConfig
+from shoal.common.host.new_host import is_new_host
+from shoal.common.linux.synced_files import replace_synced
 
 _log = structlog.get_logger(__name__)
 

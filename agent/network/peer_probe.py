@@ -13,7 +13,7 @@ import structlog
 from agent.network.desired_state import GatewayNetwork, Peer
 from agent.network.link_plan import gateway_of
 from agent.network.nftables.host_table import PROBE_PORT
-from shoal.common import ping
+from shoal.common.linux import ping
 from shoal.model.errors import Unavailable
 
 _log = structlog.get_logger(__name__)

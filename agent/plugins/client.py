@@ -17,7 +17,11 @@ import msgspec
 
 from agent.delays import cancelled_at_stop
 from shoal.common.engine_http import body
-from shoal.common.http_client import failure_reason, public_tls_context, read_small_body
+from shoal.common.outbound.http_client import (
+    failure_reason,
+    public_tls_context,
+    read_small_body,
+)
 from shoal.model.errors import ClusterError, InvalidArgument, ResourceExhausted, Unavailable
 
 LONG_SECONDS, SHORT_SECONDS = 120.0, 60.0

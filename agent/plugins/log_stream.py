@@ -25,7 +25,7 @@ from agent.plugins.discovery import DOCKER_FIFOS
 from agent.plugins.kinds import LOG_DRIVER
 from agent.plugins.registry import PluginRegistry
 from proto.log_plugin_pb2 import LogEntry
-from shoal.common.backoff import Backoff
+from shoal.common.aio.backoff import Backoff
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError
 

@@ -6,7 +6,7 @@ import os
 import signal
 from pathlib import Path
 
-from shoal.common.mountinfo import is_mounted
+from shoal.common.linux.mountinfo import is_mounted
 
 _RDONLY, _REMOUNT, _BIND, _REC = 1, 32, 1 << 12, 1 << 14
 _PRIVATE, _SHARED = 1 << 18, 1 << 20

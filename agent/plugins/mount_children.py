@@ -18,9 +18,9 @@ from agent.delays import cancelled_at_stop, mount_deadline
 from agent.plugins import mount_program
 from agent.plugins.client import LONG_SECONDS, InvalidAnswer, one_line
 from agent.plugins.mount_program import Bind, DetachDead, Fill, Request, Subpath
-from shoal.common.background import TaskOwner
-from shoal.common.child_processes import child_process
-from shoal.common.mountinfo import is_mounted
+from shoal.common.aio.background import TaskOwner
+from shoal.common.aio.child_processes import child_process
+from shoal.common.linux.mountinfo import is_mounted
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _log = structlog.get_logger(__name__)

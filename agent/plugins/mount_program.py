@@ -13,7 +13,7 @@ import msgspec
 from agent.plugins import mount_calls
 from agent.runtime.oci import rootfs
 from agent.volumes import image_content
-from shoal.common.mountinfo import filesystem_at, mounts
+from shoal.common.linux.mountinfo import filesystem_at, mounts
 from shoal.model.errors import ClusterError
 
 

@@ -21,8 +21,8 @@ from agent.plugins.volume_driver import VolumeDriver
 from agent.plugins.volume_records import Reference, VolumeRecords
 from agent.plugins.volumes import PluginVolumes
 from agent.volumes.local_driver import UsersOf
-from shoal.common.background import TaskOwner
-from shoal.common.backoff import Backoff
+from shoal.common.aio.background import TaskOwner
+from shoal.common.aio.backoff import Backoff
 from shoal.model.errors import ClusterError, FailedPrecondition
 
 _log = structlog.get_logger(__name__)

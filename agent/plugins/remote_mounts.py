@@ -8,7 +8,7 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from shoal.common.mountinfo import mounts
+from shoal.common.linux.mountinfo import mounts
 
 _REMOTE_TYPES = frozenset(
     {"fuse", "fuseblk", "nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "virtiofs", "autofs"}

@@ -20,7 +20,7 @@ from agent.disk.state_files import StateFiles
 from agent.plugins.kinds import VOLUME_DRIVER
 from agent.plugins.registry import PluginRegistry
 from agent.plugins.volume_driver import RemoteVolume, VolumeDriver
-from shoal.common.background import TaskOwner
+from shoal.common.aio.background import TaskOwner
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError
 

@@ -25,7 +25,7 @@ from agent.plugins.volume_driver import RemoteVolume, VolumeDriver
 from agent.plugins.volume_records import PluginVolume, Reference, VolumeRecords
 from agent.volumes.local_driver import ANONYMOUS, UsersOf, Volumes
 from shoal.common.clock import Clock
-from shoal.common.mountinfo import is_mounted
+from shoal.common.linux.mountinfo import is_mounted
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound
 from shoal.model.plugins import is_plugin_name, is_volume_plugin, short_name

@@ -15,7 +15,7 @@ from agent.delays import reporting_delays
 from agent.runtime.task_controller import Controller, OwnerEnded, RuntimeFailure
 from agent.task import machine
 from agent.task.machine import Outcome, Step
-from shoal.common.backoff import Backoff
+from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import Clock
 from shoal.common.engine_http.error_responses import disk_full_error
 from shoal.model.assignment import AssignedTask

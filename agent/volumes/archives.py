@@ -13,7 +13,7 @@ from pathlib import Path
 
 from agent.disk import renames
 from agent.images.blobs import sync_file_system
-from shoal.common.child_processes import child_process
+from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import FailedPrecondition
 
 _TAR = ("tar", "--file=-", "--use-compress-program=gzip -1", "--warning=none")

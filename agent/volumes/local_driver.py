@@ -20,10 +20,10 @@ import structlog
 from agent.disk.tree_removal import remove_tree_if_possible
 from agent.volumes import sources
 from shoal.common.clock import Clock
-from shoal.common.mountinfo import is_mounted
-from shoal.common.programs import run_program
+from shoal.common.linux.mountinfo import is_mounted
+from shoal.common.linux.programs import run_program
+from shoal.common.linux.synced_files import replace_synced, sync_directory
 from shoal.common.random_values import new_hex_id
-from shoal.common.synced_files import replace_synced, sync_directory
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.assignment import AssignedVolumes, OutdatedVolume
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unimplemented

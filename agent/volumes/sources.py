@@ -19,8 +19,8 @@ import msgspec
 from typing_extensions import override
 
 from agent.delays import MOUNT_SECONDS
-from shoal.common.masked_urls import mask_passwords
-from shoal.common.programs import run_program
+from shoal.common.linux.programs import run_program
+from shoal.common.outbound.masked_urls import mask_passwords
 from shoal.model.errors import InvalidArgument
 
 MASK = "********"

@@ -12,7 +12,7 @@ from manager.access.settings import Settings, fingerprint
 from manager.access.users import Users
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
-from shoal.common.ports import is_free, port_owner
+from shoal.common.host.ports import is_free, port_owner
 from shoal.model.access.api import (
     AccessStatus,
     AddedUser,

@@ -21,8 +21,13 @@ from manager.access.control import AccessControl
 from manager.access.oidc_claims import Claims, groups_of, name_of, role_of, with_user_info
 from manager.access.sessions import Principal
 from manager.ingress.certificates.records import put
-from shoal.common.certificates import load_chain
-from shoal.common.http_client import failure_reason, http_session, read_small_body, send_request
+from shoal.common.outbound.http_client import (
+    failure_reason,
+    http_session,
+    read_small_body,
+    send_request,
+)
+from shoal.common.pki.certificates import load_chain
 from shoal.common.random_values import new_hex_id
 from shoal.model.access.api import OidcSettings, OidcSpec
 from shoal.model.access.records import SETTINGS_NAME, OidcEmailTrust, OidcProvider

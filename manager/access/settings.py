@@ -10,8 +10,8 @@ from manager.ca.authority import AccessAuthority
 from manager.control.operations import Operations
 from manager.ingress.certificates.names import is_address
 from manager.view import managers_in
-from shoal.common.certificates import load_chain, new_key_pem
 from shoal.common.clock import Clock
+from shoal.common.pki.certificates import load_chain, new_key_pem
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings, User
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import InvalidArgument

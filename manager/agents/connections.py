@@ -7,10 +7,10 @@ from contextlib import ExitStack
 
 from manager.agents.connector import AgentConnection
 from manager.store.memory import Memory
-from shoal.common.config import HostConfig
-from shoal.common.identity import CurrentIdentity
-from shoal.common.keep_alive import enable_keep_alive
-from shoal.common.tls import client_context
+from shoal.common.host.config import HostConfig
+from shoal.common.linux.keep_alive import enable_keep_alive
+from shoal.common.pki.identity import CurrentIdentity
+from shoal.common.pki.tls import client_context
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.ids import NodeID
 

@@ -7,11 +7,11 @@ from aiohttp import web
 
 from manager.access import deployer_images
 from manager.api.backend import Backend
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.router import Router
-from shoal.common.late_imports import import_in_thread
 from shoal.model.access import api
 from shoal.model.access.image_names import NAME_CHECK_PATH, NameChanges
 from shoal.model.errors import FailedPrecondition

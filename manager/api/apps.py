@@ -13,10 +13,10 @@ from manager.apps.removal import AppRemover
 from manager.apps.status import app_status
 from manager.apps.versions import history, missing_app
 from shoal import __version__
+from shoal.common.aio.late_imports import import_in_thread
+from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
-from shoal.common.late_imports import import_in_thread
-from shoal.common.pacing import paced
 from shoal.model.app_api import (
     API_VERSION,
     APPS_PATH,

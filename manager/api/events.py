@@ -15,7 +15,7 @@ from aiohttp import web
 
 from manager.api.backend import Backend
 from manager.api.wire.events import TASK, EventMessage, event_message
-from shoal.common.broadcast import Broadcast, Relist
+from shoal.common.aio.broadcast import Broadcast, Relist
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.router import Router

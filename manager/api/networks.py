@@ -12,6 +12,7 @@ from manager.api.wire.networks import (
 from manager.control.lookup import find_network, visible_networks
 from manager.control.networks import in_use, route_warnings
 from manager.view import View
+from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.router import Router
@@ -21,7 +22,6 @@ from shoal.common.engine_http.shared_filters import (
     PRUNE_FILTERS,
     PruneFilters,
 )
-from shoal.common.pacing import paced
 from shoal.model.errors import NotFound
 from shoal.model.objects import Network
 from shoal.model.spec.network import PREDEFINED_IDS, NetworkSpec

@@ -20,7 +20,7 @@ from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
-from shoal.common.http_client import failure_reason
+from shoal.common.outbound.http_client import failure_reason
 from shoal.model.defaults import ingress_ports
 from shoal.model.ingress.routes import routes_of, urls_of
 from shoal.model.objects import Service

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from manager.apps.manual_edits import REPLICAS, SpecChange, edits_of, with_edit
 from manager.control.operations import Operations
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import current_caller
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.app_records import AppEdits, AppOrigin, ManualEdit, ProjectOrigin
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import ClusterError

@@ -15,8 +15,8 @@ from manager.apps.versions import stored_versions
 from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.apps import ENGINE_API, AppVersion, VersionState
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry

@@ -38,9 +38,9 @@ from manager.control.store_writer import ATTEMPTS
 from manager.store.codec import encode_object
 from manager.store.tables import Tables, tables_of
 from manager.view import View
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.address_plan import AddressPlan
 from shoal.model.app_api import DeployRequest, Plan, RollbackRequest
 from shoal.model.app_placement import AppPlacement

@@ -4,8 +4,8 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.control.operations import Operations
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.compose_files import ComposeFiles, WrittenProject
 

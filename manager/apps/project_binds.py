@@ -28,8 +28,8 @@ from manager.apps.seed_states import VolumeState, volume_states
 from manager.apps.target import BindOutcome, chosen_services
 from manager.apps.versions import current_specs
 from manager.control.operations import Operations
+from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.common.pacing import paced
 from shoal.model.app_api import DeployRequest
 from shoal.model.app_names import service_key
 from shoal.model.apps import short_name

@@ -5,10 +5,10 @@ from datetime import datetime
 
 from manager.store.kv import KV
 from manager.view import View
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
-from shoal.common.late_imports import import_in_thread
-from shoal.common.process_memory import bulk_transfer
+from shoal.common.host.config import HostConfig
+from shoal.common.linux.process_memory import bulk_transfer
 from shoal.model.backup import BackupSchedule, Verification
 from shoal.model.ids import ClusterID
 

@@ -14,9 +14,9 @@ from manager.agents.connector import AgentConnector
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.view import is_returning
-from shoal.common.certificates import Role
 from shoal.common.clock import Clock
-from shoal.common.tls import peer_of_transport
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.tls import peer_of_transport
 from shoal.model.changes import Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Node

@@ -11,11 +11,11 @@ from typing import BinaryIO
 
 from manager.store.etcd import connect
 from manager.store.kv import KV, MAX_REQUEST_BYTES, MAX_TXN_OPS
-from shoal.common.child_processes import child_process
-from shoal.common.config import HostConfig
-from shoal.common.etcd_metrics import SOCKET_NAME
-from shoal.common.etcd_programs import choose_etcd
-from shoal.common.uninterrupted import open_in_thread, uninterrupted
+from shoal.common.aio.child_processes import child_process
+from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
+from shoal.common.host.config import HostConfig
+from shoal.common.host.etcd_metrics import SOCKET_NAME
+from shoal.common.host.etcd_programs import choose_etcd
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.units import parse_size
 

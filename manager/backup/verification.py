@@ -13,8 +13,8 @@ from manager.control.secrets_and_configs import secret_bytes
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal import __version__
-from shoal.common.config import HostConfig
-from shoal.common.release_files import newest_format
+from shoal.common.host.config import HostConfig
+from shoal.common.host.release_files import newest_format
 from shoal.model.backup import Verification
 from shoal.model.errors import Internal, InvalidArgument
 from shoal.model.releases import check_format

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from msgspec import Struct
 
-from shoal.common.certificates import (
+from shoal.common.pki.certificates import (
     BACKDATE,
     ETCD_UNIT,
     UNIT_OF_ROLE,

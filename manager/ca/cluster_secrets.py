@@ -7,7 +7,7 @@ import msgspec
 
 from manager.ca.tokens import TokenPair
 from manager.store.encryption import Sealer
-from shoal.common.join_token import parse_token
+from shoal.common.cluster.join_token import parse_token
 from shoal.model.ids import ClusterID
 
 _NAME = "cluster/"

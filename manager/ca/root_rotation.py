@@ -15,8 +15,8 @@ from manager.ca.tokens import RandomBytes
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
-from shoal.common.certificate_renewal import FOLLOW_SECONDS
 from shoal.common.clock import Clock
+from shoal.common.cluster.certificate_renewal import FOLLOW_SECONDS
 from shoal.model.changes import Group, Update
 from shoal.model.objects import Cluster, Node
 

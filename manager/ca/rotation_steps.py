@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from manager.ca.authority import ClusterAuthority
 from manager.ca.cluster_secrets import ClusterSecrets
 from manager.ca.tokens import RandomBytes, new_tokens
-from shoal.common.certificates import load_chain, trust_fingerprint
+from shoal.common.pki.certificates import load_chain, trust_fingerprint
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Cluster, Node
 from shoal.model.states import RotationStep

@@ -14,8 +14,8 @@ from typing_extensions import override
 from manager.ca.authority import ClusterAuthority, EtcdAuthority, Subject
 from proto import ca_pb2, ca_pb2_grpc
 from shoal.common.clock import Clock
-from shoal.common.rpc import EVERY_ROLE, MANAGERS, Access
-from shoal.common.tls import peer_of_call
+from shoal.common.cluster.rpc import EVERY_ROLE, MANAGERS, Access
+from shoal.common.pki.tls import peer_of_call
 from shoal.model.errors import Unauthenticated
 from shoal.model.ids import NodeID
 

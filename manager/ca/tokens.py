@@ -1,7 +1,7 @@
 """Creates join tokens, and finds the role that a token grants.
 
 Tokens do not expire. Rotating one replaces it, and the old one is refused from then on. Their
-format is in `shoal.common.join_token`; they are stored in `ClusterSecrets`.
+format is in `shoal.common.cluster.join_token`; they are stored in `ClusterSecrets`.
 """
 
 import hmac
@@ -10,8 +10,8 @@ from collections.abc import Callable
 from cryptography import x509
 from msgspec import Struct
 
-from shoal.common.certificates import Role
-from shoal.common.join_token import JoinToken, make_token
+from shoal.common.cluster.join_token import JoinToken, make_token
+from shoal.common.pki.certificates import Role
 from shoal.model.errors import Unauthenticated
 
 NEEDS_TOKEN = "A valid join token is necessary to join this cluster"  # noqa: S105 - a sentence

@@ -21,9 +21,9 @@ from manager.ca.tokens import RandomBytes, new_token
 from manager.control.store_writer import StoreWriter
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
-from shoal.common.certificates import load_chain
 from shoal.common.clock import Clock
-from shoal.common.unlock_key import KEY_BYTES, format_unlock_key
+from shoal.common.pki.certificates import load_chain
+from shoal.common.pki.unlock_key import KEY_BYTES, format_unlock_key
 from shoal.model.changes import Group, Update
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.objects import Cluster, Node

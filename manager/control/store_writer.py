@@ -22,8 +22,8 @@ from manager.store.group_commit import GroupCommit
 from manager.store.kv import KV, NoSpace, OutcomeUnknown
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
+from shoal.common.aio.pacing import LARGE_BYTES
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.common.pacing import LARGE_BYTES
 from shoal.model.access.privileges import of_service
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import Unavailable

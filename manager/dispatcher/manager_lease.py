@@ -13,7 +13,7 @@ import structlog
 
 from manager.store.kv import KV
 from manager.store.lease import HeldLease, LeaseSettings, grant
-from shoal.common.backoff import Backoff
+from shoal.common.aio.backoff import Backoff
 from shoal.model.errors import Unavailable
 
 _log = structlog.get_logger(__name__)

@@ -38,10 +38,10 @@ from manager.store.memory import Memory
 from proto import dispatcher_pb2
 from proto.convert import from_message, to_message
 from proto.dispatcher_pb2_grpc import DispatcherServicer
-from shoal.common.certificates import Role
-from shoal.common.pacing import paced
-from shoal.common.rpc import EVERY_ROLE
-from shoal.common.tls import CallContext, peer_of_call
+from shoal.common.aio.pacing import paced
+from shoal.common.cluster.rpc import EVERY_ROLE
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.tls import CallContext, peer_of_call
 from shoal.model.assignment import Difference, Stamp
 from shoal.model.changes import Event, Failure
 from shoal.model.defaults import heartbeat_interval, ingress_ports

@@ -17,9 +17,9 @@ import structlog
 from manager.access.settings import Settings
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
-from shoal.common.keep_alive import enable_keep_alive
-from shoal.common.tls import server_context_of
-from shoal.common.tls_stream import TlsStream
+from shoal.common.linux.keep_alive import enable_keep_alive
+from shoal.common.pki.tls import server_context_of
+from shoal.common.pki.tls_stream import TlsStream
 
 _log = structlog.get_logger(__name__)
 

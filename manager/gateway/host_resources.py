@@ -11,8 +11,8 @@ from manager.api.backend import Backend
 from manager.orchestration.scheduler.host_mounts import known_host_mounts
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_nodes import details_of
-from shoal.common.config import HostConfig
-from shoal.common.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT
+from shoal.common.host.config import HostConfig
+from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT
 from shoal.model.access.privileges import is_host_volume, of_joined_network
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.local_volumes import may_be_same

@@ -14,9 +14,9 @@ import structlog
 
 from manager.access.control import AccessControl, describe_taken
 from manager.api.backend import Backend
-from shoal.common.config import HostConfig
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.common.late_imports import import_in_thread
+from shoal.common.host.config import HostConfig
 from shoal.model.access.records import AccessSettings, DeployerImages, DeployerSidecar, User
 from shoal.model.changes import Change
 from shoal.model.errors import ClusterError

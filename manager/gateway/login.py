@@ -13,11 +13,11 @@ from manager.access.sessions import Principal
 from manager.access.users import user_name
 from manager.gateway.browser_rules import own_origin
 from manager.gateway.connections import Connections
+from shoal.common.aio.late_imports import import_in_thread
+from shoal.common.aio.rate_limit import Rate, RateLimit
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import acting_as
-from shoal.common.late_imports import import_in_thread
-from shoal.common.rate_limit import Rate, RateLimit
 from shoal.model.access.api import OIDC_CALLBACK_PATH, UserRequest
 from shoal.model.access.records import User
 from shoal.model.audit import Caller

@@ -17,8 +17,8 @@ from yarl import URL
 from manager.gateway.host_resources import BUILT_IN_NETWORKS, HostResources
 from manager.gateway.store_limits import StoreLimits
 from manager.gateway.upstream import Request, Upstream
+from shoal.common.aio.pacing import paced
 from shoal.common.engine_http import body, versions
-from shoal.common.pacing import paced
 from shoal.model.access import privileges
 from shoal.model.access.image_names import NameChanges
 from shoal.model.access.privileges import refuse

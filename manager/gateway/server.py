@@ -18,11 +18,11 @@ from manager.gateway.proxy import ProxyHandlers
 from manager.gateway.request_limits import RequestLimits
 from manager.gateway.store_limits import StoreLimits
 from manager.gateway.upstream import Upstream
-from shoal.common.background import TaskOwner
-from shoal.common.config import HostConfig
+from shoal.common.aio.background import TaskOwner
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.host.config import HostConfig
 from shoal.model.access.api import OIDC_CALLBACK_PATH
 from shoal.model.errors import NotFound
 

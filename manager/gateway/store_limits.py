@@ -14,8 +14,8 @@ from manager.ingress.route_conflicts import route_conflicts
 from manager.sidecars import linked_services, linked_specs, shares_namespaces
 from manager.store.draft import Draft
 from manager.view import View
+from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.common.pacing import paced
 from shoal.model.access import privileges
 from shoal.model.access.image_names import NameChanges, images_of
 from shoal.model.access.privileges import refuse

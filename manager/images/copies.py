@@ -15,7 +15,7 @@ from manager.agents.connector import AgentConnector
 from manager.images.hosts import COPIES, Copy, ImageHosts
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from shoal.common.pacing import paced
+from shoal.common.aio.pacing import paced
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service

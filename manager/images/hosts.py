@@ -20,8 +20,8 @@ from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
 from manager.view import View, nodes_without_image_sharing
-from shoal.common.image_tickets import Instant
-from shoal.common.pacing import paced
+from shoal.common.aio.pacing import paced
+from shoal.common.pki.image_tickets import Instant
 from shoal.model.apps import AppVersion, app_of
 from shoal.model.built_steps import STEPS_PATH, BuiltStep
 from shoal.model.errors import ClusterError

@@ -19,10 +19,10 @@ from typing_extensions import override
 from manager.images.hosts import Copy, ImageHosts, Reader
 from proto import images_pb2, images_pb2_grpc
 from shoal.common.clock import Clock
-from shoal.common.identity import CurrentIdentity
-from shoal.common.image_tickets import Ticket, sign
-from shoal.common.rpc import EVERY_ROLE, MANAGERS, Access
-from shoal.common.tls import peer_of_call
+from shoal.common.cluster.rpc import EVERY_ROLE, MANAGERS, Access
+from shoal.common.pki.identity import CurrentIdentity
+from shoal.common.pki.image_tickets import Ticket, sign
+from shoal.common.pki.tls import peer_of_call
 from shoal.model.errors import NotFound
 from shoal.model.ids import NodeID
 from shoal.model.reference import Reference, parse_reference

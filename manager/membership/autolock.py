@@ -14,11 +14,11 @@ from aiohttp import web
 from manager.membership.ca_backends import Authorities
 from manager.membership.secret_files import ManagerFiles
 from manager.store.memory import Memory
-from shoal.common.config import HostConfig
-from shoal.common.data_key_files import is_locked
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.host.config import HostConfig
+from shoal.common.host.data_key_files import is_locked
 from shoal.model.objects import Cluster
 from shoal.model.spec.cluster import UnlockRequest
 

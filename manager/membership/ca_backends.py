@@ -17,14 +17,8 @@ from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from shoal.common.certificates import (
-    Role,
-    find_root,
-    load_chain,
-    peer_of,
-    public_key_bytes,
-)
 from shoal.common.clock import Clock
+from shoal.common.pki.certificates import Role, find_root, load_chain, peer_of, public_key_bytes
 from shoal.model.changes import Create, Group
 from shoal.model.errors import NotFound, PermissionDenied, Unauthenticated, Unavailable
 from shoal.model.ids import IdSource, NodeID

@@ -22,14 +22,14 @@ from manager.store.commit import Commit
 from manager.store.encryption import Sealer, new_data_key
 from manager.store.kv import KV
 from manager.store.memory import Memory
-from shoal.common.certificates import Role, new_csr_pem, new_key_pem
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
-from shoal.common.etcd_known_bugs import find_version, known_bugs_of, version_text
-from shoal.common.identity import Identity, IdentityStore, identity_of
+from shoal.common.host.config import HostConfig
+from shoal.common.host.etcd_known_bugs import find_version, known_bugs_of, version_text
+from shoal.common.host.restore_request import unfinished_restore_path
+from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
+from shoal.common.pki.identity import Identity, IdentityStore, identity_of
+from shoal.common.pki.unlock_key import KEY_BYTES, format_unlock_key
 from shoal.common.random_values import random_bytes
-from shoal.common.restore_request import unfinished_restore_path
-from shoal.common.unlock_key import KEY_BYTES, format_unlock_key
 from shoal.model.changes import Create, Group
 from shoal.model.defaults import spec_of_init, with_cluster_defaults
 from shoal.model.errors import FailedPrecondition

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from manager.store.raft_log import SNAPSHOT_ENTRIES
-from shoal.common.config import HostConfig, host_and_port
-from shoal.common.etcd_known_bugs import Version
+from shoal.common.host.config import HostConfig, host_and_port
+from shoal.common.host.etcd_known_bugs import Version
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.units import parse_size
 

@@ -17,11 +17,11 @@ from manager.membership.etcd_member import AddedLearner, EtcdMember, MemberAPI, 
 from manager.membership.secret_files import ManagerFiles
 from proto import ca_pb2, ca_pb2_grpc, members_pb2, members_pb2_grpc
 from shoal import __version__
-from shoal.common.certificates import new_csr_pem, new_key_pem
-from shoal.common.config import HostConfig
-from shoal.common.identity import Identity
-from shoal.common.release_files import newest_format
-from shoal.common.rpc import channel, unary
+from shoal.common.cluster.rpc import channel, unary
+from shoal.common.host.config import HostConfig
+from shoal.common.host.release_files import newest_format
+from shoal.common.pki.certificates import new_csr_pem, new_key_pem
+from shoal.common.pki.identity import Identity
 from shoal.model.errors import ClusterError, NotFound, Unavailable
 
 _log = structlog.get_logger(__name__)

@@ -27,10 +27,10 @@ from manager.membership.etcd_flags import (
 from manager.store.kv import KV, Status
 from manager.store.kv import Member as RaftMember
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig, host_and_port
-from shoal.common.etcd_known_bugs import Version
-from shoal.common.etcd_programs import choose_etcd
-from shoal.common.supervisor_messages import Reply
+from shoal.common.host.config import HostConfig, host_and_port
+from shoal.common.host.etcd_known_bugs import Version
+from shoal.common.host.etcd_programs import choose_etcd
+from shoal.common.host.supervisor_messages import Reply
 from shoal.model.errors import (
     AlreadyExists,
     FailedPrecondition,

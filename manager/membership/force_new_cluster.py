@@ -21,9 +21,9 @@ from manager.store.keys import SESSIONS
 from manager.store.kv import KV, DeleteRange, Prefix
 from manager.store.memory import Memory
 from manager.view import View
-from shoal.common.background_loops import stoppable_group
+from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
+from shoal.common.host.config import HostConfig
 from shoal.model.changes import Group, Update
 from shoal.model.errors import Internal, Unavailable
 from shoal.model.ids import IdSource, NodeID

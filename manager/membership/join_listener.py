@@ -24,10 +24,9 @@ from msgspec import Struct
 from typing_extensions import override
 
 from manager.ca.authority import requested_key
-from shoal.common.certificates import Role
+from shoal.common.aio.rate_limit import Rate, RateLimit
 from shoal.common.clock import Clock
-from shoal.common.identity import CurrentIdentity
-from shoal.common.join_wire import (
+from shoal.common.cluster.join_wire import (
     CERTIFICATES_PATH,
     MAX_REQUEST_BYTES,
     RENEWALS_PATH,
@@ -38,8 +37,9 @@ from shoal.common.join_wire import (
     Roots,
     encode_error,
 )
-from shoal.common.rate_limit import Rate, RateLimit
-from shoal.common.tls import joining_context
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.identity import CurrentIdentity
+from shoal.common.pki.tls import joining_context
 from shoal.model.errors import (
     ClusterError,
     Internal,

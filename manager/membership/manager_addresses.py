@@ -20,7 +20,7 @@ from manager.store.commit import Commit
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.view import managers_in
-from shoal.common.config import HostConfig
+from shoal.common.host.config import HostConfig
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

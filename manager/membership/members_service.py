@@ -22,9 +22,9 @@ from manager.store.read_barrier import ReadBarrier
 from proto import members_pb2, members_pb2_grpc
 from shoal import __version__
 from shoal.common.clock import Clock
-from shoal.common.etcd_known_bugs import find_version
-from shoal.common.rpc import MANAGERS, Access
-from shoal.common.tls import peer_of_call
+from shoal.common.cluster.rpc import MANAGERS, Access
+from shoal.common.host.etcd_known_bugs import find_version
+from shoal.common.pki.tls import peer_of_call
 from shoal.model.changes import Group, Update
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
 from shoal.model.ids import NodeID

@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from manager.membership.ca_backends import Authorities
 from manager.membership.secret_files import ManagerFiles
 from manager.store.memory import Memory
-from shoal.common.certificates import load_chain, new_csr_pem, new_key_pem
 from shoal.common.clock import Clock
-from shoal.common.identity import CurrentIdentity, IdentityStore, identity_of
+from shoal.common.pki.certificates import load_chain, new_csr_pem, new_key_pem
+from shoal.common.pki.identity import CurrentIdentity, IdentityStore, identity_of
 from shoal.model.errors import NotFound
 from shoal.model.objects import Node
 

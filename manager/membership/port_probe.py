@@ -14,7 +14,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any
 
-from shoal.common.hedged_requests import hedged
+from shoal.common.aio.hedged_requests import hedged
 from shoal.model.ids import NodeID
 
 TIMEOUT_SECONDS = 0.35

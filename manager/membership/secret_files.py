@@ -1,8 +1,8 @@
 """The secret files of a manager: etcd's certificate and the data key.
 
 Each file is replaced atomically and readable only by root. The data key is stored either plain
-or encrypted with the cluster's unlock key (`shoal.common.data_key_files`). The node's identity
-is in `shoal.common.identity`.
+or encrypted with the cluster's unlock key (`shoal.common.host.data_key_files`). The node's identity
+is in `shoal.common.pki.identity`.
 """
 
 import threading
@@ -10,16 +10,16 @@ from pathlib import Path
 
 from manager.membership.etcd_flags import PeerTLS
 from manager.store.encryption import Sealer
-from shoal.common.config import HostConfig
-from shoal.common.data_key_files import (
+from shoal.common.host.config import HostConfig
+from shoal.common.host.data_key_files import (
     LOCKED_MESSAGE,
     plain_key_path,
     sealed_key_path,
     unlocked_key_path,
 )
-from shoal.common.restore_request import unfinished_restore_path
-from shoal.common.synced_files import replace_synced
-from shoal.common.unlock_key import parse_unlock_key
+from shoal.common.host.restore_request import unfinished_restore_path
+from shoal.common.linux.synced_files import replace_synced
+from shoal.common.pki.unlock_key import parse_unlock_key
 from shoal.model.errors import Internal, NotFound, Unauthenticated, Unavailable
 
 _NAME = "data.key"

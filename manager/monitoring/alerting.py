@@ -12,10 +12,10 @@ from manager.store.encryption import Sealer
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
-from shoal.common.identity import CurrentIdentity, Identity
-from shoal.common.late_imports import import_in_thread
+from shoal.common.host.config import HostConfig
+from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.alerts import AlertChannel
 from shoal.model.errors import Unavailable
 

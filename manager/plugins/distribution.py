@@ -19,7 +19,7 @@ from manager.plugins import plan
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
-from shoal.common.backoff import Backoff
+from shoal.common.aio.backoff import Backoff
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID

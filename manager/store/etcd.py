@@ -20,7 +20,7 @@ from manager.store import etcd_messages as messages
 from manager.store import kv
 from manager.store.channel.client import Channel, Metadata
 from manager.store.channel.connection import CallFailed, Stream
-from shoal.common.etcd_metrics import SOCKET_NAME, read_usage
+from shoal.common.host.etcd_metrics import SOCKET_NAME, read_usage
 from shoal.model import errors
 from shoal.model.store_usage import StoreUsage
 

@@ -16,7 +16,7 @@ from manager.store.election import leader_of
 from manager.store.keys import AUDIT, LEADER_KEY, ROOT
 from manager.store.kv import KV, Compacted, KeyValue, Prefix, WatchResponse, pages
 from manager.store.memory import KEPT_PREFIXES, Entry, Memory
-from shoal.common.backoff import Backoff
+from shoal.common.aio.backoff import Backoff
 from shoal.model.errors import Unavailable
 
 _log = structlog.get_logger(__name__)

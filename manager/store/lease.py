@@ -11,7 +11,7 @@ import structlog
 from msgspec import Struct
 
 from manager.store import kv
-from shoal.common.hedged_requests import hedged
+from shoal.common.aio.hedged_requests import hedged
 from shoal.model import errors
 
 _log = structlog.get_logger(__name__)

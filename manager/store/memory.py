@@ -18,7 +18,7 @@ from manager.store.codec import RoutesRecord, TaskRecord, decode, join_task
 from manager.store.election import Leader
 from manager.store.keyed_kinds import KEYED_KINDS
 from manager.store.tables import Tables
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import (

@@ -12,7 +12,7 @@ import asyncio
 import structlog
 
 from manager.store.kv import KV, DeleteRange
-from shoal.common.background_loops import in_own_task
+from shoal.common.aio.background_loops import in_own_task
 from shoal.model.errors import ClusterError
 
 _log = structlog.get_logger(__name__)

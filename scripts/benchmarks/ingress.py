@@ -20,7 +20,7 @@ from typing import Any
 from scripts.benchmarks.failover import leader_name
 from scripts.benchmarks.host import ROOT, TIMEOUT, Host, sandbox, wait_until
 from scripts.benchmarks.ingress_load import Chat, Load, ask, open_chat
-from shoal.common.http_client import public_tls_context
+from shoal.common.outbound.http_client import public_tls_context
 from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 

@@ -7,7 +7,7 @@ from collections import Counter
 import aiohttp
 from msgspec import Struct
 
-from shoal.common.http_client import failure_reason
+from shoal.common.outbound.http_client import failure_reason
 
 TIMEOUT_SECONDS = 30.0
 _REQUESTS_PER_CONNECTION = 20

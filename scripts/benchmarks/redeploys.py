@@ -14,7 +14,7 @@ from typing import Any
 
 from scripts.benchmarks.host import TIMEOUT, Host, sandbox
 from scripts.benchmarks.ingress_load import Load, ask
-from shoal.common.http_client import public_tls_context
+from shoal.common.outbound.http_client import public_tls_context
 
 _RATE = 20
 _SERVER = (

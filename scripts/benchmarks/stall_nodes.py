@@ -15,10 +15,10 @@ from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
 from scripts.benchmarks.host import ROOT, wait_until
 from scripts.benchmarks.stall_client import V1, Client, variables_of
-from shoal.common.certificates import new_key_pem
 from shoal.common.clock import SystemClock
-from shoal.common.identity import Identity
-from shoal.common.join_client import JoiningHost, join
+from shoal.common.cluster.join_client import JoiningHost, join
+from shoal.common.pki.certificates import new_key_pem
+from shoal.common.pki.identity import Identity
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import ResourceExhausted, Unavailable
 from shoal.model.ids import TaskID

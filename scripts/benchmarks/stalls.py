@@ -22,7 +22,7 @@ from scripts.benchmarks.host import ROOT, one_host, wait_until
 from scripts.benchmarks.stall_client import PASSWORD, V1, Client, variables_of
 from shoal.cli.sandbox.boot import PROGRAM_VARIABLE
 from shoal.common.clock import SystemClock
-from shoal.common.process_memory import STARTUP_SECONDS
+from shoal.common.linux.process_memory import STARTUP_SECONDS
 from shoal.model.access.roles import TABLE
 from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import registry_on

@@ -18,7 +18,7 @@ from shoal.cli.install.completion import completion_script
 from shoal.cli.install.layout import PACKAGE_COMMAND, PACKAGE_HOME
 from shoal.cli.install.packages import HOST_PACKAGES
 from shoal.cli.install.unit_files import PACKAGE_UNIT, TEMPLATE
-from shoal.common.release_files import REFUSED_STATUS
+from shoal.common.host.release_files import REFUSED_STATUS
 from shoal.model.releases import STATE_FORMAT
 
 _ENVIRONMENT = PACKAGE_HOME / "environment"

@@ -17,7 +17,7 @@ from collections.abc import Callable, Container, Sequence
 from typing import NamedTuple
 
 from shoal import __version__
-from shoal.common.system_certificates import without_system_certificates
+from shoal.common.pki.system_certificates import without_system_certificates
 
 
 class Verb(NamedTuple):

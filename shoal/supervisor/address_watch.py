@@ -12,10 +12,10 @@ from ipaddress import ip_address
 import structlog
 from msgspec.structs import replace
 
-from shoal.common.advertise import Advertised, load_choice, save_choice, with_interface
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
-from shoal.common.host_addresses import addresses_by_interface, is_own_address
+from shoal.common.cluster.advertise import Advertised, load_choice, save_choice, with_interface
+from shoal.common.cluster.host_addresses import addresses_by_interface, is_own_address
+from shoal.common.host.config import HostConfig
 
 _log = structlog.get_logger("shoal.supervisor")
 _POLL_SECONDS = 1.0

@@ -8,9 +8,9 @@ from typing import Any
 
 from typing_extensions import override
 
-from shoal.common.config import DEFAULT_FILE, load_config
+from shoal.common.host.config import DEFAULT_FILE, load_config
+from shoal.common.host.release_files import REFUSED_STATUS, check_release
 from shoal.common.log import set_up_logging
-from shoal.common.release_files import REFUSED_STATUS, check_release
 from shoal.model.errors import FailedPrecondition
 from shoal.supervisor.processes import Programs
 from shoal.supervisor.run import run_supervisor

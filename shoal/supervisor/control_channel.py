@@ -10,7 +10,7 @@ from collections.abc import Mapping
 import msgspec
 import structlog
 
-from shoal.common.supervisor_messages import (
+from shoal.common.host.supervisor_messages import (
     MAX_DESCRIPTORS,
     MAX_KEPT,
     MAX_MESSAGE,

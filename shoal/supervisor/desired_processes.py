@@ -12,8 +12,8 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.common.supervisor_messages import Pids
-from shoal.common.synced_files import sync_directory
+from shoal.common.host.supervisor_messages import Pids
+from shoal.common.linux.synced_files import sync_directory
 from shoal.model.errors import FailedPrecondition
 
 _BLOCK_BYTES = 4096

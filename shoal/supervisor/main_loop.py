@@ -12,8 +12,8 @@ from pathlib import Path
 import structlog
 
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
-from shoal.common.supervisor_messages import STOP_CONTAINERS_FILE, Pids
+from shoal.common.host.config import HostConfig
+from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE, Pids
 from shoal.supervisor.address_watch import AddressWatch
 from shoal.supervisor.desired_processes import save_pids
 from shoal.supervisor.processes import Processes, Programs

@@ -12,9 +12,9 @@ from pathlib import Path
 import msgspec
 
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
-from shoal.common.process_memory import StartupMemory
-from shoal.common.supervisor_messages import Pids
+from shoal.common.host.config import HostConfig
+from shoal.common.host.supervisor_messages import Pids
+from shoal.common.linux.process_memory import StartupMemory
 from shoal.supervisor.child import Child
 from shoal.supervisor.control_channel import ControlChannel, KeptDescriptors
 from shoal.supervisor.desired_processes import EtcdCommand

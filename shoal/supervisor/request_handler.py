@@ -13,7 +13,7 @@ from typing import assert_never
 
 import msgspec
 
-from shoal.common.supervisor_messages import (
+from shoal.common.host.supervisor_messages import (
     MACHINE_SHUTDOWN_SIGNAL,
     STOP_CONTAINERS_SECONDS,
     DropDescriptor,

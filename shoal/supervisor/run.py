@@ -10,9 +10,9 @@ import sys
 from pathlib import Path
 
 from shoal.common.clock import SystemClock
-from shoal.common.config import HostConfig
-from shoal.common.data_key_files import remove_unlocked_key, take_over_unlocked_key
-from shoal.common.release_files import record_start
+from shoal.common.host.config import HostConfig
+from shoal.common.host.data_key_files import remove_unlocked_key, take_over_unlocked_key
+from shoal.common.host.release_files import record_start
 from shoal.model.errors import FailedPrecondition
 from shoal.supervisor.directory_lock import lock_directory
 from shoal.supervisor.main_loop import Supervisor

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.common.config import HostConfig
+from shoal.common.host.config import HostConfig
 from shoal.model import run_options, shoal_labels
 
 ROOT = Path(__file__).resolve().parents[2]

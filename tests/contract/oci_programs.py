@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from agent.runtime.oci import cgroups
-from shoal.common.oci_runtimes import CRUN, MIN_VERSIONS
+from shoal.common.host.oci_runtimes import CRUN, MIN_VERSIONS
 
 _WRAPPER = """#!/bin/sh
 exec unshare --mount sh -c 'umount {unified} && exec {crun} "$@"' sh "$@"

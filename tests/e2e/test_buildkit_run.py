@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.common.mountinfo import mount_points_below
+from shoal.common.linux.mountinfo import mount_points_below
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster, eventually
 

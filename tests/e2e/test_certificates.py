@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from manager.ca.authority import IngressAuthority
-from shoal.common.certificates import new_key_pem
 from shoal.common.clock import SystemClock
+from shoal.common.pki.certificates import new_key_pem
 from shoal.model.ingress.certificates import CERTIFICATES_ROUTE
 from tests.acme_server import ORDERS, Pebble
 from tests.e2e.cluster import ROOT, Cluster, eventually

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.common.http_client import public_tls_context
+from shoal.common.outbound.http_client import public_tls_context
 from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.debian_image import import_debian_image
 from tests.tools import tool

@@ -8,7 +8,7 @@ import pytest
 
 from agent.api.listeners.tcp_access import TcpAccess
 from shoal.common.clock import SystemClock
-from shoal.common.config import HostConfig
+from shoal.common.host.config import HostConfig
 from tests.e2e.cluster import Cluster
 from tests.loopback import free_port
 from tests.tls_authority import TlsAuthority

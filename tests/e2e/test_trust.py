@@ -20,10 +20,10 @@ import pytest
 
 from proto import ca_pb2, ca_pb2_grpc, dispatcher_pb2, dispatcher_pb2_grpc, members_pb2
 from proto.members_pb2_grpc import MembersStub
-from shoal.common.certificates import Role, cluster_role_name, new_csr_pem, new_key_pem
-from shoal.common.identity import Identity, IdentityStore
-from shoal.common.rpc import channel, from_status, unary
-from shoal.common.tls import client_context
+from shoal.common.cluster.rpc import channel, from_status, unary
+from shoal.common.pki.certificates import Role, cluster_role_name, new_csr_pem, new_key_pem
+from shoal.common.pki.identity import Identity, IdentityStore
+from shoal.common.pki.tls import client_context
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied, Unavailable
 from tests.e2e.cluster import Cluster, eventually
 

@@ -14,7 +14,7 @@ from aiohttp.test_utils import TestServer
 from msgspec.structs import replace
 from yarl import URL
 
-from shoal.common.backoff import Backoff
+from shoal.common.aio.backoff import Backoff
 from shoal.common.backup import s3
 from shoal.common.backup.s3_retries import RetryPolicy
 from shoal.common.clock import SystemClock

@@ -15,8 +15,8 @@ from agent.cluster.journal import Entry, Journal
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
 from agent.runtime.fake_controller import Behaviour, ContainerEvent, FakeHost
-from shoal.common.certificates import Role
-from shoal.common.identity import CurrentIdentity, Identity
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.assignment import (
     AssignedTask,
     Assignments,

@@ -32,7 +32,7 @@ from manager.store.feed import Feed
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from manager.store.sole_writer import SoleWriter
-from shoal.common.background_loops import LoopSupervisor
+from shoal.common.aio.background_loops import LoopSupervisor
 from shoal.common.random_values import SeededIds
 from shoal.model.ids import NodeID
 from tests.simulation.components import REAL, Components

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from manager.ca.authority import IngressAuthority
-from shoal.common.certificates import new_key_pem
 from shoal.common.clock import SystemClock
+from shoal.common.pki.certificates import new_key_pem
 from tests.acme_server import ORDERS, Pebble
 from tests.e2e.cluster import Cluster, container_of, eventually
 from tests.http_receiver import HttpReceiver, http_receiver

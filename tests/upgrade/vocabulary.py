@@ -18,12 +18,12 @@ from typing import Any
 
 import msgspec
 from google.protobuf.descriptor import FieldDescriptor
+from shoal.common.config import HostConfig
 
 import proto
 import shoal
 from shoal.cli.__main__ import VERBS
 from shoal.common import join_wire
-from shoal.common.config import HostConfig
 from shoal.model import run_options
 
 ROOT = Path(shoal.__file__).parents[1]

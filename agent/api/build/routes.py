@@ -10,10 +10,10 @@ from agent.build.builder.cache_mounts import CacheMounts
 from agent.config import AgentConfig
 from agent.engine.engine import Engine
 from agent.images.store import ImageStore
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
-from shoal.common.late_imports import import_in_thread
 
 if TYPE_CHECKING:
     from agent.api.build.buildkit import BuildKitHandlers

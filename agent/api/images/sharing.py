@@ -21,11 +21,11 @@ from agent.images.registry.endpoints import HOLDER_HEADER
 from agent.images.sharing import is_part_of, offered_digest, origin_of, required_digest
 from agent.images.store import ImageStore
 from agent.images.trust.attachments import encode_artifact, signed_digest
-from shoal.common.certificates import Peer
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
-from shoal.common.process_memory import bulk_transfer
-from shoal.common.tls import peer_of_transport
+from shoal.common.linux.process_memory import bulk_transfer
+from shoal.common.pki.certificates import Peer
+from shoal.common.pki.tls import peer_of_transport
 from shoal.model.built_steps import STEPS_PATH
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
 from shoal.model.reference import parse_reference

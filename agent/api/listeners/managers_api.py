@@ -8,12 +8,12 @@ assignment, so a demotion takes effect at once.
 from typing import Protocol
 
 from agent.cluster.cluster_agent import ClusterAgent
-from shoal.common.certificates import Role
-from shoal.common.config import HostConfig
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.identity import CurrentIdentity
-from shoal.common.tls import peer_of_transport, server_context
+from shoal.common.host.config import HostConfig
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.identity import CurrentIdentity
+from shoal.common.pki.tls import peer_of_transport, server_context
 from shoal.model.errors import PermissionDenied
 
 

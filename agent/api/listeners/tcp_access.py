@@ -14,15 +14,15 @@ from typing import Self
 import structlog
 from typing_extensions import override
 
-from shoal.common.background import TaskOwner
+from shoal.common.aio.background import TaskOwner
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.connection_pool import connect_with_retries
-from shoal.common.keep_alive import enable_keep_alive
-from shoal.common.tcp_hosts import TcpHost, parse_host
-from shoal.common.tls_files import read_tls_files
-from shoal.common.tls_stream import TlsStream
+from shoal.common.host.config import HostConfig
+from shoal.common.host.tcp_hosts import TcpHost, parse_host
+from shoal.common.host.tls_files import read_tls_files
+from shoal.common.linux.keep_alive import enable_keep_alive
+from shoal.common.pki.tls_stream import TlsStream
 from shoal.model.audit import Caller, CallerKind
 from shoal.model.errors import InvalidArgument, Unavailable
 

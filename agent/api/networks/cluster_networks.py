@@ -19,8 +19,8 @@ from agent.api.networks.assigned_networks import (
 )
 from agent.api.networks.local_networks import Json
 from agent.engine.container import Container
+from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.query import Filters
-from shoal.common.pacing import paced
 from shoal.model.assignment import AssignedNetwork
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.validate.network import NAME_LENGTH

@@ -13,10 +13,10 @@ from agent.engine.container_inspect import format_time
 from agent.engine.local_networks import DRIVERS, GATEWAY_NETWORK, HostNetworks, UserNetwork
 from agent.network.desired_state import BRIDGE, GWBRIDGE, NO_INTERFACE
 from agent.network.link_plan import gateway_of
+from shoal.common.aio.pacing import paced
 from shoal.common.clock import Clock
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.shared_filters import PruneFilters
-from shoal.common.pacing import paced
 from shoal.model.errors import NotFound, PermissionDenied
 from shoal.model.spec.network import NetworkReference, NetworkSpec
 from shoal.model.validate.local_network import ICC, MASQUERADE, local_warnings

@@ -39,9 +39,9 @@ from agent.images.image import Image
 from agent.images.new_image import ImageMaker
 from agent.images.store import ImageStore
 from agent.runtime.oci import rootfs
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.common.process_memory import return_free_memory
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.linux.process_memory import return_free_memory
 from shoal.model.access import privileges
 from shoal.model.dockerfile import stages
 from shoal.model.dockerfile.context_paths import context_paths

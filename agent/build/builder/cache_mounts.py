@@ -28,11 +28,11 @@ from agent.build.builder.cache_pruning import (
 )
 from agent.disk import state_files
 from agent.disk.tree_sizes import TreeSizes
-from shoal.common.child_processes import child_process
+from shoal.common.aio.child_processes import child_process
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.random_values import new_hex_id
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.dockerfile.run_options import Sharing
 
 _log = structlog.get_logger(__name__)

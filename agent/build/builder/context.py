@@ -17,7 +17,7 @@ from agent.engine.files import chroot, copy_program
 from agent.images.archive_reader import DecompressingWriter
 from agent.images.image import Image
 from agent.runtime.oci.rootfs import open_inside
-from shoal.common.uninterrupted import open_in_thread
+from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model import dockerignore
 from shoal.model.errors import InvalidArgument
 from shoal.model.text_encoding import decode_text, has_byte_order_mark

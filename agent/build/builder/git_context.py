@@ -18,9 +18,9 @@ from agent.build.builder.build_client import BuildClient
 from agent.build.builder.git_access import git_environment, without_login
 from agent.disk.tree_removal import remove_tree
 from agent.runtime.oci.rootfs import open_inside
-from shoal.common.child_processes import child_process
-from shoal.common.masked_urls import mask_passwords
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.child_processes import child_process
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.outbound.masked_urls import mask_passwords
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.numbers import parse_bool
 

@@ -16,9 +16,9 @@ from urllib.parse import unquote, urlsplit
 import aiohttp
 from yarl import URL
 
-from shoal.common.http_client import failure_reason, http_session, send_request
-from shoal.common.masked_urls import mask_passwords
-from shoal.common.uninterrupted import open_in_thread
+from shoal.common.aio.uninterrupted import open_in_thread
+from shoal.common.outbound.http_client import failure_reason, http_session, send_request
+from shoal.common.outbound.masked_urls import mask_passwords
 from shoal.model.errors import InvalidArgument, NotFound, ResourceExhausted, Unavailable
 
 _CHUNK = 1 << 18

@@ -18,7 +18,7 @@ from agent.engine.files.copy import LayerTimes, layer_of
 from agent.images.written_files import WrittenFiles
 from agent.runtime.oci import rootfs
 from agent.runtime.oci.rootfs import open_inside
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.dockerfile.file_modes import FileMode
 from shoal.model.errors import InvalidArgument
 

@@ -14,7 +14,7 @@ import structlog
 from agent.images.image import Image, ImageDocument
 from agent.images.manifest import Descriptor
 from agent.images.new_image import Draft, ImageMaker
-from shoal.common.uninterrupted import open_in_thread
+from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model.errors import ClusterError
 
 _log = structlog.get_logger(__name__)

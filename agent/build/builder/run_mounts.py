@@ -26,7 +26,7 @@ from agent.build.builder.ssh_socket import serve_ssh_socket
 from agent.disk.secrets_and_configs import mount_memory
 from agent.images.image import Image
 from agent.runtime.oci import rootfs
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.container import Mount, TmpfsOptions
 from shoal.model.dockerfile.config_instructions import resolve_path
 from shoal.model.dockerfile.run_options import RunMount, RunOptions

@@ -15,8 +15,8 @@ from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.files.copy import LayerTimes
 from agent.runtime.runtime import STDERR, STDOUT, Attachment
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.container import (
     ContainerConfig,
     ContainerCreate,

@@ -21,7 +21,7 @@ from agent.build.builder.run_step import BuildContainers
 from agent.build.builder.stage_builder import BuildTools, StageBuilder
 from agent.images.image import Image, platform_of
 from agent.images.platforms import Platform, parse_platform
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.dockerfile import words
 from shoal.model.dockerfile.build_args import BuildArgs, platform_arguments
 from shoal.model.dockerfile.instructions import Instruction, parse_trigger

@@ -20,7 +20,7 @@ from agent.images.progress import run_with_progress
 from agent.images.push import Pusher, index_of
 from agent.images.single_image_archive import packed_image
 from agent.images.store import ImageStore
-from shoal.common.synced_files import write_synced
+from shoal.common.linux.synced_files import write_synced
 from shoal.model.errors import ClusterError
 
 

@@ -10,7 +10,7 @@ import grpc
 
 from agent.images.single_image_archive import PackedImage
 from proto.buildkit import content_pb2, content_pb2_grpc
-from shoal.common.rpc import from_status
+from shoal.common.cluster.rpc import from_status
 from shoal.model.errors import InvalidArgument, ResourceExhausted
 
 _CHUNK = 1 << 20

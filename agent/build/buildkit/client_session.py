@@ -20,7 +20,7 @@ from proto.buildkit import (
     ssh_pb2,
     ssh_pb2_grpc,
 )
-from shoal.common.rpc import from_status
+from shoal.common.cluster.rpc import from_status
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.reference import DEFAULT_DOMAIN
 from shoal.model.registry_auth import RegistryAuth

@@ -13,7 +13,7 @@ from pathlib import Path
 from agent.build.buildkit.file_lists import SECOND, ListedFile, check_tree, unchanged_paths
 from agent.build.buildkit.file_sync import Chunks, FileTransfer
 from agent.disk import state_files
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model import go_file_mode
 from shoal.model.build_protocol import CAPABILITY
 from shoal.model.errors import FailedPrecondition, InvalidArgument

@@ -11,7 +11,7 @@ from google.protobuf.any_pb2 import Any as Detail
 
 from agent.build.builder.context import Context
 from proto.buildkit import gateway_pb2
-from shoal.common.rpc import to_status
+from shoal.common.cluster.rpc import to_status
 from shoal.model.errors import ClusterError
 
 _DETAILS = "grpc-status-details-bin"

@@ -15,8 +15,8 @@ from typing import IO, Any, TypeVar
 import grpc
 
 from proto.buildkit import filesync_pb2
-from shoal.common.rpc import from_status
-from shoal.common.uninterrupted import open_in_thread
+from shoal.common.aio.uninterrupted import open_in_thread
+from shoal.common.cluster.rpc import from_status
 from shoal.model import go_file_mode
 from shoal.model.errors import Internal, InvalidArgument, Unavailable
 

@@ -20,8 +20,8 @@ from agent.build.buildkit.directory_copy import update_copy
 from agent.build.buildkit.file_lists import ListedFile, unverified_paths
 from agent.build.buildkit.file_sync import FileTransfer
 from agent.runtime.oci.pidfd import boot_id
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
-from shoal.common.uninterrupted import uninterrupted
 
 _MAX_COPIES = 50
 _MAX_AGE = timedelta(days=2)

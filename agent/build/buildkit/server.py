@@ -15,11 +15,11 @@ from agent.build.buildkit.services import Control, Gateway
 from agent.build.buildkit.solver import Solver
 from agent.images.store import ImageStore
 from proto.buildkit import control_pb2_grpc, gateway_pb2_grpc
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.hijack import HijackedResponse
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import ClusterError
 
 

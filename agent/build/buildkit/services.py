@@ -20,7 +20,7 @@ from agent.build.buildkit.runnable_platforms import runnable_platforms
 from agent.build.buildkit.solver import Solver
 from proto.buildkit import control_pb2, control_pb2_grpc, gateway_pb2, gateway_pb2_grpc
 from shoal import __version__
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.build_protocol import BUILD_GROUP
 from shoal.model.errors import ClusterError, Unimplemented
 

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from shoal.common.child_processes import child_process, isolated_python
+from shoal.common.aio.child_processes import child_process, isolated_python
 from shoal.model import errors
 from shoal.model.errors import ClusterError, Internal
 

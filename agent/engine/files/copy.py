@@ -24,7 +24,7 @@ from agent.engine.files import chroot, diff
 from agent.engine.interfaces import Images
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
 from agent.runtime.oci import rootfs
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.errors import Internal, NotFound, PermissionDenied, Unavailable
 
 _PROGRAM = Path(__file__).with_name("copy_program.py")

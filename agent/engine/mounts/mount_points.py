@@ -18,8 +18,8 @@ from agent.engine.records import MountPoint
 from agent.engine.registry import Registry
 from agent.plugins.host import HostPlugins
 from agent.volumes.local_driver import Volumes
-from shoal.common.dedicated_thread import run_in_dedicated_thread
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import InvalidArgument, NotFound
 

@@ -22,8 +22,8 @@ from agent.plugins.host import HostPlugins
 from agent.plugins.mount_program import Bind, Fill, Subpath
 from agent.runtime.runtime import Runtime
 from agent.volumes import image_content
-from shoal.common import mountinfo
-from shoal.common.dedicated_thread import run_in_dedicated_thread
+from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
+from shoal.common.linux import mountinfo
 from shoal.model.errors import ClusterError
 
 log = structlog.get_logger(__name__)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from agent.engine.records import MountPoint
 from agent.plugins.remote_mounts import RemoteMounts
-from shoal.common.mountinfo import Mount, mount_containing, mounts
+from shoal.common.linux.mountinfo import Mount, mount_containing, mounts
 from shoal.model.errors import InvalidArgument
 
 _NEEDED_PROPAGATION = {"shared": ("shared:",), "slave": ("shared:", "master:")}

@@ -16,7 +16,7 @@ from weakref import WeakValueDictionary
 from agent.delays import mount_deadline
 from agent.engine.records import Record
 from agent.volumes.local_driver import Volume, Volumes
-from shoal.common.dedicated_thread import run_in_dedicated_thread
+from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.model.errors import NotFound
 
 

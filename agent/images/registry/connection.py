@@ -28,8 +28,8 @@ from agent.images.registry.endpoints import (
 )
 from agent.images.registry.errors import RegistryError, unreachable
 from shoal import __version__
-from shoal.common import http_client
-from shoal.common.keep_alive import enable_keep_alive
+from shoal.common.linux.keep_alive import enable_keep_alive
+from shoal.common.outbound import http_client
 from shoal.model.errors import Unavailable
 from shoal.model.registry_auth import RegistryAuth
 

@@ -18,7 +18,7 @@ from pathlib import Path
 import msgspec
 from yarl import URL
 
-from shoal.common.http_client import public_tls_context
+from shoal.common.outbound.http_client import public_tls_context
 from shoal.model.errors import FailedPrecondition
 from shoal.model.reference import DEFAULT_DOMAIN
 
@@ -36,7 +36,7 @@ class RegistrySettings(msgspec.Struct, frozen=True, kw_only=True):
         mirrors: URLs of mirrors of Docker Hub.
         certificates: directories with a subdirectory for each registry.
         lookaside: directory of the files that say where simple signatures are.
-        credential_helpers: see `shoal.common.credential_helpers`.
+        credential_helpers: see `shoal.common.outbound.credential_helpers`.
         retry_delays: seconds between the attempts of a request that is no layer's transfer.
     """
 
@@ -57,7 +57,7 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
         peer_tls: for a host of this cluster, which is a mirror: the cluster's own TLS settings.
         holder: for a manager's host that relays, the address of the host with the image.
         takes_turns: it is one of several hosts among which the layers are divided.
-        ticket: what a host of this cluster is shown, see `shoal.common.image_tickets`.
+        ticket: what a host of this cluster is shown, see `shoal.common.pki.image_tickets`.
         renew_ticket: gets another when the host refuses it.
     """
 

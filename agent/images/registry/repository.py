@@ -22,9 +22,9 @@ from agent.images.registry.endpoints import (
     endpoints_of,
 )
 from agent.images.registry.errors import RegistryError
-from shoal.common.credential_helper_client import ask_helper
-from shoal.common.credential_helpers import helper_for
-from shoal.common.http_client import read_small_body
+from shoal.common.outbound.credential_helper_client import ask_helper
+from shoal.common.outbound.credential_helpers import helper_for
+from shoal.common.outbound.http_client import read_small_body
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.reference import Reference
 from shoal.model.registry_auth import RegistryAuth

@@ -13,7 +13,7 @@ import msgspec
 from yarl import URL
 
 from agent.images.registry.errors import RegistryError
-from shoal.common.http_client import read_small_body, retry_after
+from shoal.common.outbound.http_client import read_small_body, retry_after
 from shoal.model.registry_auth import RegistryAuth
 
 _PARAMETER = re.compile(r'\b(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,]+))')

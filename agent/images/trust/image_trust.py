@@ -19,7 +19,7 @@ from agent.images.catalog import Catalog, ImageRecord
 from agent.images.trust.judge import find_objection, needs_signatures
 from agent.images.trust.policy import Policy, Reject, Rule, find_rule, parse_policy
 from agent.images.trust.signatures import Evidence, Signature
-from shoal.common.synced_files import replace_synced
+from shoal.common.linux.synced_files import replace_synced
 from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied
 from shoal.model.project_binds import is_uploaded
 from shoal.model.reference import Reference, parse_reference

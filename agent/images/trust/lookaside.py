@@ -14,7 +14,7 @@ from yarl import URL
 
 from agent.images.trust.policy import scopes_of
 from agent.images.trust.signatures import OPENPGP, Signature
-from shoal.common import http_client
+from shoal.common.outbound import http_client
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.reference import Reference
 from shoal.model.text_encoding import decode_text

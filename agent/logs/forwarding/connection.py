@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from shoal.common.http_client import public_tls_context
+from shoal.common.outbound.http_client import public_tls_context
 from shoal.model.log_forwarding import Address
 
 TIMEOUT_SECONDS = 10.0

@@ -20,7 +20,7 @@ from agent.logs.forwarding.line_parts import LineParts
 from agent.logs.lines import LogLine, instant
 from agent.logs.query import LogQuery
 from agent.logs.reader import LogReader
-from shoal.common.backoff import Backoff, RandomSource
+from shoal.common.aio.backoff import Backoff, RandomSource
 
 _log = structlog.get_logger(__name__)
 

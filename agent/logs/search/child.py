@@ -16,7 +16,7 @@ from agent.logs.search.messages import (
     ContainerLog,
     SearchRequest,
 )
-from shoal.common.child_processes import child_process
+from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import Internal, InvalidArgument
 
 _PROGRAM = "agent.logs.search.program"

@@ -20,7 +20,7 @@ from pathlib import Path
 import structlog
 
 from agent.network.link_plan import KernelNames
-from shoal.common.programs import ProgramResult, run_program
+from shoal.common.linux.programs import ProgramResult, run_program
 
 _log = structlog.get_logger(__name__)
 _CHAIN = "DOCKER-USER"

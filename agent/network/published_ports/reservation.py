@@ -18,7 +18,7 @@ import msgspec
 from agent.network.desired_state import ANY_ADDRESS, ANY_ADDRESS6, PortBinding
 from agent.network.published_ports import udp_proxy
 from agent.network.published_ports.userland_proxy import Listeners
-from shoal.common.ports import port_owner
+from shoal.common.host.ports import port_owner
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 _FIRST_RANDOM, _LAST_RANDOM = 32768, 60999

@@ -16,8 +16,8 @@ from agent.images.store import ImageStore
 from agent.plugins.managed.archive import read_plugin
 from agent.plugins.managed.config import PluginConfig, check_granted, parse_config
 from agent.plugins.managed.record import Content, PluginRecord, pinned
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.plugins import PluginCopy, Privilege
 from shoal.model.reference import parse_reference

@@ -22,9 +22,9 @@ from agent.plugins.managed.layout import Layout
 from agent.plugins.managed.process import PluginProcesses
 from agent.plugins.managed.record import Content, PluginRecord
 from agent.plugins.registry import Installed
-from shoal.common.backoff import Backoff
+from shoal.common.aio.backoff import Backoff
+from shoal.common.linux.synced_files import replace_synced, sync_directory
 from shoal.common.random_values import new_hex_id
-from shoal.common.synced_files import replace_synced, sync_directory
 from shoal.model.errors import AlreadyExists, ClusterError, Conflict, InvalidArgument, NotFound
 from shoal.model.log_options import DRIVERS
 from shoal.model.plugins import COPIED, REVISION, note, short_name

@@ -21,9 +21,9 @@ from agent.plugins.managed.record import PluginRecord
 from agent.plugins.settings import PluginSettings
 from agent.runtime.oci import rootfs
 from agent.runtime.runtime import Bundle, Runtime
-from shoal.common.dedicated_thread import run_in_dedicated_thread
-from shoal.common.inotify import Inotify
-from shoal.common.mountinfo import mount_points_below
+from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
+from shoal.common.linux.inotify import Inotify
+from shoal.common.linux.mountinfo import mount_points_below
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound
 
 _START_SECONDS, _STOP_SECONDS = 30.0, 10.0

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from agent.runtime.oci.security import security
-from shoal.common.programs import run_program
+from shoal.common.linux.programs import run_program
 from shoal.model.container import HostConfig
 from shoal.model.errors import FailedPrecondition
 

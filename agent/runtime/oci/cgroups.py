@@ -18,7 +18,7 @@ import msgspec
 
 from agent.runtime.runtime import BlockIOUsage, Stats
 from shoal.common.clock import Clock
-from shoal.common.mountinfo import mounts
+from shoal.common.linux.mountinfo import mounts
 
 ROOT = Path("/sys/fs/cgroup")
 _UNLIMITED = 1 << 62

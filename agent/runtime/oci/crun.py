@@ -19,7 +19,7 @@ from typing_extensions import override
 from agent.runtime.oci.oci_program import OciProgram, readable
 from agent.runtime.oci.seccomp_bpf import compile_bpf
 from agent.runtime.task_controller import RuntimeFailure
-from shoal.common import oci_runtimes
+from shoal.common.host import oci_runtimes
 
 log = structlog.get_logger()
 

@@ -15,7 +15,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from agent.runtime.task_controller import RuntimeFailure
-from shoal.common.child_processes import child_process
+from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import Conflict, FailedPrecondition, Internal
 
 NOT_FOUND = 127

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from agent.runtime.oci.request import ResolvedDevice, User
 from agent.runtime.oci.users import find_user
-from shoal.common.mountinfo import is_mounted, mount_points_below
+from shoal.common.linux.mountinfo import is_mounted, mount_points_below
 from shoal.model.errors import InvalidArgument, NotFound, ResourceExhausted
 
 UPPER = "upper"

@@ -17,7 +17,7 @@ from typing_extensions import override
 from agent.runtime.oci import open_files
 from agent.runtime.oci.oci_program import OciProgram, readable
 from agent.runtime.task_controller import RuntimeFailure
-from shoal.common import oci_runtimes
+from shoal.common.host import oci_runtimes
 
 _MESSAGE = re.compile(r'msg="((?:[^"\\]|\\.)*)"')
 _LEVEL = re.compile(r"^(?:time=\S+ )?level=\w+ ")

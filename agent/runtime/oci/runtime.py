@@ -35,9 +35,9 @@ from agent.runtime.oci.pidfd import (
 from agent.runtime.oci.program_selection import Programs
 from agent.runtime.oci.spawner import Spawner
 from agent.runtime.runtime import AdoptedContainer, Bundle, ExecSpec, Exit, Stats
-from shoal.common import oci_runtimes
-from shoal.common.background import TaskOwner
+from shoal.common.aio.background import TaskOwner
 from shoal.common.clock import Clock
+from shoal.common.host import oci_runtimes
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import AlreadyExists, Conflict, NotFound
 

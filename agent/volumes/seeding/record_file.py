@@ -15,7 +15,7 @@ import structlog
 from agent.disk import state_files
 from agent.volumes.seeding.entries import Entry
 from agent.volumes.seeding.record import Record, Seed, Summary
-from shoal.common.synced_files import sync_directory
+from shoal.common.linux.synced_files import sync_directory
 
 log = structlog.get_logger(__name__)
 

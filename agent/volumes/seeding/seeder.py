@@ -13,8 +13,8 @@ from agent.volumes.seeding.progress import Progress
 from agent.volumes.seeding.record import Seed
 from agent.volumes.seeding.record_file import RecordFile
 from agent.volumes.seeding.seeded_volume import SeededVolume
-from shoal.common.dedicated_thread import run_in_dedicated_thread
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, SeedState
 
 T = TypeVar("T")

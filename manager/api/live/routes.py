@@ -6,9 +6,9 @@ from importlib import import_module
 from aiohttp import web
 
 from manager.api.backend import Backend
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
-from shoal.common.late_imports import import_in_thread
 
 _ROUTES = {
     "alerts.AlertHandlers": (

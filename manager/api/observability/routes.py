@@ -3,9 +3,9 @@
 from aiohttp import web
 
 from manager.api.backend import Backend
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
-from shoal.common.late_imports import import_in_thread
 
 
 class ObservabilityHandlers:

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from manager.backup.restore.survey import Survey
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
-from shoal.common.config import HostConfig
-from shoal.common.identity import Identity
+from shoal.common.host.config import HostConfig
+from shoal.common.pki.identity import Identity
 from shoal.model.backup import HostState
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import FailedPrecondition

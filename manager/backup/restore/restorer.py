@@ -27,16 +27,16 @@ from manager.store.keys import describe_key
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.view import View
-from shoal.common.advertise import follow_agent_port
-from shoal.common.background_loops import stoppable_group
-from shoal.common.certificates import Role, new_csr_pem, new_key_pem
+from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import Clock
-from shoal.common.config import HostConfig
-from shoal.common.force_new_cluster_request import clear_force_new_cluster_request
-from shoal.common.identity import Identity, IdentityStore, identity_of
-from shoal.common.known_managers import save_managers
-from shoal.common.restore_request import unfinished_restore_path
-from shoal.common.swarm_ports import BESIDE_SWARM, USUAL
+from shoal.common.cluster.advertise import follow_agent_port
+from shoal.common.cluster.known_managers import save_managers
+from shoal.common.host.config import HostConfig
+from shoal.common.host.force_new_cluster_request import clear_force_new_cluster_request
+from shoal.common.host.restore_request import unfinished_restore_path
+from shoal.common.host.swarm_ports import BESIDE_SWARM, USUAL
+from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
+from shoal.common.pki.identity import Identity, IdentityStore, identity_of
 from shoal.model.backup import HostState, RestoreReport
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import FailedPrecondition, Internal

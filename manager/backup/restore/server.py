@@ -15,7 +15,7 @@ from manager.store.memory import Memory
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.identity import Identity
+from shoal.common.pki.identity import Identity
 from shoal.model.backup import RESTORE_PATH, VERIFY_PATH, HostState
 from shoal.model.errors import NotFound
 from shoal.model.objects import Node

@@ -10,9 +10,9 @@ import msgspec
 from manager.agents.agent_http import get
 from manager.agents.connections import connect_to_agent
 from manager.agents.connector import AgentConnection
-from shoal.common.certificates import Role
-from shoal.common.identity import Identity
-from shoal.common.tls import client_context, peer_of_transport
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.identity import Identity
+from shoal.common.pki.tls import client_context, peer_of_transport
 from shoal.model.backup import HOST_STATE_PATH, HostState
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID

@@ -14,8 +14,8 @@ from manager.ingress.certificates.inventory import digest
 from manager.ingress.certificates.names import directory_of
 from manager.ingress.certificates.records import Records
 from manager.store.encryption import Sealer
-from shoal.common.certificates import new_key_pem
 from shoal.common.clock import Clock
+from shoal.common.pki.certificates import new_key_pem
 from shoal.model.changes import Create
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import AcmeAccount

@@ -22,14 +22,14 @@ from msgspec import Struct
 from yarl import URL
 
 from shoal import __version__
-from shoal.common.certificates import load_chain, load_key
 from shoal.common.clock import Clock
-from shoal.common.http_client import (
+from shoal.common.outbound.http_client import (
     failure_reason,
     http_session,
     read_small_body,
     send_request,
 )
+from shoal.common.pki.certificates import load_chain, load_key
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.certificates import MAX_PEM_BYTES
 from shoal.model.objects import EPOCH

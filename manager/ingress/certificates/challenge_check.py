@@ -17,7 +17,7 @@ from yarl import URL
 from manager.ingress.proxy_service import ingress_nodes, is_chosen
 from manager.serving import is_down
 from manager.view import View
-from shoal.common.http_client import failure_reason, read_small_body
+from shoal.common.outbound.http_client import failure_reason, read_small_body
 from shoal.model.errors import ResourceExhausted
 from shoal.model.ingress.certificates import CHALLENGE_PATH
 from shoal.model.objects import Node

@@ -11,7 +11,7 @@ from manager.ingress.certificates.inventory import CA_NAME
 from manager.ingress.certificates.names import is_address
 from manager.ingress.certificates.pem_bundle import Bundle
 from manager.store.encryption import Sealer
-from shoal.common.certificates import load_chain, new_key_pem
+from shoal.common.pki.certificates import load_chain, new_key_pem
 from shoal.model.ingress.certificates import Certificate, IngressCA, Source
 
 

@@ -7,7 +7,7 @@ import asyncio
 import socket
 from typing import Literal
 
-from shoal.common.child_processes import child_process
+from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import FailedPrecondition
 
 TIMEOUT_SECONDS = 600

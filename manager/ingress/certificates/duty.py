@@ -3,8 +3,8 @@
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
-from shoal.common.late_imports import import_in_thread
 from shoal.model.ingress.settings import IngressSettings
 
 

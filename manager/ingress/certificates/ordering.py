@@ -31,10 +31,10 @@ from manager.ingress.certificates.names import directory_of, is_wildcard
 from manager.ingress.certificates.pem_bundle import read_bundle
 from manager.ingress.certificates.records import NotStored, Records, put
 from manager.store.encryption import Sealer
-from shoal.common.backoff import Backoff
-from shoal.common.certificates import new_key_pem
+from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import Clock
 from shoal.common.error_text import printable
+from shoal.common.pki.certificates import new_key_pem
 from shoal.model.changes import Change, Delete
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.ingress.api import IngressSpec

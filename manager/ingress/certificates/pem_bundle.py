@@ -18,8 +18,8 @@ from msgspec import Struct
 
 from manager.ingress.certificates.inventory import certificate_id
 from manager.store.encryption import Sealer
-from shoal.common.certificates import load_chain, signed_by, to_pem
 from shoal.common.error_text import printable
+from shoal.common.pki.certificates import load_chain, signed_by, to_pem
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.certificates import MAX_PEM_BYTES, Certificate, Source
 

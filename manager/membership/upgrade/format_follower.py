@@ -9,10 +9,10 @@ from manager.membership.upgrade.restart_turn import turn_for_etcd
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from shoal import __version__
-from shoal.common.background_loops import in_own_task
-from shoal.common.config import HostConfig
-from shoal.common.etcd_known_bugs import find_version
-from shoal.common.release_files import newest_format, save_member_format
+from shoal.common.aio.background_loops import in_own_task
+from shoal.common.host.config import HostConfig
+from shoal.common.host.etcd_known_bugs import find_version
+from shoal.common.host.release_files import newest_format, save_member_format
 from shoal.model.errors import ClusterError
 from shoal.model.releases import STATE_FORMAT, ClusterFormat, Format, MemberFormat, check_format
 

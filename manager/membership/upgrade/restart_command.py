@@ -15,11 +15,10 @@ from manager.membership.port_probe import is_listening
 from manager.membership.upgrade.restart_turn import RestartTurn
 from manager.store.etcd import connect
 from manager.store.kv import KV
-from shoal.common.config import HostConfig
-from shoal.common.data_key_files import is_locked, staying_unlocked
-from shoal.common.log import set_up_logging
-from shoal.common.release_files import check_release
-from shoal.common.systemd_unit import (
+from shoal.common.host.config import HostConfig
+from shoal.common.host.data_key_files import is_locked, staying_unlocked
+from shoal.common.host.release_files import check_release
+from shoal.common.host.systemd_unit import (
     UNIT,
     has_systemd,
     main_pid,
@@ -27,6 +26,7 @@ from shoal.common.systemd_unit import (
     systemctl,
     unit_config,
 )
+from shoal.common.log import set_up_logging
 from shoal.model.errors import FailedPrecondition, Unavailable
 
 _STATUS_ATTEMPTS = 10

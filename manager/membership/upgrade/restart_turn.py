@@ -16,7 +16,7 @@ from manager.store import keys
 from manager.store.codec import decode
 from manager.store.kv import KV, CreateRevisionIs, Get, Put, RangeResult
 from manager.store.lease import HeldLease, LeaseSettings, grant
-from shoal.common.background_loops import stoppable_group
+from shoal.common.aio.background_loops import stoppable_group
 from shoal.model.errors import Unavailable
 from shoal.model.objects import Node, NodeReport
 

@@ -12,9 +12,9 @@ from manager.monitoring.alerts.messages import Message
 from manager.monitoring.alerts.responses import REPORT_ERRORS_IN_BODY, failure_of
 from manager.store.codec import decode
 from manager.store.encryption import Sealer
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.error_text import printable
-from shoal.common.http_client import failure_reason, http_session, send_request
-from shoal.common.late_imports import import_in_thread
+from shoal.common.outbound.http_client import failure_reason, http_session, send_request
 from shoal.model.alert_api import ChannelKind, ChannelSpec
 from shoal.model.alerts import AlertChannel
 from shoal.model.errors import Unavailable

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from manager.store.election import Candidate, Leader
 from manager.store.memory import Memory
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.access.records import AccessSettings
 from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
 from shoal.model.objects import Cluster, Node

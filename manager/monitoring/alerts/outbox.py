@@ -9,7 +9,7 @@ import structlog
 from manager.monitoring.alerts.messages import Message, PartlyDelivered, message_of
 from manager.monitoring.alerts.rules import Tracker, settings_of
 from manager.view import View
-from shoal.common.backoff import Backoff
+from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import Clock
 from shoal.model.alert_api import ChannelKind
 from shoal.model.alerts import AlertChannel

@@ -12,7 +12,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.view import View
-from shoal.common.backoff import Backoff
+from shoal.common.aio.backoff import Backoff
 from shoal.model.changes import Change, Group, Update
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import Task

@@ -38,9 +38,9 @@ from manager.store.commit import Outcome
 from manager.store.draft import Draft
 from manager.store.memory import Memory
 from manager.view import View
+from shoal.common.aio.pacing import Pace
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.common.pacing import Pace
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.changes import Decision, Event, Group
 from shoal.model.defaults import replicas_of
 from shoal.model.errors import Unavailable

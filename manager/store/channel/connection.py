@@ -10,7 +10,7 @@ from typing_extensions import override
 
 from manager.store.channel import frames
 from manager.store.channel.frames import frame
-from shoal.common.process_memory import limit_read_size
+from shoal.common.linux.process_memory import limit_read_size
 
 WINDOW = 1 << 20
 """So many bytes may be on their way to us, or wait for the reader of a stream."""

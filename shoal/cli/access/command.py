@@ -15,7 +15,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.secret_input import read_secret
 from shoal.cli.tables import print_table
-from shoal.common.certificates import new_csr_pem, new_key_pem
+from shoal.common.pki.certificates import new_csr_pem, new_key_pem
 from shoal.model.access import api
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from shutil import which
 
-from shoal.common.mountinfo import Mount, mount_containing, mounts
+from shoal.common.linux.mountinfo import Mount, mount_containing, mounts
 
 _PROC = Path("/proc")
 _CONTAINER_ID = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{52}\b")

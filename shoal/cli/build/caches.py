@@ -16,7 +16,7 @@ from typing_extensions import override
 from proto.buildkit import content_pb2, content_pb2_grpc, control_pb2
 from shoal.cli.build.file_service import read_chunks
 from shoal.cli.build.settings import BuildSettings, parse_cache
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument
 
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")

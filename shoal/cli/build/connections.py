@@ -15,7 +15,7 @@ import grpc
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.relay import CHUNK
-from shoal.common.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import uninterrupted
 
 _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 _OPTIONS = (

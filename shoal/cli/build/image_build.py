@@ -30,8 +30,8 @@ from shoal.cli.build.solve_request import directory_name, solve_request
 from shoal.cli.build.ssh_service import SshService, ssh_agents
 from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
-from shoal.common.uninterrupted import uninterrupted
 from shoal.model.build_protocol import BUILD_GROUP
 from shoal.model.errors import ClusterError
 

@@ -14,7 +14,7 @@ from typing_extensions import override
 from proto.buildkit import ssh_pb2, ssh_pb2_grpc
 from shoal.cli.client.relay import CHUNK
 from shoal.cli.compose.local_files import read_file
-from shoal.common.child_processes import child_process
+from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import FailedPrecondition
 
 

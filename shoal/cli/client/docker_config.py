@@ -10,8 +10,8 @@ from typing import Self, TypeVar
 import msgspec
 from msgspec import Struct
 
-from shoal.common.credential_helper_client import ask_helper
-from shoal.common.credential_helpers import helper_for
+from shoal.common.outbound.credential_helper_client import ask_helper
+from shoal.common.outbound.credential_helpers import helper_for
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.json_names import fold_keys
 from shoal.model.registry_auth import RegistryAuth, registry_of

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.docker_config import DockerConfig
-from shoal.common.tcp_hosts import DEFAULT_PORT
+from shoal.common.host.tcp_hosts import DEFAULT_PORT
 from shoal.model.errors import InvalidArgument
 
 _FORMS = "unix:///PATH, ssh://[USER@]HOST[:PORT][/SOCKET] or tcp://HOST[:PORT]"

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from shoal.common.background import TaskOwner
+from shoal.common.aio.background import TaskOwner
 
 CHUNK = 1 << 16
 

@@ -18,7 +18,7 @@ from tempfile import TemporaryFile
 
 from shoal.cli.client.endpoint import SshEndpoint
 from shoal.cli.client.relay import Dial, RemoteConnection
-from shoal.common.child_processes import child_process
+from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import FailedPrecondition, Unavailable
 
 _OPTIONS = (

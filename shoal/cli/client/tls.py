@@ -12,8 +12,8 @@ from yarl import URL
 
 from shoal.cli.client.endpoint import TlsEndpoint
 from shoal.cli.client.relay import Dial, RemoteConnection
-from shoal.common.http_client import failure_reason, public_tls_context
-from shoal.common.tls_stream import TlsStream
+from shoal.common.outbound.http_client import failure_reason, public_tls_context
+from shoal.common.pki.tls_stream import TlsStream
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _CONNECT_SECONDS = 30

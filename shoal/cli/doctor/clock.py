@@ -13,10 +13,10 @@ from pathlib import Path
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.common.clock import SystemClock
-from shoal.common.identity import Identity, IdentityStore
-from shoal.common.join_wire import ROOTS_PATH, joining_address
-from shoal.common.known_managers import load_managers
-from shoal.common.tls import anonymous_client_context
+from shoal.common.cluster.join_wire import ROOTS_PATH, joining_address
+from shoal.common.cluster.known_managers import load_managers
+from shoal.common.pki.identity import Identity, IdentityStore
+from shoal.common.pki.tls import anonymous_client_context
 from shoal.model.errors import Internal, NotFound
 
 TOLERATED_SKEW = timedelta(seconds=2)

@@ -13,7 +13,7 @@ import msgspec
 from shoal.cli.doctor.checks import CHECKS, Check
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, problem
 from shoal.cli.doctor.ports import with_chosen_ports
-from shoal.common.config import DEFAULT_FILE, load_config
+from shoal.common.host.config import DEFAULT_FILE, load_config
 
 _MARKS = {Level.OK: " ok ", Level.WARNING: "warn", Level.PROBLEM: "FAIL"}
 

@@ -5,8 +5,8 @@ from enum import StrEnum
 
 import msgspec
 
-from shoal.common.config import HostConfig
-from shoal.common.programs import ProgramResult, run_program
+from shoal.common.host.config import HostConfig
+from shoal.common.linux.programs import ProgramResult, run_program
 
 
 class Level(StrEnum):

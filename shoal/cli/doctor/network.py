@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
-from shoal.common.config import HostConfig
-from shoal.common.new_host import is_new_host
+from shoal.common.host.config import HostConfig
+from shoal.common.host.new_host import is_new_host
 
 _DROPPING = ("drop", "reject")
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import msgspec
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
-from shoal.common.advertise import load_choice
-from shoal.common.config import HostConfig
-from shoal.common.ports import (
+from shoal.common.cluster.advertise import load_choice
+from shoal.common.host.config import HostConfig
+from shoal.common.host.ports import (
     AGENT_PORT,
     MANAGER_PORTS,
     VXLAN_PORT,
@@ -19,8 +19,8 @@ from shoal.common.ports import (
     is_free,
     port_owner,
 )
-from shoal.common.supervisor_messages import Pids
-from shoal.common.swarm_ports import beside_swarm, describe_ports, is_swarm_here
+from shoal.common.host.supervisor_messages import Pids
+from shoal.common.host.swarm_ports import beside_swarm, describe_ports, is_swarm_here
 
 
 def with_chosen_ports(config: HostConfig) -> HostConfig:

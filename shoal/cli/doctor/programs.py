@@ -5,12 +5,12 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, ok, problem, warning
-from shoal.common import oci_runtimes
-from shoal.common.credential_helpers import helper_for
-from shoal.common.etcd_known_bugs import Version, find_version, known_bugs_of, version_text
-from shoal.common.etcd_programs import choose_etcd
-from shoal.common.mountinfo import mounts
-from shoal.common.release_files import load_member_format
+from shoal.common.host import oci_runtimes
+from shoal.common.host.etcd_known_bugs import Version, find_version, known_bugs_of, version_text
+from shoal.common.host.etcd_programs import choose_etcd
+from shoal.common.host.release_files import load_member_format
+from shoal.common.linux.mountinfo import mounts
+from shoal.common.outbound.credential_helpers import helper_for
 from shoal.model.registry_auth import registry_of
 
 

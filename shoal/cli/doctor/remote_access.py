@@ -11,9 +11,9 @@ from shoal.cli.doctor import ports
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.cli.doctor.storage import judge_secret
 from shoal.common.clock import SystemClock
-from shoal.common.ports import Port, is_free, port_owner
-from shoal.common.tcp_hosts import parse_host
-from shoal.common.tls_files import read_tls_files
+from shoal.common.host.ports import Port, is_free, port_owner
+from shoal.common.host.tcp_hosts import parse_host
+from shoal.common.host.tls_files import read_tls_files
 from shoal.model.errors import InvalidArgument
 
 SOON = timedelta(days=30)

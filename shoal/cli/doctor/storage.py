@@ -11,9 +11,9 @@ from pathlib import Path
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.cli.doctor.ports import own_pids
-from shoal.common.disk_space import ADVICE, is_full
-from shoal.common.etcd_metrics import SOCKET_NAME, read_usage
-from shoal.common.log_limit import DEFAULT_SIZE, log_limit
+from shoal.common.host.etcd_metrics import SOCKET_NAME, read_usage
+from shoal.common.host.log_limit import DEFAULT_SIZE, log_limit
+from shoal.common.linux.disk_space import ADVICE, is_full
 from shoal.model.errors import Unavailable
 from shoal.model.store_usage import STORE_FULL_ADVICE, StoreUsage, store_warning
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
-from shoal.common import ping
+from shoal.common.linux import ping
 
 _VXLAN_OVERHEAD = 50
 _SMALLEST_PING = 28

@@ -20,11 +20,11 @@ from shoal.cli.install.layout import is_packaged, own_program
 from shoal.cli.install.packages import package_steps
 from shoal.cli.install.steps import Step, add_plan_arguments, carry_out
 from shoal.cli.install.upgrade import check_host
-from shoal.common.config import HostConfig
-from shoal.common.programs import run_program
-from shoal.common.release_files import last_start_path, load_last_start
-from shoal.common.swarm_ports import ports_notice
-from shoal.common.systemd_unit import UNIT, has_systemd, main_pid, systemctl, unit_config
+from shoal.common.host.config import HostConfig
+from shoal.common.host.release_files import last_start_path, load_last_start
+from shoal.common.host.swarm_ports import ports_notice
+from shoal.common.host.systemd_unit import UNIT, has_systemd, main_pid, systemctl, unit_config
+from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from shoal.cli.install.layout import is_packaged, own_program
 from shoal.cli.install.steps import Step
-from shoal.common.config import HostConfig
+from shoal.common.host.config import HostConfig
 from shoal.model.errors import FailedPrecondition
 
 _COMMANDS = Path("/usr/local/bin")

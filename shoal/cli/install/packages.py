@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 
 from shoal.cli.install.layout import is_packaged, own_program
 from shoal.cli.install.steps import Step
-from shoal.common.programs import run_program
+from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition
 
 HOST_PACKAGES = (

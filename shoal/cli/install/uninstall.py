@@ -18,14 +18,13 @@ from shoal.cli.install import links, unit_files
 from shoal.cli.install.layout import PACKAGE_HOME, is_packaged, own_program
 from shoal.cli.install.steps import Step, add_plan_arguments, carry_out
 from shoal.cli.sandbox import cgroups, mounts, processes
-from shoal.common.config import HostConfig
-from shoal.common.programs import run_program
-from shoal.common.supervisor_messages import (
+from shoal.common.host.config import HostConfig
+from shoal.common.host.supervisor_messages import (
     MAX_STOP_CONTAINERS_SECONDS,
     STOP_CONTAINERS_FILE,
     Pids,
 )
-from shoal.common.systemd_unit import (
+from shoal.common.host.systemd_unit import (
     UNIT,
     has_systemd,
     main_pid,
@@ -33,6 +32,7 @@ from shoal.common.systemd_unit import (
     systemctl,
     unit_config,
 )
+from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from shoal.cli.install.layout import PACKAGE_COMMAND, is_packaged, own_program
 from shoal.cli.install.steps import Step
-from shoal.common.systemd_unit import UNIT, start_command
+from shoal.common.host.systemd_unit import UNIT, start_command
 
 TEMPLATE = Path(__file__).with_name(UNIT)
 LOCAL_UNIT = Path("/etc/systemd/system", UNIT)

@@ -9,9 +9,9 @@ from shoal import __version__
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import print_table
-from shoal.common.config import HostConfig, check_keys_known_to
-from shoal.common.release_files import REFUSED_STATUS, check_release, load_last_start
-from shoal.common.systemd_unit import require_root, unit_config, unit_config_file
+from shoal.common.host.config import HostConfig, check_keys_known_to
+from shoal.common.host.release_files import REFUSED_STATUS, check_release, load_last_start
+from shoal.common.host.systemd_unit import require_root, unit_config, unit_config_file
 from shoal.model import releases
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from shoal.model.releases import Format, HostRelease, NodeRelease, UpgradeStatus

@@ -19,7 +19,7 @@ from typing_extensions import override
 
 from shoal.cli.sandbox import cgroups, mounts, network, processes
 from shoal.cli.sandbox.plan import HostPlan, SandboxPlan
-from shoal.common.sandbox_uplink import NO_UPLINK
+from shoal.common.outbound.sandbox_uplink import NO_UPLINK
 from shoal.model.errors import FailedPrecondition, Internal, NotFound, Unavailable
 
 PROGRAM_VARIABLE = "SHOAL_SANDBOX_PROGRAM"  # runs this program instead of `shoal`

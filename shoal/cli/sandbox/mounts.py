@@ -4,7 +4,7 @@ import ctypes
 import os
 from pathlib import Path
 
-from shoal.common.mountinfo import is_mounted, mounts
+from shoal.common.linux.mountinfo import is_mounted, mounts
 from shoal.model.errors import Internal
 
 _MNT_DETACH = 2

@@ -14,7 +14,7 @@ import msgspec
 
 from shoal.cli.sandbox import cgroups, network
 from shoal.cli.sandbox.plan import HostPlan
-from shoal.common.mountinfo import mounts
+from shoal.common.linux.mountinfo import mounts
 from shoal.model.errors import Internal
 
 DAEMONS = ("host", "agent", "manager", "etcd")

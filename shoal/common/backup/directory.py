@@ -7,9 +7,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
+from shoal.common.aio.uninterrupted import open_in_thread
+from shoal.common.linux.synced_files import sync_directory
 from shoal.common.random_values import new_hex_id
-from shoal.common.synced_files import sync_directory
-from shoal.common.uninterrupted import open_in_thread
 from shoal.model.errors import FailedPrecondition
 
 _CHUNK_BYTES = 1 << 20

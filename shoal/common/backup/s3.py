@@ -23,10 +23,15 @@ from yarl import URL
 
 from shoal.common.backup.chunks import ChunkReader
 from shoal.common.backup.s3_retries import RetryPolicy, is_temporary
-from shoal.common.certificates import load_chain
 from shoal.common.clock import Clock
 from shoal.common.error_text import printable, shortened
-from shoal.common.http_client import failure_reason, read_small_body, retry_after, send_request
+from shoal.common.outbound.http_client import (
+    failure_reason,
+    read_small_body,
+    retry_after,
+    send_request,
+)
+from shoal.common.pki.certificates import load_chain
 from shoal.model.backup import Credentials, Destination
 from shoal.model.errors import (
     ClusterError,

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from shoal.common.backoff import Backoff
+from shoal.common.aio.backoff import Backoff
 
 _TEMPORARY_CODES = frozenset(
     {

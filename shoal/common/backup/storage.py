@@ -8,7 +8,7 @@ from typing import Protocol
 from shoal.common.backup import s3
 from shoal.common.backup.directory import Directory
 from shoal.common.clock import Clock
-from shoal.common.http_client import http_session
+from shoal.common.outbound.http_client import http_session
 from shoal.model.backup import Credentials, Destination
 
 

@@ -9,12 +9,12 @@ import msgspec
 from aiohttp import web
 from typing_extensions import override
 
+from shoal.common.aio.pacing import Pace, in_thread_if_large
 from shoal.common.engine_http import body, frames, query
 from shoal.common.engine_http.hijack import Connection
 from shoal.common.engine_http.hop import HOP, LengthPrefixDecoder
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.versions import Version
-from shoal.common.pacing import Pace, in_thread_if_large
 from shoal.model.errors import InvalidArgument, Unavailable
 
 T = TypeVar("T", bound=msgspec.Struct)

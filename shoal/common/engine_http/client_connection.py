@@ -12,7 +12,7 @@ from typing_extensions import override
 
 from shoal.common.engine_http.error_responses import error_response
 from shoal.common.engine_http.relay import Client, Relay
-from shoal.common.process_memory import limit_read_size
+from shoal.common.linux.process_memory import limit_read_size
 
 MakeRelay = Callable[[Client, asyncio.ReadTransport], Relay]
 

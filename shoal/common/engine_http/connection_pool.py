@@ -14,7 +14,7 @@ from typing import Protocol, TypeVar
 from typing_extensions import override
 
 from shoal.common.engine_http.response_framing import ResponseFraming, ResponseHead
-from shoal.common.process_memory import limit_read_size
+from shoal.common.linux.process_memory import limit_read_size
 from shoal.model.errors import Unavailable
 
 NO_ANSWER = "the manager of this host does not answer; try again in a moment"

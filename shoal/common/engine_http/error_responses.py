@@ -1,6 +1,6 @@
 """Map errors to HTTP statuses and Docker's JSON error bodies.
 
-`server` uses this for every failed request. `shoal.common.rpc` does the same for gRPC.
+`server` uses this for every failed request. `shoal.common.cluster.rpc` does the same for gRPC.
 """
 
 import errno

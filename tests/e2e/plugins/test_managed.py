@@ -14,7 +14,7 @@ import pytest
 from docker import DockerClient
 from docker.errors import APIError, NotFound
 
-from shoal.common.mountinfo import mount_points_below
+from shoal.common.linux.mountinfo import mount_points_below
 from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.host_registry import registry_on
 

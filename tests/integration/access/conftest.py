@@ -5,9 +5,9 @@ import pytest
 from aiohttp import ClientSession, UnixConnector
 
 from manager.gateway.listener import limit_writes, listen_when_wanted
-from shoal.common.config import HostConfig
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.host.config import HostConfig
 from tests.integration.access.port import Port, SteppedClock
 from tests.loopback import free_port
 from tests.unit.manager.api.manager_api import Client, running_manager

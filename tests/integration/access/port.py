@@ -8,8 +8,8 @@ from typing import Any
 from aiohttp import ClientSession
 from typing_extensions import override
 
-from shoal.common.certificates import new_csr_pem, new_key_pem
 from shoal.common.clock import SystemClock
+from shoal.common.pki.certificates import new_csr_pem, new_key_pem
 from shoal.model.access.api import DASHBOARD_PATH, USERS_PATH
 from tests.unit.manager.api.manager_api import Client, Manager
 

@@ -25,11 +25,11 @@ from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from manager.store.simulated import SimulatedEtcd, SimulatedKV
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
-from shoal.common import rpc
-from shoal.common.background_loops import stoppable_group
-from shoal.common.certificates import Role, new_csr_pem, new_key_pem
+from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import SystemClock
-from shoal.common.identity import CurrentIdentity, Identity, identity_of
+from shoal.common.cluster import rpc
+from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
+from shoal.common.pki.identity import CurrentIdentity, Identity, identity_of
 from shoal.common.random_values import SystemIds
 from shoal.model.assignment import ManagerAddress
 from shoal.model.changes import Change, Create, Delete, Group, Update

@@ -16,9 +16,9 @@ from agent.cluster.session_stream import connect_to_manager
 from agent.cluster.status_report import Reports
 from agent.cluster.worker import Worker
 from agent.runtime.fake_controller import Behaviour, FakeController, FakeHost
-from shoal.common.background_loops import stoppable_group
-from shoal.common.certificates import Role
-from shoal.common.identity import CurrentIdentity
+from shoal.common.aio.background_loops import stoppable_group
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.assignment import (
     AssignedNetwork,
     AssignedTask,

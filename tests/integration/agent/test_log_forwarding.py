@@ -7,7 +7,7 @@ from pathlib import Path
 from agent.engine.log_forwarding import LogForwarding
 from agent.logs.files import LOG
 from agent.logs.reader import LogReader
-from shoal.common.inotify import Inotify
+from shoal.common.linux.inotify import Inotify
 from shoal.model.container import HostConfig, LogConfig
 from tests.containers import make_container, make_plugins, make_record
 

@@ -10,13 +10,13 @@ import aiohttp
 import pytest
 
 from agent.api.listeners.managers_api import ManagersApi
-from shoal.common.certificates import Role
-from shoal.common.config import HostConfig
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.identity import CurrentIdentity
-from shoal.common.tls import client_context
+from shoal.common.host.config import HostConfig
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.identity import CurrentIdentity
+from shoal.common.pki.tls import client_context
 from shoal.model.assignment import ManagerAddress
 from shoal.model.ids import NodeID
 from tests.integration.agent.cluster import Lab

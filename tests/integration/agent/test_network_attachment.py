@@ -19,11 +19,11 @@ from agent.runtime.fake_controller import FakeHost
 from manager.orchestration.control_loop.loop import ControlLoop
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.commit import Commit
-from shoal.common.background_loops import stoppable_group
-from shoal.common.certificates import Role
-from shoal.common.config import HostConfig
-from shoal.common.identity import CurrentIdentity, IdentityStore
-from shoal.common.known_managers import save_managers
+from shoal.common.aio.background_loops import stoppable_group
+from shoal.common.cluster.known_managers import save_managers
+from shoal.common.host.config import HostConfig
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.identity import CurrentIdentity, IdentityStore
 from shoal.model.assignment import ManagerAddress
 from shoal.model.changes import Create
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable

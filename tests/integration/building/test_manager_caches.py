@@ -15,8 +15,8 @@ from agent.images.new_image import ImageMaker
 from agent.images.other_hosts import OtherHosts
 from agent.images.registry.endpoints import Endpoint
 from agent.images.store import ImageStore
-from shoal.common.certificates import Role
 from shoal.common.clock import SystemClock
+from shoal.common.pki.certificates import Role
 from shoal.model.built_steps import BuiltStep
 from tests.integration.agent.cluster import Lab
 from tests.integration.building.test_cache import content, step

@@ -28,8 +28,8 @@ from manager.ingress.certificates.records import NotStored, Records
 from manager.store.commit import Commit, Outcome
 from manager.store.kv import Prefix
 from manager.store.tables import tables_of
-from shoal.common.certificates import find_root, load_chain
-from shoal.common.http_client import public_tls_context
+from shoal.common.outbound.http_client import public_tls_context
+from shoal.common.pki.certificates import find_root, load_chain
 from shoal.common.random_values import SystemIds
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import Conflict

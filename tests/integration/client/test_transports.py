@@ -14,10 +14,10 @@ from shoal.cli.client.command import connect
 from shoal.cli.client.endpoint import find_endpoint
 from shoal.cli.client.version_check import check_version
 from shoal.common.clock import SystemClock
-from shoal.common.config import HostConfig
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.host.config import HostConfig
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from tests.e2e.cluster import eventually
 from tests.integration.client.ssh_server import (

@@ -12,7 +12,7 @@ import pytest
 from agent.logs.forwarding.connection import Connection, Message
 from agent.logs.forwarding.forwarder import POSITION_FILE, Forwarder
 from agent.logs.reader import LogReader
-from shoal.common.inotify import Inotify
+from shoal.common.linux.inotify import Inotify
 from shoal.model.log_forwarding import Address
 
 

@@ -11,7 +11,7 @@ from agent.images.registry.endpoints import RegistrySettings
 from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
-from shoal.common.credential_helper_client import ask_helper
+from shoal.common.outbound.credential_helper_client import ask_helper
 from shoal.model.errors import FailedPrecondition, NotFound, Unauthenticated
 from shoal.model.reference import parse_reference
 from shoal.model.registry_auth import RegistryAuth

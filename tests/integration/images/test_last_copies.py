@@ -10,7 +10,7 @@ from agent.images.image import Image
 from agent.images.other_hosts import LastCopies
 from agent.images.registry.endpoints import Endpoint
 from agent.images.sharing import offered_digest
-from shoal.common.image_tickets import Signers
+from shoal.common.pki.image_tickets import Signers
 from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import Conflict, NotFound, Unavailable
 from tests.integration.images.test_image_garbage_collection import Host

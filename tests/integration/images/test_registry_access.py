@@ -21,7 +21,7 @@ from agent.images.registry.errors import RegistryError
 from agent.images.registry.login import login
 from agent.images.registry.repository import Repository, open_repository
 from manager.ca.authority import EtcdAuthority, Subject
-from shoal.common.certificates import Role, new_csr_pem, new_key_pem
+from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
 from shoal.model.errors import FailedPrecondition, Unauthenticated, Unavailable
 from shoal.model.reference import parse_reference
 from shoal.model.registry_auth import RegistryAuth

@@ -13,8 +13,8 @@ from agent.cluster.images import NodeImages
 from agent.images.registry.connection import Connection, Request, open_session
 from agent.images.registry.endpoints import Endpoint, Peers, RegistrySettings
 from agent.images.registry.errors import RegistryError
-from shoal.common.certificates import Role
-from shoal.common.identity import CurrentIdentity
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.ids import NodeID
 from tests.integration.agent.cluster import Lab
 from tests.integration.images.small_registry import Registry

@@ -16,13 +16,13 @@ from agent.images.registry.endpoints import Endpoint, Peers
 from agent.images.settings import ImageSettings
 from agent.images.sharing import offered_digest, required_digest
 from agent.images.store import ImageStore
-from shoal.common.certificates import Role
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.identity import CurrentIdentity
-from shoal.common.image_tickets import Signers, Ticket, sign
-from shoal.common.tls import client_context, server_context
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.identity import CurrentIdentity
+from shoal.common.pki.image_tickets import Signers, Ticket, sign
+from shoal.common.pki.tls import client_context, server_context
 from shoal.model.errors import PermissionDenied, Unavailable
 from shoal.model.ids import NodeID
 from tests.integration.agent.cluster import Lab

@@ -18,10 +18,10 @@ from manager.images.hosts import ImageHosts, Reader
 from manager.images.locations import ImageLocations
 from manager.store.memory import Memory
 from proto.images_pb2 import FindImageRequest
-from shoal.common.certificates import Role
 from shoal.common.clock import SystemClock
-from shoal.common.identity import CurrentIdentity
-from shoal.common.image_tickets import LIFETIME, Signers
+from shoal.common.pki.certificates import Role
+from shoal.common.pki.identity import CurrentIdentity
+from shoal.common.pki.image_tickets import LIFETIME, Signers
 from shoal.model.ids import NodeID
 from tests.builders import make_node
 from tests.integration.agent.cluster import Lab

@@ -10,7 +10,7 @@ import pytest
 from agent.network.desired_state import PortBinding
 from agent.network.forwarding_filter import forwarding_filter_of
 from agent.network.host_network import HostNetwork
-from shoal.common.config import HostConfig
+from shoal.common.host.config import HostConfig
 from tests.integration.network.lab import (
     ADDRESSES,
     ADDRESSES6,

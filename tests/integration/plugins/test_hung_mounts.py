@@ -15,7 +15,7 @@ from agent.engine.records import MountPoint
 from agent.plugins.mount_program import Fill, Subpath
 from agent.plugins.remote_mounts import RemoteMounts
 from agent.runtime.oci import pidfd
-from shoal.common.child_processes import child_process
+from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import InvalidArgument
 from tests.containers import make_container, make_plugins, make_record
 from tests.fuse import fuse_without_server

@@ -27,7 +27,7 @@ from proto.log_plugin_pb2 import LogEntry
 from shoal.cli.sandbox.mounts import detach_below, tmpfs
 from shoal.cli.sandbox.plan import SandboxPlan
 from shoal.cli.sandbox.processes import network_namespaces
-from shoal.common.inotify import Inotify
+from shoal.common.linux.inotify import Inotify
 from shoal.model.errors import Conflict, InvalidArgument, Unimplemented
 from tests.containers import make_plugins
 from tests.fuse import fuse_without_server

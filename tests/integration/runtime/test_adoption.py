@@ -20,8 +20,8 @@ from agent.runtime.oci.oci_program import OciProgram
 from agent.runtime.oci.runtime import LOST, OciRuntime, OciSettings
 from agent.runtime.runtime import Bundle
 from shoal.common.clock import SystemClock
-from shoal.common.inotify import Inotify
-from shoal.common.oci_runtimes import RUNC
+from shoal.common.host.oci_runtimes import RUNC
+from shoal.common.linux.inotify import Inotify
 from shoal.model.errors import FailedPrecondition
 from tests.contract.busybox import make_bundle, make_request, make_rootfs
 from tests.contract.oci_programs import program, states

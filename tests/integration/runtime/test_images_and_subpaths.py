@@ -10,7 +10,7 @@ from agent.engine.container import Container
 from agent.engine.mounts import images_and_subpaths
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
 from agent.engine.records import MountPoint
-from shoal.common.mountinfo import mount_points_below
+from shoal.common.linux.mountinfo import mount_points_below
 from shoal.model.errors import InvalidArgument, NotFound
 from tests.containers import make_container, make_record
 

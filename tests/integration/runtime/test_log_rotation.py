@@ -10,7 +10,7 @@ from agent.logs.query import LogQuery
 from agent.logs.reader import LogReader
 from agent.logs.rotation import Rotation, Rotator
 from agent.runtime.oci.runtime import OciRuntime
-from shoal.common.inotify import Inotify
+from shoal.common.linux.inotify import Inotify
 from tests.contract.busybox import make_bundle, make_request
 from tests.contract.oci_programs import program
 from tests.integration.runtime.test_adoption import Host, host

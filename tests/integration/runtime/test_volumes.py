@@ -12,7 +12,7 @@ from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.records import MountPoint, Record
 from agent.volumes.local_driver import Volume, Volumes
 from shoal.common.clock import SystemClock
-from shoal.common.mountinfo import is_mounted
+from shoal.common.linux.mountinfo import is_mounted
 from shoal.model.errors import InvalidArgument, Unimplemented
 from tests.containers import make_record
 

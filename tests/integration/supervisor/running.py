@@ -12,13 +12,13 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from shoal.common.config import HostConfig, encode_config
+from shoal.common.host.config import HostConfig, encode_config
 
 TRIVIAL = "tests.integration.supervisor.programs.trivial"
 _ROOT = Path(__file__).parents[3]
 _START = """
 import sys
-from shoal.common.config import decode_config
+from shoal.common.host.config import decode_config
 from shoal.common.log import set_up_logging
 from shoal.supervisor.processes import Programs
 from shoal.supervisor.run import run_supervisor

@@ -15,7 +15,7 @@ from manager.membership.etcd_member import EtcdMember, EtcdMembership
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import Put
 from shoal.common.clock import SystemClock
-from shoal.common.supervisor_messages import Pids, Reply
+from shoal.common.host.supervisor_messages import Pids, Reply
 from shoal.model.errors import AlreadyExists, FailedPrecondition, Unavailable
 from shoal.model.ids import ClusterID, NodeID
 from tests.integration.supervisor.running import RunningHost, gone, host

@@ -6,7 +6,7 @@ import sys
 _GIVE_BACK = """
 import sys
 from pathlib import Path
-from shoal.common.process_memory import StartupMemory
+from shoal.common.linux.process_memory import StartupMemory
 from shoal.supervisor.preload import SHARED_MODULES, preload
 def held():
     lines = Path("/proc/self/smaps_rollup").read_text().splitlines()

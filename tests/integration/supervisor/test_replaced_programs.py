@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.common.config import HostConfig
+from shoal.common.host.config import HostConfig
 from tests.integration.supervisor.running import TRIVIAL, RunningHost, gone, until
 
 pytestmark = pytest.mark.root

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.common.supervisor_messages import STOP_CONTAINERS_FILE
+from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE
 from tests.integration.supervisor.running import RunningHost, gone, host
 
 pytestmark = pytest.mark.root

@@ -9,7 +9,7 @@ import pytest
 from agent.network.default_bridge import load_or_choose
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
-from shoal.common.known_managers import save_managers
+from shoal.common.cluster.known_managers import save_managers
 
 WRITERS: dict[str, Callable[[Path], object]] = {
     "volume": lambda state: Volumes(state, SystemClock()).ensure("data"),

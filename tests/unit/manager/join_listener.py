@@ -13,9 +13,9 @@ from manager.membership.join_listener import (
     Limits,
     SignedCertificate,
 )
-from shoal.common.background_loops import stoppable_group
-from shoal.common.certificates import Role, load_chain, peer_of
-from shoal.common.identity import CurrentIdentity
+from shoal.common.aio.background_loops import stoppable_group
+from shoal.common.pki.certificates import Role, load_chain, peer_of
+from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.random_values import random_bytes
 from shoal.model.ids import NodeID
 from tests.unit.shoal.common.trusted import FixedClock, Trust

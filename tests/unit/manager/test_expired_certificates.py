@@ -22,9 +22,9 @@ from manager.store.encryption import Sealer, new_data_key
 from manager.store.keys import session_key
 from manager.store.kv import Put
 from manager.store.read_barrier import ReadBarrier
-from shoal.common.certificates import Role, load_chain, new_csr_pem, new_key_pem, peer_of
-from shoal.common.config import HostConfig
-from shoal.common.identity import CurrentIdentity, Identity, IdentityStore
+from shoal.common.host.config import HostConfig
+from shoal.common.pki.certificates import Role, load_chain, new_csr_pem, new_key_pem, peer_of
+from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.common.random_values import random_bytes
 from shoal.model.errors import NotFound, PermissionDenied, Unauthenticated
 from shoal.model.ids import ClusterID, NodeID

@@ -11,8 +11,8 @@ from pathlib import Path
 from agent.network.dns.container_dns import ContainerDns
 from agent.network.dns.network_views import local_view
 from agent.network.dns.zones import NamedContainer
-from shoal.common.config import HostConfig
-from shoal.common.supervisor_client import SupervisorClient
+from shoal.common.host.config import HostConfig
+from shoal.common.host.supervisor_client import SupervisorClient
 
 
 def main(config: HostConfig, control_fd: int) -> int:

@@ -9,9 +9,9 @@ import os
 from pathlib import Path
 from typing import Any
 
-from shoal.common.config import HostConfig
-from shoal.common.supervisor_client import SupervisorClient
-from shoal.common.supervisor_messages import MACHINE_SHUTDOWN_SIGNAL
+from shoal.common.host.config import HostConfig
+from shoal.common.host.supervisor_client import SupervisorClient
+from shoal.common.host.supervisor_messages import MACHINE_SHUTDOWN_SIGNAL
 from shoal.model.errors import ClusterError
 
 

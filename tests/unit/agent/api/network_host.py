@@ -21,9 +21,9 @@ from agent.engine.registry import Registry
 from agent.network.host_routes import HostRoutes
 from agent.network.local_networks import LocalNetwork
 from shoal.common.clock import SystemClock
-from shoal.common.config import HostConfig
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.host.config import HostConfig
 from shoal.model.assignment import (
     AssignedNetwork,
     AssignedTask,

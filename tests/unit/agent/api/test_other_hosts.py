@@ -16,10 +16,10 @@ from agent.api.networks.connect import NetworkConnectHandlers
 from agent.api.other_hosts import ContainerRouter
 from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.engine import Engine
-from shoal.common.config import HostConfig
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.host.config import HostConfig
 from shoal.model.assignment import AssignedNetwork, Assignments, MeshPart, Subnet
 from shoal.model.errors import NotFound
 from shoal.model.ids import NetworkID

@@ -7,7 +7,7 @@ import pytest
 
 from agent.cluster.images import NodeImages
 from agent.images.store import ImageStore
-from shoal.common.identity import CurrentIdentity
+from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.errors import NotFound
 
 NAME = "made:1"

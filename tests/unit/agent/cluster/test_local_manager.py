@@ -13,12 +13,12 @@ from agent.cluster.local_manager import (
     LocalManager,
     check_force_new_cluster,
 )
-from shoal.common.certificates import Role
-from shoal.common.config import HostConfig
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.supervisor_client import SupervisorClient
+from shoal.common.host.config import HostConfig
+from shoal.common.host.supervisor_client import SupervisorClient
+from shoal.common.pki.certificates import Role
 from shoal.model.defaults import spec_of_init
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.spec.cluster import (

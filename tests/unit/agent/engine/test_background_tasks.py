@@ -17,7 +17,7 @@ from agent.logs.reader import LogReader
 from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Runtime
 from shoal.common.clock import SystemClock
-from shoal.common.inotify import Inotify
+from shoal.common.linux.inotify import Inotify
 from shoal.model.container import ContainerConfig, HealthConfig
 from tests.containers import make_container, make_plugins, make_record
 

@@ -12,7 +12,7 @@ from agent.logs.lines import STDERR
 from agent.logs.query import LogQuery
 from agent.logs.reader import LogReader
 from agent.logs.rotation import Rotation, Rotator
-from shoal.common.inotify import Inotify
+from shoal.common.linux.inotify import Inotify
 from tests.unit.agent.logs.writing import Record, err, out, part, plainly, read, write
 
 

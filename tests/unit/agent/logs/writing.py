@@ -10,7 +10,7 @@ import msgspec
 from agent.logs.lines import STDERR, STDOUT
 from agent.logs.query import LogQuery
 from agent.logs.reader import LogReader
-from shoal.common.inotify import Inotify
+from shoal.common.linux.inotify import Inotify
 
 BEGINNING = datetime(2026, 1, 1, tzinfo=UTC)
 

@@ -3,7 +3,7 @@
 import pytest
 
 from agent.metrics.exposition import OPEN_METRICS, TEXT, content_type_for, exposition
-from shoal.common.tcp_hosts import TcpHost, parse_metrics_address
+from shoal.common.host.tcp_hosts import TcpHost, parse_metrics_address
 from shoal.model.errors import InvalidArgument
 from shoal.model.metrics import sample
 

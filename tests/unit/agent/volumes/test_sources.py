@@ -9,7 +9,7 @@ from agent.volumes import sources
 from agent.volumes.local_driver import Volumes
 from agent.volumes.sources import MountSource, source_of
 from shoal.common.clock import SystemClock
-from shoal.common.programs import ProgramResult
+from shoal.common.linux.programs import ProgramResult
 
 
 def resolve(host: str) -> str:

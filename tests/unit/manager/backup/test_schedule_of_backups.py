@@ -16,7 +16,7 @@ from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.kv import Put
 from shoal.cli.doctor.backup import judge_backup
-from shoal.common.background_loops import stoppable_group
+from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.backup.directory import Directory
 from shoal.common.backup.encryption import decrypt
 from shoal.common.random_values import SystemIds

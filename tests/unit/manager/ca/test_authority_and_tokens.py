@@ -8,7 +8,8 @@ from cryptography.x509.oid import NameOID
 
 from manager.ca.authority import ClusterAuthority, EtcdAuthority, Subject
 from manager.ca.tokens import new_tokens, role_of_token
-from shoal.common.certificates import (
+from shoal.common.cluster.join_token import JoinToken, base36, parse_token, root_digest
+from shoal.common.pki.certificates import (
     Role,
     find_root,
     load_chain,
@@ -16,7 +17,6 @@ from shoal.common.certificates import (
     new_key_pem,
     peer_of,
 )
-from shoal.common.join_token import JoinToken, base36, parse_token, root_digest
 from shoal.model.errors import (
     FailedPrecondition,
     InvalidArgument,

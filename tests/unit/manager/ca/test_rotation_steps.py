@@ -17,9 +17,9 @@ from manager.ca.rotation_steps import (
     single_root_trust,
     start_rotation,
 )
-from shoal.common.certificates import Role, find_root, load_chain, new_csr_pem, new_key_pem
-from shoal.common.identity import Identity, identity_of
-from shoal.common.join_token import parse_token, root_digest
+from shoal.common.cluster.join_token import parse_token, root_digest
+from shoal.common.pki.certificates import Role, find_root, load_chain, new_csr_pem, new_key_pem
+from shoal.common.pki.identity import Identity, identity_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Cluster
 from shoal.model.states import RotationStep

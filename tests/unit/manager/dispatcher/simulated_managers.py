@@ -28,7 +28,7 @@ from manager.store.read_barrier import ReadBarrier
 from manager.store.simulated import SimulatedEtcd
 from proto import dispatcher_pb2
 from proto.convert import from_message, to_message
-from shoal.common.background_loops import StoppableGroup, stoppable_group
+from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.clock import SystemClock
 from shoal.common.random_values import SeededIds
 from shoal.model.assignment import Assignments, Difference, Stamp

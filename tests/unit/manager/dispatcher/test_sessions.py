@@ -14,7 +14,7 @@ from manager.store.feed import Feed
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from manager.store.simulated import Faults, SimulatedEtcd
-from shoal.common.background_loops import stoppable_group
+from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.random_values import SeededIds
 from shoal.model.assignment import Stamp
 from shoal.model.changes import Create, Group

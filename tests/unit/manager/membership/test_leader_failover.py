@@ -17,7 +17,7 @@ from manager.store.keys import LEADER_KEY, session_key
 from manager.store.kv import DeleteRange, Put
 from manager.store.memory import Memory
 from manager.store.simulated import Faults, SimulatedEtcd
-from shoal.common.background_loops import stoppable_group
+from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.random_values import SeededIds
 from shoal.model.changes import Create, Group, Update
 from shoal.model.ids import NodeID

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from manager.membership.secret_files import ManagerFiles
-from shoal.common.config import HostConfig
-from shoal.common.data_key_files import is_locked, remove_unlocked_key
-from shoal.common.unlock_key import format_unlock_key, parse_unlock_key
+from shoal.common.host.config import HostConfig
+from shoal.common.host.data_key_files import is_locked, remove_unlocked_key
+from shoal.common.pki.unlock_key import format_unlock_key, parse_unlock_key
 from shoal.model.errors import InvalidArgument, NotFound, Unauthenticated, Unavailable
 
 KEY = b"d" * 32

@@ -10,7 +10,7 @@ import pytest
 import structlog
 
 from shoal.common import log
-from shoal.common.background_loops import (
+from shoal.common.aio.background_loops import (
     LoopFailure,
     LoopSupervisor,
     RestartPolicy,
@@ -18,10 +18,10 @@ from shoal.common.background_loops import (
     shut_down,
     stoppable_group,
 )
-from shoal.common.backoff import Backoff
-from shoal.common.broadcast import Broadcast, Reader, Relist
+from shoal.common.aio.backoff import Backoff
+from shoal.common.aio.broadcast import Broadcast, Reader, Relist
+from shoal.common.aio.rate_limit import Rate, RateLimit
 from shoal.common.clock import SystemClock
-from shoal.common.rate_limit import Rate, RateLimit
 from shoal.model.errors import Conflict, InvalidArgument, Unavailable
 
 FAST = Backoff(first=0.001, cap=0.002)

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from manager.ca.authority import ClusterAuthority, EtcdAuthority, Subject
-from shoal.common.certificate_renewal import (
+from shoal.common.cluster.certificate_renewal import (
     FOLLOW_SECONDS,
     choose_renewal_time,
     follow_identity,
 )
-from shoal.common.certificates import Role, load_chain, new_csr_pem, new_key_pem, peer_of
-from shoal.common.identity import CurrentIdentity, Identity, IdentityStore, identity_of
+from shoal.common.pki.certificates import Role, load_chain, new_csr_pem, new_key_pem, peer_of
+from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore, identity_of
 from shoal.model.errors import Internal, InvalidArgument, NotFound, Unauthenticated
 
 NOW = datetime(2026, 11, 24, 12, tzinfo=UTC)

@@ -3,8 +3,8 @@
 from datetime import UTC, datetime, timedelta
 
 from manager.ca.authority import ClusterAuthority, Subject
-from shoal.common.certificates import Role, new_csr_pem, new_key_pem
-from shoal.common.identity import CurrentIdentity, Identity, identity_of
+from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
+from shoal.common.pki.identity import CurrentIdentity, Identity, identity_of
 
 
 class FixedClock:

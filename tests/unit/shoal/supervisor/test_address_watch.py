@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from shoal.common.advertise import Advertised, save_choice, with_advertised_addresses
 from shoal.common.clock import SystemClock
-from shoal.common.config import HostConfig
+from shoal.common.cluster.advertise import Advertised, save_choice, with_advertised_addresses
+from shoal.common.host.config import HostConfig
 from shoal.supervisor.address_watch import AddressWatch, replacement_address
 
 LOST = "192.0.2.7"  # reserved for documentation: no host has it

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from shoal.common.supervisor_messages import MAX_KEPT
+from shoal.common.host.supervisor_messages import MAX_KEPT
 from shoal.supervisor.control_channel import KeptDescriptors
 
 

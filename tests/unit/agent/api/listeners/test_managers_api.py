@@ -8,7 +8,7 @@ import pytest
 
 from agent.api.listeners import managers_api
 from agent.api.listeners.managers_api import ManagersApi
-from shoal.common.certificates import Peer, Role
+from shoal.common.pki.certificates import Peer, Role
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ClusterID, NodeID
 from tests.badinput.routes import CLUSTER, HOST, UNBUILT

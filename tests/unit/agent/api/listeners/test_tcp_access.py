@@ -10,10 +10,10 @@ from tests.unit.agent.api.test_read_only_socket import Follower
 
 from agent.api.listeners.tcp_access import TcpAccess
 from shoal.common.clock import SystemClock
-from shoal.common.config import HostConfig
 from shoal.common.engine_http.connection_pool import connect_with_retries
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.host.config import HostConfig
 from tests.loopback import free_port
 from tests.tls_authority import TlsAuthority
 

@@ -6,7 +6,7 @@ import pytest
 
 from agent.engine.mounts.propagation import check
 from agent.engine.records import MountPoint
-from shoal.common.mountinfo import mounts
+from shoal.common.linux.mountinfo import mounts
 from shoal.model.errors import InvalidArgument
 
 THERE = mounts(

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from agent.network.link_plan import kernel_names
 from agent.network.nftables.other_firewalls import OtherFirewalls, chain_changes, wanted_rules
-from shoal.common.programs import ProgramResult
+from shoal.common.linux.programs import ProgramResult
 
 NAMES = kernel_names("sh0")
 IN = "-A DOCKER-USER -i sh0-+ -m comment --comment shoal_sh0 -j ACCEPT"

@@ -9,7 +9,7 @@ from agent.runtime.oci.crun import Crun
 from agent.runtime.oci.oci_program import OciProgram
 from agent.runtime.oci.program_selection import Programs
 from agent.runtime.oci.runc import Runc
-from shoal.common.oci_runtimes import choose_default
+from shoal.common.host.oci_runtimes import choose_default
 
 
 @pytest.mark.parametrize(

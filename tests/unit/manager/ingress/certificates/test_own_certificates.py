@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import (
 from manager.ingress.certificates.delivery import certificate_delivery
 from manager.ingress.certificates.pem_bundle import read_bundle
 from shoal.cli.ingress.certificates import read_pem_files
-from shoal.common.certificates import load_chain, load_key, new_csr_pem, new_key_pem
+from shoal.common.pki.certificates import load_chain, load_key, new_csr_pem, new_key_pem
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.certificates import CA_ROUTE, CERTIFICATES_ROUTE
 from tests.tls_authority import TlsAuthority

@@ -15,9 +15,9 @@ import pytest
 from shoal.cli.doctor import cgroups, clock, command, kernel, ports, programs, storage
 from shoal.cli.doctor.checks import Check
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, ok, problem
-from shoal.common.config import HostConfig
-from shoal.common.etcd_known_bugs import find_version
-from shoal.common.ports import (
+from shoal.common.host.config import HostConfig
+from shoal.common.host.etcd_known_bugs import find_version
+from shoal.common.host.ports import (
     MANAGER_PORTS,
     VXLAN_PORT,
     Port,
@@ -25,7 +25,7 @@ from shoal.common.ports import (
     check_free,
     port_owner,
 )
-from shoal.common.programs import ProgramResult
+from shoal.common.linux.programs import ProgramResult
 from shoal.model.errors import Unavailable
 from shoal.model.store_usage import StoreUsage
 

@@ -12,7 +12,7 @@ import pytest
 
 from shoal.cli.doctor import network
 from shoal.cli.doctor.finding import Level
-from shoal.common.config import HostConfig
+from shoal.common.host.config import HostConfig
 
 
 def listed(rules: str) -> list[Mapping[str, Any]]:

@@ -6,7 +6,7 @@ import pytest
 
 from shoal.cli.doctor import underlay
 from shoal.cli.doctor.finding import Level
-from shoal.common import ping
+from shoal.common.linux import ping
 
 PEER = "192.0.2.2"
 

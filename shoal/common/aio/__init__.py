@@ -1,0 +1,1 @@
+"""Tools for asyncio: background tasks, backoff, threads and child processes."""

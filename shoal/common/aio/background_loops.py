@@ -1,0 +1,210 @@
+"""Keep background loops running, and stop them in order.
+
+`LoopSupervisor` restarts a loop that failed or ended, with growing delays. `StoppableGroup` is
+a TaskGroup that can be stopped (Python 3.11 has no `TaskGroup.cancel`). `shut_down` runs the
+last steps of a program, each with a time limit. Used by the programs' main modules and by the
+leader.
+"""
+
+import asyncio
+import random
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from contextlib import asynccontextmanager
+from typing import Any, NoReturn, TypeVar
+
+import structlog
+from msgspec import Struct
+
+from shoal.common.aio.backoff import Backoff
+from shoal.common.clock import Clock
+from shoal.model.errors import ClusterError, Unavailable
+
+_log = structlog.get_logger(__name__)
+
+T = TypeVar("T")
+
+
+class LoopFailure(Struct, frozen=True, kw_only=True):
+    """One failed run of a supervised loop. `error` is None if the loop simply ended."""
+
+    name: str
+    error: Exception | None
+    in_a_row: int
+    delay: float
+
+
+ReportFailure = Callable[[LoopFailure], None]
+"""Called after each failed run, for example to count them; must not block or raise."""
+
+
+class RestartPolicy(Struct, frozen=True, kw_only=True):
+    """How a loop is restarted.
+
+    After `healthy_after` seconds of running, delays and the count of failures start over. After
+    `give_up_after` failures in a row `Unavailable` is raised, by which a leader gives up
+    leadership; None: never.
+    """
+
+    backoff: Backoff = Backoff(first=0.2, cap=30.0)
+    healthy_after: float = 60.0
+    give_up_after: int | None = None
+
+
+DEFAULT_RESTART_POLICY = RestartPolicy()
+
+
+class LoopSupervisor:
+    """Restarts loops that fail or end."""
+
+    def __init__(
+        self, clock: Clock, rng: random.Random, report: ReportFailure | None = None
+    ) -> None:
+        self._clock = clock
+        self._rng = rng
+        self._report = report
+
+    async def keep_running(
+        self,
+        name: str,
+        run: Callable[[], Awaitable[None]],
+        policy: RestartPolicy = DEFAULT_RESTART_POLICY,
+    ) -> NoReturn:
+        """Run a loop for ever. Call this inside a TaskGroup, and cancel it to stop.
+
+        A loop that ends without an error is restarted too, because these loops should never
+        end.
+        """
+        delays = policy.backoff.delays(self._rng)
+        in_a_row = 0
+        while True:
+            started = self._clock.monotonic()
+            error = await outcome_of(lambda: in_own_task(run))
+            if self._clock.monotonic() - started >= policy.healthy_after:
+                delays = policy.backoff.delays(self._rng)
+                in_a_row = 0
+            in_a_row += 1
+            failure = LoopFailure(name=name, error=error, in_a_row=in_a_row, delay=next(delays))
+            self._report_failure(failure)
+            if policy.give_up_after is not None and in_a_row >= policy.give_up_after:
+                raise Unavailable(
+                    f"{name} failed {in_a_row} times in a row"
+                    + (f", last with: {error}" if error is not None else "")
+                ) from error
+            await asyncio.sleep(failure.delay)
+
+    def _report_failure(self, failure: LoopFailure) -> None:
+        if failure.error is None:
+            _log.warning("loop ended", loop=failure.name, restart_in=failure.delay)
+        else:
+            _log.error(
+                "loop failed",
+                loop=failure.name,
+                restart_in=failure.delay,
+                in_a_row=failure.in_a_row,
+                exc_info=failure.error,
+            )
+        if self._report is not None:
+            self._report(failure)
+
+
+async def in_own_task(run: Callable[[], Awaitable[T]]) -> T:
+    """Await `run` so that a cancellation of the caller wins over an error of the same moment.
+
+    Before Python 3.13 a TaskGroup raises only the error then, and a loop that catches it and
+    tries again would never stop.
+    """
+    async with asyncio.TaskGroup() as group:
+        task = group.create_task(outcome_of(run))
+    outcome = task.result()
+    if isinstance(outcome, Exception):
+        raise outcome
+    return outcome
+
+
+async def outcome_of(run: Callable[[], Awaitable[T]]) -> T | Exception:
+    """Return the result of `run`, or the error that it raises."""
+    try:
+        return await run()
+    except Exception as error:  # noqa: BLE001 - the callers report or raise it
+        return error
+
+
+class _Stop(Exception):
+    """Raised inside a StoppableGroup to stop it."""
+
+
+class StoppableGroup:
+    """A TaskGroup that can be stopped; create it with `stoppable_group`."""
+
+    def __init__(self, group: asyncio.TaskGroup) -> None:
+        self._group = group
+        self._stopping = False
+        self._tasks: dict[asyncio.Task[object], None] = {}  # ordered, for the simulation
+        self.body_has_ended = False
+
+    def start(self, work: Coroutine[Any, Any, object], *, name: str) -> None:
+        """Start a task in this group."""
+        task = self._group.create_task(work, name=name)
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
+        if self._stopping:
+            task.cancel()
+
+    def stop(self) -> None:
+        """Cancel all tasks of the group and the body of its `async with` block.
+
+        The block then ends without an error.
+        """
+        if not self._stopping:
+            self._stopping = True
+            self._group.create_task(self._stop(), name="stop")
+
+    async def _stop(self) -> None:
+        # Before Python 3.13 a group that ends by an error swallows a cancellation from outside.
+        if not self.body_has_ended:
+            raise _Stop
+        for task in list(self._tasks):
+            task.cancel()
+
+
+@asynccontextmanager
+async def stoppable_group() -> AsyncIterator[StoppableGroup]:
+    """Open a group that `stop` ends without an error; other failures are raised as usual."""
+    try:
+        async with asyncio.TaskGroup() as group:
+            stoppable = StoppableGroup(group)
+            yield stoppable
+            stoppable.body_has_ended = True
+    except* _Stop:
+        _log.debug("group stopped")
+
+
+class ShutdownStage(Struct, frozen=True, kw_only=True):
+    """One step of a shutdown and the seconds it may take."""
+
+    name: str
+    stop: Callable[[], Awaitable[None]]
+    limit: float
+
+
+async def shut_down(stages: Sequence[ShutdownStage]) -> tuple[str, ...]:
+    """Run the stages in order, each with its own time limit; return the names of failed ones.
+
+    After a stage that fails or takes too long the next one still runs: the store must be closed
+    even if draining hangs.
+    """
+    failed = []
+    for stage in stages:
+        try:
+            async with asyncio.timeout(stage.limit):
+                await stage.stop()
+        except TimeoutError:
+            _log.warning("shutdown stage timed out", stage=stage.name, limit=stage.limit)
+            failed.append(stage.name)
+        except (ClusterError, OSError) as error:
+            _log.warning("shutdown stage failed", stage=stage.name, reason=str(error))
+            failed.append(stage.name)
+        except Exception:  # noqa: BLE001 - the next stage must run
+            _log.exception("shutdown stage failed", stage=stage.name)
+            failed.append(stage.name)
+    return tuple(failed)

@@ -1,0 +1,31 @@
+"""Hedged requests: repeat a request while the first one is still unanswered.
+
+TCP resends a lost SYN after 1 s, and other segments after 0.2 s, doubling each time. A check
+with a short deadline cannot wait for that. Only for requests that are safe to repeat.
+"""
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+from shoal.common.aio.background_loops import outcome_of
+
+T = TypeVar("T")
+
+
+async def hedged(request: Callable[[], Coroutine[Any, Any, T]], interval: float) -> T:
+    """Start `request` every `interval` seconds; return or raise the first outcome.
+
+    The other requests are cancelled. The caller sets the time limit.
+    """
+    started: list[asyncio.Task[T | Exception]] = []
+    async with asyncio.TaskGroup() as group:
+        while not any(task.done() for task in started):
+            started.append(group.create_task(outcome_of(request), name="hedged request"))
+            await asyncio.wait(started, timeout=interval, return_when=asyncio.FIRST_COMPLETED)
+        outcome = next(task.result() for task in started if task.done())
+        for task in started:
+            task.cancel()
+    if isinstance(outcome, Exception):
+        raise outcome
+    return outcome

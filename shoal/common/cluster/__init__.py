@@ -1,0 +1,1 @@
+"""Joining a cluster, finding its managers, and gRPC between nodes."""

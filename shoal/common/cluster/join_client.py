@@ -1,0 +1,233 @@
+"""How a host joins a cluster: get the root certificate, check it, request a node certificate.
+
+The first connection is not verified and transfers only the root, whose digest must be the one
+in the join token. The second connection sends the token; there the manager must prove with a
+certificate of that root that it is one. A node whose certificate expired while it was off gets
+a new one in the same way (`renew_expired`). The agent calls both functions and does the
+retries.
+"""
+
+import asyncio
+import ssl
+from collections.abc import Callable
+from typing import TypeVar
+
+import aiohttp
+import msgspec
+from cryptography import x509
+from msgspec import Struct
+
+from shoal.common.cluster.join_token import JoinToken, parse_token, root_digest
+from shoal.common.cluster.join_wire import (
+    CERTIFICATES_PATH,
+    MAX_ANSWER_BYTES,
+    RENEWALS_PATH,
+    ROOTS_PATH,
+    CertificateAnswer,
+    CertificateRequest,
+    RenewalRequest,
+    Roots,
+    decode_error,
+    joining_address,
+)
+from shoal.common.host.swarm_ports import BESIDE_SWARM, USUAL
+from shoal.common.pki.certificates import Role, load_chain, new_csr_pem, role_name, to_pem
+from shoal.common.pki.identity import Identity, identity_of
+from shoal.common.pki.tls import anonymous_client_context
+from shoal.model.errors import Internal, InvalidArgument, Unauthenticated, Unavailable
+
+CALL_SECONDS = 10.0
+CONNECT_SECONDS = 5.0
+
+Answer = TypeVar("Answer")
+
+
+class JoiningHost(Struct, frozen=True, kw_only=True):
+    """Information that a joining host sends to the manager.
+
+    If `address` is empty, the manager uses the one that the connection comes from.
+    """
+
+    hostname: str
+    address: str = ""
+    availability: str = "active"
+
+
+class Joined(Struct, frozen=True, kw_only=True):
+    """The node's new identity, not saved yet, and the managers' addresses."""
+
+    identity: Identity
+    managers: tuple[str, ...]
+
+
+async def join(
+    manager: str,
+    token: str,
+    host_info: JoiningHost,
+    key_pem: bytes,
+    check_port: Callable[[int], None] | None = None,
+) -> Joined:
+    """Join the cluster of the manager at `manager` (`host[:port]`, its gRPC address).
+
+    Use the same key for every attempt (`certificates.new_key_pem`). If a response was lost, the
+    manager recognizes the repeated request by its key and creates no second node.
+    `check_port` gets the port of the cluster's agents, and may raise before a node is created.
+
+    Raises:
+        InvalidArgument: the token is malformed.
+        Unauthenticated: the token or the root's digest is wrong.
+        Unavailable, ResourceExhausted: worth a retry.
+        ClusterError: any other refusal, in the manager's words.
+    """
+    parsed = parse_token(token)
+    root, agent_port = await _fetch_root(manager, parsed)
+    if check_port is not None:
+        check_port(agent_port)
+    return await request_certificate(manager, root, parsed, host_info, key_pem)
+
+
+async def _fetch_root(manager: str, token: JoinToken) -> tuple[x509.Certificate, int]:
+    """Return the root certificate that has the token's digest, and the agents' port."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    answer = await _call(manager, "GET", ROOTS_PATH, b"", context, Roots)
+    try:
+        roots = load_chain(answer.roots.encode(), what="manager's root certificate")
+    except InvalidArgument as error:
+        raise Internal(str(error)) from error
+    for root in roots:
+        if root_digest(root) == token.digest:
+            return root, answer.agent_port
+    raise Unauthenticated(
+        f"remote CA does not match fingerprint. Expected: {token.digest}, "
+        f"got {root_digest(roots[0])}"
+    )
+
+
+async def request_certificate(
+    manager: str,
+    root: x509.Certificate,
+    token: JoinToken,
+    host_info: JoiningHost,
+    key_pem: bytes,
+) -> Joined:
+    """Send a signing request and the token to a manager that has a certificate of the root."""
+    body = CertificateRequest(
+        csr=new_csr_pem(key_pem).decode(),
+        token=str(token),
+        hostname=host_info.hostname,
+        address=host_info.address,
+        availability=host_info.availability,
+    )
+    answer = await _call(
+        manager,
+        "POST",
+        CERTIFICATES_PATH,
+        msgspec.json.encode(body),
+        anonymous_client_context(to_pem([root])),
+        CertificateAnswer,
+    )
+    identity = identity_of(
+        key_pem=key_pem,
+        certificate_pem=answer.certificate.encode(),
+        roots_pem=answer.roots.encode(),
+    )
+    return Joined(identity=identity, managers=answer.managers)
+
+
+async def renew_expired(manager: str, identity: Identity) -> Identity:
+    """Get a new certificate for the same node and key, after the old one has expired.
+
+    Raises:
+        NotFound: the node was removed from the cluster.
+        PermissionDenied: the cluster has this node with a newer certificate.
+        Unavailable, Unauthenticated: this manager cannot help yet.
+    """
+    body = RenewalRequest(
+        csr=new_csr_pem(identity.key_pem).decode(),
+        certificate=identity.certificate_pem.decode(),
+    )
+    answer = await _call(
+        manager,
+        "POST",
+        RENEWALS_PATH,
+        msgspec.json.encode(body),
+        anonymous_client_context(identity.roots_pem),
+        CertificateAnswer,
+    )
+    return identity_of(
+        key_pem=identity.key_pem,
+        certificate_pem=answer.certificate.encode(),
+        roots_pem=answer.roots.encode(),
+    )
+
+
+async def _call(
+    manager: str,
+    method: str,
+    path: str,
+    body: bytes,
+    context: ssl.SSLContext,
+    answer_type: type[Answer],
+) -> Answer:
+    host, port = joining_address(manager)
+    authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    try:
+        status, content = await _send_request(
+            method, f"https://{authority}{path}", body, context
+        )
+    except aiohttp.ClientConnectorCertificateError as error:
+        raise Unauthenticated(_certificate_error(authority, error.certificate_error)) from error
+    except aiohttp.ClientSSLError as error:
+        raise Unavailable(
+            f"no TLS with the manager at {authority}: {error}; "
+            "it must be the port after the manager's own (2378 for 2377)"
+        ) from error
+    except TimeoutError as error:
+        raise Unavailable(
+            f"Timeout was reached before node joined: no answer from {authority}"
+        ) from error
+    except (aiohttp.ClientError, OSError) as error:
+        hint = f"; beside a Docker Swarm, managers have port {BESIDE_SWARM.port}"
+        hint = hint if port == USUAL.join_port else ""
+        raise Unavailable(f"cannot reach the manager at {authority}: {error}{hint}") from error
+    if status != 200:
+        raise decode_error(status, content)
+    try:
+        return msgspec.json.decode(content, type=answer_type)
+    except msgspec.MsgspecError as error:
+        raise Internal(f"the manager at {authority} answered in an unknown form") from error
+
+
+async def _send_request(
+    method: str, url: str, body: bytes, context: ssl.SSLContext
+) -> tuple[int, bytes]:
+    async with (
+        asyncio.timeout(CALL_SECONDS),
+        aiohttp.ClientSession(
+            timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_SECONDS)
+        ) as session,
+        session.request(
+            method,
+            url,
+            data=body or None,
+            ssl=context,
+            server_hostname=role_name(Role.MANAGER),
+            allow_redirects=False,
+        ) as response,
+    ):
+        content = b""
+        while chunk := await response.content.read(MAX_ANSWER_BYTES - len(content)):
+            content += chunk
+            if len(content) >= MAX_ANSWER_BYTES:
+                raise aiohttp.ClientPayloadError("the answer is too long")
+        return response.status, content
+
+
+def _certificate_error(authority: str, error: Exception) -> str:
+    reason = error.verify_message if isinstance(error, ssl.SSLCertVerificationError) else error
+    return (
+        f"the manager at {authority} cannot prove to be one of the cluster's: {reason}. "
+        "Check both hosts' clocks, and that nobody else holds that address"
+    )

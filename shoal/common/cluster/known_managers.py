@@ -1,0 +1,34 @@
+"""The managers' addresses on disk, through which a host reaches its cluster after a restart.
+
+The agent writes them when it founds or joins a cluster and while its host has a manager. That
+manager reads them, and so does an agent that has not had a newer list from a manager.
+"""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from shoal.common.linux.synced_files import replace_synced
+
+_FILE = "managers.json"
+
+
+def save_managers(state: str, managers: Sequence[str]) -> None:
+    """Save the managers' gRPC addresses (`host:port`).
+
+    An unchanged list is not written again, so that this works on a full disk.
+    """
+    if tuple(managers) == load_managers(state):
+        return
+    path = Path(state) / _FILE
+    path.parent.mkdir(parents=True, exist_ok=True)
+    replace_synced(path, msgspec.json.encode(tuple(managers)), 0o644)
+
+
+def load_managers(state: str) -> tuple[str, ...]:
+    """Return the saved addresses; () if there are none."""
+    try:
+        return msgspec.json.decode((Path(state) / _FILE).read_bytes(), type=tuple[str, ...])
+    except FileNotFoundError:
+        return ()

@@ -1,0 +1,1 @@
+"""A host's settings, and the files and messages of its supervisor."""

@@ -1,0 +1,374 @@
+"""The configuration of one host: `host.toml` and the flags of `shoal host`.
+
+The supervisor loads it and gives it to agent and manager: as an object to those that it forks,
+as JSON (`encode_config`) to programs that are started separately. It contains no secrets (see
+`identity`) and no settings of the cluster (see the store).
+"""
+
+import hashlib
+import re
+import socket
+import tomllib
+from collections.abc import Mapping, Sequence
+from ipaddress import ip_network
+from pathlib import Path
+
+import msgspec
+
+from shoal.common.host import oci_runtimes
+from shoal.common.host.tcp_hosts import check_hosts, parse_host, parse_metrics_address
+from shoal.common.outbound.credential_helpers import check_helpers
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.releases import series
+from shoal.model.resources import parse_generic_resources
+from shoal.model.text_encoding import decode_text, no_break_space_hint
+from shoal.model.units import parse_size
+
+DEFAULT_FILE = Path("/etc/shoal/host.toml")
+
+MIN_STORE_QUOTA = 32 << 20
+_MIN_LOG_SIZE = 1 << 20
+_KEYS_OF_0_2 = """
+    state run address address_guessed hostname instance data_path_address listen_address port
+    join_port etcd_port agent_port vxlan_port etcd labels generic_resources reclaim_images_at
+    insecure_registries registry_mirrors credential_helpers signature_policy store_quota
+    default_runtime hosts tlscacert tlscert tlskey tlsverify metrics_address
+"""
+
+_PREFIX = re.compile(r"[a-z][a-z0-9]{0,7}")
+_HOST = r"(?:[A-Za-z0-9_.-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"
+_REGISTRY = re.compile(_HOST)
+_MIRROR = re.compile(rf"https?://{_HOST}(?:/[A-Za-z0-9_.~-]+)*(?<!/v2)/?")
+_MAX_LINK_PREFIX = 6
+_PORTS = ("port", "join_port", "etcd_port", "agent_port", "vxlan_port")
+
+
+class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Settings of one host; keys of `host.toml` and flags of `shoal host` have these names.
+
+    Attributes:
+        state: directory of what must survive a reboot: identity, etcd, images, tasks.
+        run: directory of sockets, pids and mounts; empty after a reboot.
+        address: the IP address at which other hosts reach this one.
+        address_guessed: the address was detected, not configured. If it is ambiguous, `swarm
+            init` and `join` ask for one.
+        local_address: the host's own address, if `address` is a public one behind 1:1 NAT.
+        hostname: the node's name in `docker node ls`.
+        instance: prefix of the names of all kernel objects, so that several hosts can share a
+            machine.
+        data_path_address: address for VXLAN traffic; empty: `address`.
+        listen_address: address on which the manager listens; empty: all.
+        mtu: of bridge networks that set none; 0: that of the default route, up to 1500.
+        filter_forwarding: whether to drop packets that other machines route through this host.
+            None: on new hosts, if the agent has turned IP forwarding on.
+        etcd: the etcd program: a name on PATH or a path.
+        labels: `name=value` each; constraints see them as `engine.labels.NAME`.
+        generic_resources: what tasks can reserve on this host: `KIND=NAME` each for named
+            resources, `KIND=COUNT` for a number of them.
+        reclaim_images_at: percentage of disk use above which old build caches are removed, and
+            images that no container needs and a registry still has; 0: never.
+        log_max_size: how much of its log a new container keeps unless it sets `max-size`, such
+            as `1g`; `0`: no limit. Empty: see `log_limit`.
+        insecure_registries: `HOST[:PORT]` or networks whose registries may use plain HTTP or a
+            certificate of an unknown authority. Registries on this machine always may.
+        registry_mirrors: `http[s]://HOST[:PORT][/PATH]` each, tried first for Docker Hub.
+        credential_helpers: `docker-credential-*` programs by registry, for pulls without
+            credentials of their own; `default` for all other registries.
+        signature_policy: file that says which images are accepted, in the format of containers'
+            `policy.json`. Empty: /etc/containers/policy.json if it exists.
+        store_quota: maximum size of the etcd database on this host, such as `8g`. The smallest
+            value of all managers counts. At least 32m.
+        default_runtime: `runc` or `crun`, for containers that ask for none. Empty: crun if it
+            is installed and the host has cgroup v2 only, else runc.
+        hosts: `tcp://ADDRESS[:PORT]` each, where the Engine API is served besides its unix
+            socket.
+        tlscacert: PEM file of the authorities whose client certificates are accepted there.
+        tlscert: PEM file of the certificate that this host presents there.
+        tlskey: PEM file of that certificate's key.
+        tlsverify: accepted because dockerd has it; client certificates are always required.
+        metrics_address: `ADDRESS:PORT` where `GET /metrics` is served to anybody, without TLS.
+    """
+
+    state: str = "/var/lib/shoal"
+    run: str = "/run/shoal"
+    address: str = ""
+    address_guessed: bool = False
+    local_address: str = ""
+    hostname: str = ""
+    instance: str = "shoal"
+    data_path_address: str = ""
+    listen_address: str = ""
+    port: int = 2377
+    join_port: int = 2378
+    etcd_port: int = 2384
+    agent_port: int = 7946
+    vxlan_port: int = 4789
+    mtu: int = 0
+    filter_forwarding: bool | None = None
+    etcd: str = "etcd"
+    labels: tuple[str, ...] = ()
+    generic_resources: tuple[str, ...] = ()
+    reclaim_images_at: int = 0
+    log_max_size: str = ""
+    insecure_registries: tuple[str, ...] = ()
+    registry_mirrors: tuple[str, ...] = ()
+    credential_helpers: Mapping[str, str] = {}
+    signature_policy: str = ""
+    store_quota: str = "4g"
+    default_runtime: str = ""
+    hosts: tuple[str, ...] = ()
+    tlscacert: str = ""
+    tlscert: str = ""
+    tlskey: str = ""
+    tlsverify: bool = True
+    metrics_address: str = ""
+
+    @property
+    def manager_address(self) -> str:
+        """The `host:port` of this host's manager for gRPC, while it is one."""
+        return host_and_port(self.address, self.port)
+
+    @property
+    def own_address(self) -> str:
+        """`address`, or behind 1:1 NAT the address that it is translated to."""
+        return self.local_address or self.address
+
+    def direct(self, address: str) -> str:
+        """Return where this host connects for `IP` or `IP:port`: to itself not through NAT."""
+        host, colon, port = address.partition(":")
+        return f"{self.own_address}{colon}{port}" if host == self.address else address
+
+    @property
+    def manager_secrets(self) -> Path:
+        """Directory of what only a manager has: etcd's certificate, the data key."""
+        return Path(self.state) / "manager"
+
+    @property
+    def link_prefix(self) -> str:
+        """Prefix for names of this host's network links; the kernel allows 15 bytes in all."""
+        if len(self.instance) <= _MAX_LINK_PREFIX:
+            return self.instance
+        return self.instance[:3] + hashlib.sha256(self.instance.encode()).hexdigest()[:3]
+
+    @property
+    def tls_files(self) -> Mapping[str, str]:
+        """The paths of the TLS files by the names of their settings."""
+        return {name: getattr(self, name) for name in ("tlscacert", "tlscert", "tlskey")}
+
+    @property
+    def data_path(self) -> str:
+        """The address for VXLAN traffic."""
+        return self.data_path_address or self.address
+
+
+def host_and_port(address: str, port: int) -> str:
+    """Return `address:port`, with brackets around an IPv6 address."""
+    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+
+
+def encode_config(config: HostConfig) -> str:
+    """Encode the configuration as JSON, for a program that the supervisor does not fork."""
+    return msgspec.json.encode(config).decode()
+
+
+def decode_config(text: str) -> HostConfig:
+    return msgspec.json.decode(text, type=HostConfig)
+
+
+def load_config(file: Path | None, flags: Mapping[str, object]) -> HostConfig:
+    """Load the configuration: defaults, then the file, then the given flags; check the result.
+
+    If `file` is None, the default file is read if it exists. A file that is named must exist.
+
+    Raises:
+        InvalidArgument: the file cannot be read, or a setting is wrong.
+    """
+    settings: dict[str, object] = dict(_read_file(file))
+    settings.update({key: value for key, value in flags.items() if value is not None})
+    try:
+        config = msgspec.convert(settings, HostConfig)
+    except msgspec.ValidationError as error:
+        raise InvalidArgument(f"host configuration: {error}") from error
+    return _validate(_fill_in_defaults(config))
+
+
+def check_keys_known_to(version: str, file: Path | None) -> None:
+    """Raise FailedPrecondition if an earlier version would not start with this file."""
+    unknown = sorted(_read_file(file).keys() - set(_KEYS_OF_0_2.split()))
+    if unknown and series(version) < (0, 3):
+        raise FailedPrecondition(
+            f"Shoal {version} does not start with settings of a later version: first remove"
+            f" {', '.join(unknown)} from {file or DEFAULT_FILE}"
+        )
+
+
+def _read_file(file: Path | None) -> Mapping[str, object]:
+    path, text = file or DEFAULT_FILE, ""
+    try:
+        text = decode_text(path.read_bytes(), f"configuration file {path}")
+        return tomllib.loads(text)
+    except FileNotFoundError as error:
+        if file is None:
+            return {}
+        raise InvalidArgument(f"configuration file {path} does not exist") from error
+    except (OSError, tomllib.TOMLDecodeError) as error:
+        reason = f"{error}{no_break_space_hint(text)}"
+        raise InvalidArgument(f"configuration file {path} cannot be read: {reason}") from error
+
+
+def _fill_in_defaults(config: HostConfig) -> HostConfig:
+    files = {**config.tls_files, "signature_policy": config.signature_policy}
+    return msgspec.structs.replace(
+        config,
+        state=str(Path(config.state).absolute()),
+        run=str(Path(config.run).absolute()),
+        address=config.address or _outgoing_address(),
+        address_guessed=not config.address,
+        hostname=config.hostname or socket.gethostname(),
+        **{name: str(Path(path).absolute()) for name, path in files.items() if path},
+    )
+
+
+def _outgoing_address() -> str:
+    """Return the address that the kernel would use to reach the internet; no packet is sent.
+
+    A host without a default route gets the loopback address until `swarm init` or `join` names
+    one.
+    """
+    for family, probe in ((socket.AF_INET, "192.0.2.1"), (socket.AF_INET6, "2001:db8::1")):
+        with socket.socket(family, socket.SOCK_DGRAM) as udp:
+            try:
+                udp.connect((probe, 9))
+            except OSError:
+                continue
+            return str(udp.getsockname()[0])
+    return "127.0.0.1"
+
+
+def _validate(config: HostConfig) -> HostConfig:
+    given = (name for name in ("listen_address", "local_address") if getattr(config, name))
+    for field in ("address", "data_path", *given):
+        if not _is_address(getattr(config, field)):
+            raise InvalidArgument(
+                f"{field} {getattr(config, field)!r} is not an IP address", field=field
+            )
+    if not _PREFIX.fullmatch(config.instance):
+        raise InvalidArgument(
+            f"instance {config.instance!r} must be 1 to 8 of a-z and 0-9, a letter first",
+            field="instance",
+        )
+    if config.mtu and not 68 <= config.mtu <= 65535:
+        raise InvalidArgument(
+            f"mtu {config.mtu} must be from 68 to 65535, or 0 for automatic", field="mtu"
+        )
+    label_map(config.labels)
+    if not 0 <= config.reclaim_images_at < 100:
+        raise InvalidArgument(
+            f"reclaim_images_at {config.reclaim_images_at} must be a percentage from 1 to 99,"
+            " or 0 for never",
+            field="reclaim_images_at",
+        )
+    parse_generic_resources(config.generic_resources)
+    _check_registries(config)
+    _check_quota(config.store_quota)
+    _check_log_size(config.log_max_size)
+    _check_runtime(config.default_runtime)
+    check_hosts(config.hosts, config.tls_files, verify=config.tlsverify)
+    _check_ports(config)
+    return config
+
+
+def _check_ports(config: HostConfig) -> None:
+    ports = {name: getattr(config, name) for name in _PORTS}
+    for name, number in ports.items():
+        if not 0 < number < 65536:
+            raise InvalidArgument(f"{name} {number} is not a port from 1 to 65535", field=name)
+    tcp = {name: number for name, number in ports.items() if name != "vxlan_port"}
+    if config.metrics_address:
+        tcp["metrics_address"] = parse_metrics_address(config.metrics_address).port
+    if len(set(tcp.values())) < len(tcp):
+        raise InvalidArgument(f"two services share one port: {tcp}", field="port")
+    for host in config.hosts:
+        if parse_host(host).port in tcp.values():
+            raise InvalidArgument(f"hosts: {host} has a port of this: {tcp}", field="hosts")
+
+
+def _check_registries(config: HostConfig) -> None:
+    for registry in config.insecure_registries:
+        _check_insecure(registry)
+    for mirror in config.registry_mirrors:
+        if not _MIRROR.fullmatch(mirror):
+            raise InvalidArgument(
+                f"registry_mirrors: {mirror!r} is not http://HOST or https://HOST, with or"
+                " without a port and the path that comes before /v2",
+                field="registry_mirrors",
+            )
+    check_helpers(config.credential_helpers)
+
+
+def _check_insecure(registry: str) -> None:
+    if "/" in registry and "://" not in registry:
+        try:
+            ip_network(registry)
+        except ValueError as error:
+            raise InvalidArgument(
+                f"insecure_registries: {error}", field="insecure_registries"
+            ) from error
+    elif not _REGISTRY.fullmatch(registry):
+        raise InvalidArgument(
+            f"insecure_registries: {registry!r} is neither HOST, HOST:PORT nor a network such"
+            " as 10.0.0.0/8",
+            field="insecure_registries",
+        )
+
+
+def _check_quota(text: str) -> None:
+    try:
+        enough = parse_size(text) >= MIN_STORE_QUOTA
+    except ValueError:
+        enough = False
+    if not enough:
+        raise InvalidArgument(
+            f"store_quota {text!r} must be a size of at least 32m, like 4g", field="store_quota"
+        )
+
+
+def _check_log_size(text: str) -> None:
+    try:
+        is_valid = text in ("", "0") or parse_size(text) >= _MIN_LOG_SIZE
+    except ValueError:
+        is_valid = False
+    if not is_valid:
+        raise InvalidArgument(
+            f'log_max_size {text!r} must be a size of at least 1m, like "100m", or "0" for no'
+            " limit",
+            field="log_max_size",
+        )
+
+
+def _check_runtime(name: str) -> None:
+    if name not in ("", *oci_runtimes.MIN_VERSIONS):
+        raise InvalidArgument(
+            f"default_runtime {name!r} must be runc or crun", field="default_runtime"
+        )
+
+
+def label_map(labels: Sequence[str]) -> Mapping[str, str]:
+    """Return the host's labels by name; InvalidArgument for one that is not `name=value`."""
+    found: dict[str, str] = {}
+    for label in labels:
+        name, equals, value = label.partition("=")
+        if not name.strip() or not equals:
+            raise InvalidArgument(f"labels: {label!r} is not name=value", field="labels")
+        found[name] = value
+    return found
+
+
+def _is_address(text: str) -> bool:
+    for family in (socket.AF_INET, socket.AF_INET6):
+        try:
+            socket.inet_pton(family, text)
+        except OSError:
+            continue
+        return True
+    return False

@@ -1,0 +1,55 @@
+"""Chooses the etcd program: the configured one, one of the Debian package, or PATH's. Blocking.
+
+Once all members run a newer minor version, the older one cannot open their data. So a member
+keeps its minor version until the cluster's format rises.
+"""
+
+import shutil
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+from shoal.common.host.config import HostConfig
+from shoal.common.host.etcd_known_bugs import Version, find_version
+from shoal.common.linux.programs import run_program
+
+_BUNDLED = Path(sys.prefix) / "etcd"
+
+
+class EtcdProgram(NamedTuple):
+    """A program with its major and minor version; () if it does not tell them."""
+
+    path: str
+    version: Version
+
+
+def choose_etcd(
+    config: HostConfig, previous: str = "", minimum: Version = (), bundle: Path = _BUNDLED
+) -> EtcdProgram:
+    """Return the program for a member that ran `previous`; for a new member the newest.
+
+    `bundle` has the package's programs, as `3.5/etcd`.
+    """
+    bundled = [
+        EtcdProgram(str(path.resolve()), find_version(path.parent.name))
+        for path in bundle.glob("*/etcd")
+    ]
+    if is_etcd_configured(config) or not bundled:
+        return _ask(config.etcd)
+    newest = max(bundled, key=lambda program: program.version)
+    if not previous:
+        return newest
+    before = [_ask(previous)] if shutil.which(previous) else []
+    needed = max([minimum, *(program.version for program in before)])
+    fitting = [program for program in (*bundled, *before) if program.version >= needed]
+    return min(fitting, key=lambda program: program.version, default=newest)
+
+
+def is_etcd_configured(config: HostConfig) -> bool:
+    """Whether the operator has named a program."""
+    return config.etcd != HostConfig().etcd
+
+
+def _ask(program: str) -> EtcdProgram:
+    result = run_program((program, "--version"))
+    return EtcdProgram(program, () if result.status else find_version(result.output)[:2])

@@ -1,0 +1,31 @@
+"""Tells hosts that were set up with version 0.3 or later from upgraded ones. Blocking.
+
+Defaults that would surprise on an upgraded host apply to new hosts only. A file in the state
+directory marks them. `host.toml` is never written for this, because earlier versions refuse
+keys that they do not know.
+"""
+
+from pathlib import Path
+
+from shoal.common.host.config import HostConfig
+from shoal.common.linux.synced_files import replace_synced
+
+_MARKER = "new-since-0.3"
+
+
+def record_new_host(config: HostConfig) -> None:
+    """Mark a host that has never run. Call it before the agent's first start ends."""
+    state = Path(config.state)
+    if _has_never_run(state):
+        state.mkdir(parents=True, exist_ok=True)
+        replace_synced(state / _MARKER, b"", 0o644)
+
+
+def is_new_host(config: HostConfig) -> bool:
+    """Whether the host has never run a version before 0.3."""
+    state = Path(config.state)
+    return _has_never_run(state) or (state / _MARKER).exists()
+
+
+def _has_never_run(state: Path) -> bool:
+    return not (state / "containers").exists()

@@ -1,0 +1,40 @@
+"""Choose the OCI runtime for containers: runc or crun.
+
+On hosts with cgroup v2 only, the default is crun if it is installed: it starts a container in
+half of runc's time and with half of the CPU use. The agent asks when it starts, `shoal doctor`
+each time it runs.
+"""
+
+from collections.abc import Mapping
+
+from shoal.common.host.etcd_known_bugs import Version, find_version
+from shoal.common.linux.programs import run_program
+
+RUNC = "runc"
+CRUN = "crun"
+MIN_VERSIONS: Mapping[str, Version] = {RUNC: (1, 1, 0), CRUN: (1, 8, 1)}
+"""The oldest versions with all features that Shoal needs; Debian 12 has them."""
+
+
+def installed_versions() -> dict[str, str]:
+    """Return the versions of the runtimes that this host has, by name."""
+    found: dict[str, str] = {}
+    for name in MIN_VERSIONS:
+        answer = run_program((name, "--version"))
+        if answer.status == 0:
+            found[name] = answer.output.partition("\n")[0].rpartition(" ")[2]
+    return found
+
+
+def choose_default(found: Mapping[str, str], *, v2: bool, configured: str = "") -> str:
+    """Return the runtime for containers that ask for none.
+
+    Args:
+        found: the result of `installed_versions`.
+        v2: the host has cgroup v2 only. crun does not work on some of the others.
+        configured: the runtime in the host's configuration; it is used if it is installed.
+    """
+    if configured in found:
+        return configured
+    good = v2 and find_version(found.get(CRUN, "")) >= MIN_VERSIONS[CRUN]
+    return CRUN if good else RUNC

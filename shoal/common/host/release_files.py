@@ -1,0 +1,99 @@
+"""Which version ran on this host last, and the format of its etcd member's data. Blocking.
+
+With these two files a version is refused before it opens anything. The second one is in etcd's
+directory, so it goes when the host stops being a manager.
+"""
+
+import os
+import sys
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+
+from shoal import __version__
+from shoal.common.host.config import HostConfig
+from shoal.common.host.etcd_programs import choose_etcd, is_etcd_configured
+from shoal.model.errors import FailedPrecondition
+from shoal.model.releases import STATE_FORMAT, Format, MemberFormat, check_format, check_step
+
+T = TypeVar("T")
+
+REFUSED_STATUS = os.EX_CONFIG
+"""The exit status for a refused version; the unit and the package's `preinst` know it."""
+
+
+class LastStart(msgspec.Struct, frozen=True, kw_only=True):
+    """A supervisor's version, Python environment and process id."""
+
+    version: str
+    prefix: str = ""
+    pid: int = 0
+
+
+def last_start_path(config: HostConfig) -> Path:
+    return Path(config.state) / "release.json"
+
+
+def load_last_start(config: HostConfig) -> LastStart | None:
+    return _load(last_start_path(config), LastStart)
+
+
+def record_start(config: HostConfig) -> None:
+    start = LastStart(version=__version__, prefix=sys.prefix, pid=os.getpid())
+    _save(last_start_path(config), start)
+
+
+def load_member_format(state: str) -> MemberFormat | None:
+    return _load(_member_path(state), MemberFormat)
+
+
+def save_member_format(config: HostConfig, member: MemberFormat) -> None:
+    _save(_member_path(config.state), member)
+
+
+def newest_format(config: HostConfig) -> Format:
+    """Return the newest format that this version can run on this host."""
+    return Format(STATE_FORMAT, choose_etcd(config).version)
+
+
+def check_release(
+    config: HostConfig, version: str = __version__, newest: Format | None = None
+) -> None:
+    """Raise FailedPrecondition if a version, by default this one, must not start here."""
+    if not (hasattr(os, "pidfd_open") and hasattr(os, "memfd_create")):
+        raise FailedPrecondition(
+            f"the Python in {sys.base_prefix} was built for old kernels, as conda's is, and"
+            " cannot run a host: make its environment with `/usr/bin/python3 -m venv`"
+        )
+    if last := load_last_start(config):
+        check_step(last.version, version)
+    if member := load_member_format(config.state):
+        newest = newest or newest_format(config)
+        known = Format(newest.state) if is_etcd_configured(config) else newest
+        check_format(version, known, member.current)
+
+
+def _member_path(state: str) -> Path:
+    return Path(state) / "etcd" / "format.json"
+
+
+def _load(path: Path, kind: type[T]) -> T | None:
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=kind)
+    except (OSError, msgspec.MsgspecError):
+        return None  # such as an empty file after a power cut; the next start writes it again
+
+
+def _save(path: Path, record: msgspec.Struct) -> None:
+    """Replace the file. A host with a full disk must start without it."""
+    fresh = path.with_suffix(".new")
+    try:
+        fresh.write_bytes(msgspec.json.encode(record))
+        fresh.replace(path)
+    except OSError as error:
+        import structlog  # slow to load, and the commands that only read do without
+
+        structlog.get_logger(__name__).warning(
+            "file not written", path=str(path), reason=str(error)
+        )

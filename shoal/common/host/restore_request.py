@@ -1,0 +1,35 @@
+"""Tells a starting manager to wait for a backup, instead of using the store that it has."""
+
+from pathlib import Path
+
+import msgspec
+
+from shoal.common.host.config import HostConfig
+from shoal.model.backup import HostState
+
+
+def _request_path(config: HostConfig) -> Path:
+    return Path(config.run) / "restore-request"
+
+
+def unfinished_restore_path(config: HostConfig) -> Path:
+    """This file exists while the store is incomplete: serving it would stop containers."""
+    return config.manager_secrets / "restore-unfinished"
+
+
+def request_restore(config: HostConfig, own: HostState) -> None:
+    """Leave the request, with what this host runs, for the next start of the manager."""
+    path = _request_path(config)
+    path.touch(mode=0o600)
+    path.write_bytes(msgspec.json.encode(own))
+
+
+def take_restore_request(config: HostConfig) -> HostState | None:
+    """Return and delete the request, so that it holds for one start only."""
+    path = _request_path(config)
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=HostState)
+    except FileNotFoundError:
+        return None
+    finally:
+        path.unlink(missing_ok=True)

@@ -1,0 +1,1 @@
+"""Clients of services outside the cluster: HTTP, proxies and credential helpers."""

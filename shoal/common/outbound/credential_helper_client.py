@@ -1,0 +1,100 @@
+"""Asks a `docker-credential-*` program of this host for the credentials of a registry.
+
+The protocol is that of docker/docker-credential-helpers: `PROGRAM get` reads the server's URL
+from stdin and prints JSON. What a program prints may contain a secret, so no error has it.
+"""
+
+import asyncio
+import contextlib
+import os
+from asyncio.subprocess import DEVNULL, PIPE, Process
+from pathlib import Path
+
+import msgspec
+
+from shoal.common.aio.child_processes import child_process
+from shoal.model.errors import FailedPrecondition
+from shoal.model.json_names import fold_keys
+from shoal.model.reference import DEFAULT_DOMAIN
+from shoal.model.registry_auth import RegistryAuth
+
+HELPER_SECONDS = 30.0
+_DOCKER_HUB = "https://index.docker.io/v1/"
+_OUTPUT_LIMIT = 1 << 20
+_NOT_FOUND = b"credentials not found in native keychain"
+_IS_IDENTITY_TOKEN = "<token>"  # noqa: S105 - this user name says that the secret is a token
+
+
+class _Answer(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    username: str
+    secret: str
+
+
+async def ask_helper(
+    program: str,
+    registry: str,
+    seconds: float = HELPER_SECONDS,
+    named_by: str = "credential_helpers in host.toml",
+) -> RegistryAuth | None:
+    """Return the credentials for a registry; None if the program has none for it.
+
+    Raises:
+        FailedPrecondition: the program is missing, fails, or does not answer in time.
+    """
+    server = _DOCKER_HUB if registry == DEFAULT_DOMAIN else registry
+    try:
+        async with asyncio.timeout(seconds):
+            status, output = await _run(program, server)
+    except TimeoutError as error:
+        reason = f"has not answered within {seconds:g} s"
+        raise _failure(program, server, named_by, reason) from error
+    except OSError as error:
+        is_missing = isinstance(error, FileNotFoundError)
+        reason = "is not installed" if is_missing else f"cannot be run: {error.strerror}"
+        raise _failure(program, server, named_by, reason) from error
+    if status:
+        if output.strip() == _NOT_FOUND:
+            return None
+        raise _failure(program, server, named_by, f"has failed with exit status {status}")
+    try:
+        answer = msgspec.convert(fold_keys(msgspec.json.decode(output), _Answer), _Answer)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):  # may quote the output
+        reason = "has not printed JSON with Username and Secret"
+        raise _failure(program, server, named_by, reason) from None
+    if answer.username == _IS_IDENTITY_TOKEN:
+        return RegistryAuth(identity_token=answer.secret)
+    auth = RegistryAuth(username=answer.username, password=answer.secret)
+    return auth if auth.has_credentials else None
+
+
+async def _run(program: str, server: str) -> tuple[int, bytes]:
+    """Return exit status and output. Output beyond the limit is not read."""
+    # Helpers look for their settings in the home directory; systemd sets none for the agent.
+    environment = {"HOME": str(Path.home()), **os.environ}
+    async with child_process(
+        program, "get", stdin=PIPE, stdout=PIPE, stderr=DEVNULL, env=environment
+    ) as process:
+        output = await _exchange(process, server.encode())
+        if len(output) > _OUTPUT_LIMIT:
+            return 0, b""
+        return await process.wait(), output
+
+
+async def _exchange(process: Process, request: bytes) -> bytes:
+    assert process.stdin is not None  # noqa: S101 - both are pipes
+    assert process.stdout is not None  # noqa: S101
+    with contextlib.suppress(BrokenPipeError, ConnectionResetError):  # it need not read this
+        process.stdin.write(request)
+        await process.stdin.drain()
+    process.stdin.close()
+    output = bytearray()
+    while len(output) <= _OUTPUT_LIMIT and (chunk := await process.stdout.read(1 << 16)):
+        output += chunk
+    return bytes(output)
+
+
+def _failure(program: str, server: str, named_by: str, reason: str) -> FailedPrecondition:
+    return FailedPrecondition(
+        f"credential helper {program} {reason}. Try on this host:"
+        f" echo {server} | {program} get ({named_by} names it)"
+    )

@@ -1,0 +1,1 @@
+"""Node certificates, keys and TLS."""

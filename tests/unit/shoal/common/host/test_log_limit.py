@@ -1,0 +1,54 @@
+"""New hosts limit container logs; upgraded hosts keep them until the setting is made."""
+
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.doctor import storage
+from shoal.cli.doctor.finding import CheckedHost, Level
+from shoal.common.host.config import HostConfig, check_keys_known_to, load_config
+from shoal.common.host.log_limit import log_limit
+from shoal.common.host.new_host import record_new_host
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+
+
+def started(state: Path, setting: str = "") -> HostConfig:
+    config = HostConfig(state=str(state), log_max_size=setting)
+    record_new_host(config)
+    (state / "containers").mkdir(exist_ok=True)
+    return config
+
+
+def test_new_host_keeps_its_limit_after_a_restart(tmp_path: Path) -> None:
+    assert log_limit(started(tmp_path / "new")) == 100 << 20
+    assert log_limit(started(tmp_path / "new")) == 100 << 20
+    assert log_limit(started(tmp_path / "new", "0")) == 0
+
+
+def test_upgraded_host_has_no_limit_and_is_advised(tmp_path: Path) -> None:
+    (tmp_path / "containers").mkdir()
+    assert log_limit(started(tmp_path)) == 0
+    [finding] = storage.container_logs(CheckedHost(config=started(tmp_path)))
+    assert finding.level is Level.WARNING
+    assert 'log_max_size = "100m"' in finding.helps
+    assert log_limit(started(tmp_path, "1g")) == 1 << 30
+    for setting in ("1g", "0"):
+        [finding] = storage.container_logs(CheckedHost(config=started(tmp_path, setting)))
+        assert finding.level is Level.OK
+
+
+@pytest.mark.parametrize("size", ["much", "-1", "100"])
+def test_invalid_size_is_refused(tmp_path: Path, size: str) -> None:
+    (tmp_path / "host.toml").write_text(f'log_max_size = "{size}"')
+    with pytest.raises(InvalidArgument, match=r"log_max_size .* at least 1m"):
+        load_config(tmp_path / "host.toml", {})
+
+
+def test_downgrade_is_refused_while_host_toml_has_newer_keys(tmp_path: Path) -> None:
+    file = tmp_path / "host.toml"
+    file.write_text('store_quota = "8g"\n')
+    check_keys_known_to("0.2.0", file)
+    file.write_text('store_quota = "8g"\nlog_max_size = "1g"\n')
+    check_keys_known_to("0.3.0", file)
+    with pytest.raises(FailedPrecondition, match=r"remove log_max_size from .*host.toml"):
+        check_keys_known_to("0.2.0", file)

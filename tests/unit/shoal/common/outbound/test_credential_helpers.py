@@ -1,0 +1,41 @@
+"""Which program is asked for a registry's credentials."""
+
+from collections.abc import Mapping
+
+import pytest
+
+from shoal.common.outbound.credential_helpers import check_helpers, helper_for
+from shoal.model.errors import InvalidArgument
+
+
+def test_a_registry_may_be_named_as_docker_does() -> None:
+    helpers = {
+        "https://index.docker.io/v1/": "hub",
+        "R.example:5000": "ecr-login",
+        "open.example": "",
+        "default": "pass",
+    }
+    check_helpers(helpers)
+    names = ("docker.io", "r.example:5000", "open.example", "r.example")
+    assert [helper_for(each, helpers).removeprefix("docker-credential-") for each in names] == [
+        "hub",
+        "ecr-login",
+        "",
+        "pass",
+    ]
+    assert helper_for("r.example", {}) == ""
+
+
+@pytest.mark.parametrize(
+    ("helpers", "sentence"),
+    [
+        ({"r example": "x"}, "'r example' is neither HOST, HOST:PORT nor \"default\""),
+        ({" ": "x"}, "' ' is neither"),
+        ({"docker.io": "x", "index.docker.io": "y"}, "are the same registry"),
+        ({"r.example": "docker-credential-x"}, "without its beginning: 'x'"),
+        ({"r.example": "/bin/x"}, "'/bin/x' must be what follows docker-credential-"),
+    ],
+)
+def test_mistakes_are_named(helpers: Mapping[str, str], sentence: str) -> None:
+    with pytest.raises(InvalidArgument, match=sentence):
+        check_helpers(helpers)
