@@ -2,8 +2,8 @@
 
 from manager.sidecars import linked_services, network_sidecars
 from manager.view import View
-from shoal.model.app_records import AppOrigin
-from shoal.model.apps import SHOAL_DEPLOY, AppVersion
+from shoal.model.apps.records import AppOrigin
+from shoal.model.apps.versions import SHOAL_DEPLOY, AppVersion
 from shoal.model.objects import Node, Service, Task
 from shoal.model.sidecars import is_sidecar
 from shoal.model.states import NodeState, TaskState, UpdateState

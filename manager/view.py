@@ -26,7 +26,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.states import NodeRole, NodeState
-from shoal.model.volume_locations import AnonymousVolumes
+from shoal.model.volumes.locations import AnonymousVolumes
 
 K = TypeVar("K", bound=KeyedObject)
 

@@ -30,8 +30,8 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.timestamps import parse_datetime
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, Unimplemented
-from shoal.model.log_options import log_details
-from shoal.model.numbers import parse_integer
+from shoal.model.formats.numbers import parse_integer
+from shoal.model.logs.options import log_details
 
 log = structlog.get_logger(__name__)
 

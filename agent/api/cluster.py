@@ -40,8 +40,8 @@ from shoal.common.host.data_key_files import LOCKED_MESSAGE
 from shoal.common.host.swarm_ports import describe_ports
 from shoal.model.assignment import Assignments
 from shoal.model.errors import ClusterError, Unavailable
-from shoal.model.routes import RouteConflicts
 from shoal.model.spec.cluster import RemoteManager, RemoteManagers
+from shoal.model.subnet_conflicts import RouteConflicts
 
 _OK = 200
 ROOTS = ("swarm", "nodes", "services", "tasks", "secrets", "configs", "shoal")

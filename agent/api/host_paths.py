@@ -15,9 +15,9 @@ from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.linux.mountinfo import filesystem_at, mounts
+from shoal.model.api.host_paths import HOST_PATHS_PATH, MAX_PATHS, PathKind, PathState
 from shoal.model.errors import InvalidArgument, Unavailable
-from shoal.model.host_path_api import HOST_PATHS_PATH, MAX_PATHS, PathKind, PathState
-from shoal.model.local_volumes import is_network_filesystem
+from shoal.model.volumes.local_volumes import is_network_filesystem
 
 _SECONDS = 6.0
 """For a file system to answer; managers wait longer for the whole request."""

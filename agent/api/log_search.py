@@ -17,7 +17,7 @@ from agent.logs.search.messages import ContainerLog, SearchRequest
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.engine_http.call import Call, Stream
 from shoal.model.errors import ClusterError, Unavailable
-from shoal.model.log_search import CONTENT_TYPE, LogPage, LogSearch
+from shoal.model.logs.search import CONTENT_TYPE, LogPage, LogSearch
 
 _log = structlog.get_logger(__name__)
 

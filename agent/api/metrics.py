@@ -12,8 +12,8 @@ from agent.metrics.exposition import content_type_for, exposition
 from agent.metrics.recorder import Counters
 from agent.metrics.samples import host_samples
 from shoal.common.engine_http.call import Call
+from shoal.model.api.metrics import Sample, sample
 from shoal.model.errors import ClusterError
-from shoal.model.metrics import Sample, sample
 
 _log = structlog.get_logger(__name__)
 

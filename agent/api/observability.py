@@ -23,7 +23,7 @@ from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
-from shoal.model.charts import ChartQuery
+from shoal.model.api.charts import ChartQuery
 
 
 def observe_host(

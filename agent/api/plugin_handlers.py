@@ -21,8 +21,8 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
 from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.plugins import PluginCopy, Privilege
-from shoal.model.registry_auth import RegistryAuth
 
 _CHUNK = 1 << 18
 

@@ -18,9 +18,9 @@ from agent.plugins.host import HostPlugins
 from agent.runtime.oci import cdi
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
+from shoal.model.api.host_paths import PathKind
+from shoal.model.api.start_check import MAX_PORTS, START_CHECK_PATH, NodeNeeds
 from shoal.model.errors import ClusterError, InvalidArgument
-from shoal.model.host_path_api import PathKind
-from shoal.model.start_check import MAX_PORTS, START_CHECK_PATH, NodeNeeds
 
 
 def add_start_check_route(router: Router, plugins: HostPlugins) -> None:

@@ -9,7 +9,7 @@ from agent.runtime.runtime import STDOUT, Attachment
 from shoal.common.engine_http import frames
 from shoal.common.engine_http.call import Call
 from shoal.model.errors import ClusterError, InvalidArgument
-from shoal.model.numbers import parse_integer, parse_integer_in_range
+from shoal.model.formats.numbers import parse_integer, parse_integer_in_range
 
 DETACH_KEYS = "ctrl-p,ctrl-q"
 _MAX_DIMENSION = (1 << 32) - 1

@@ -35,8 +35,8 @@ from shoal.common.linux.disk_space import full_disk_warning
 from shoal.common.outbound.masked_urls import mask_credentials
 from shoal.common.outbound.proxies import proxy_variable
 from shoal.model.errors import InvalidArgument
-from shoal.model.log_options import DRIVERS
-from shoal.model.reference import DEFAULT_DOMAIN
+from shoal.model.formats.image_reference import DEFAULT_DOMAIN
+from shoal.model.logs.options import DRIVERS
 from shoal.model.spec.task import GenericResource
 
 _TYPES = frozenset({"container", "image", "volume", "build-cache"})

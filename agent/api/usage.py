@@ -18,7 +18,7 @@ from shoal.common.clock import SystemClock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.linux.disk_space import full_disk_warning
-from shoal.model.host_usage import (
+from shoal.model.api.host_usage import (
     HEALTH_TRIAL_PATH,
     USAGE_PATH,
     USAGE_SECONDS,

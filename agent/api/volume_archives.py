@@ -20,15 +20,15 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router
-from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
-from shoal.model.project_binds import SEED_PATH, SeedState
-from shoal.model.volume_transfer import (
+from shoal.model.api.volume_transfer import (
     ARCHIVE_PATH,
     USE_PATH,
     VOLUME_PATH,
     VolumeUse,
     VolumeUser,
 )
+from shoal.model.apps.project_binds import SEED_PATH, SeedState
+from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
 
 _SERVICE = "com.docker.swarm.service.name"
 

@@ -27,7 +27,7 @@ from shoal.model.backup import HostState
 from shoal.model.errors import ClusterError, Internal, PermissionDenied, Unavailable
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import NodeReport
-from shoal.model.volume_locations import HostVolumes
+from shoal.model.volumes.locations import HostVolumes
 
 _log = structlog.get_logger(__name__)
 

@@ -28,6 +28,7 @@ from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.pki.image_tickets import Signers
 from shoal.common.pki.tls import client_context
+from shoal.model.apps.project_binds import is_uploaded
 from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import (
     ClusterError,
@@ -36,9 +37,8 @@ from shoal.model.errors import (
     Unavailable,
     Unimplemented,
 )
-from shoal.model.project_binds import is_uploaded
-from shoal.model.reference import parse_reference
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.registry_auth import RegistryAuth
 
 _log = structlog.get_logger(__name__)
 

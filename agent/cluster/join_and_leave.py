@@ -47,8 +47,8 @@ from shoal.model.errors import (
     PermissionDenied,
     Unavailable,
 )
+from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID, TaskID
-from shoal.model.json_names import SwarmJSON
 from shoal.model.spec.cluster import InitRequest, RemoteManager
 from shoal.model.validate.cluster import check_init
 from shoal.model.validate.node import check_availability

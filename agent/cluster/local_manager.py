@@ -33,7 +33,7 @@ from shoal.common.pki.certificates import Role
 from shoal.model.backup import HostState
 from shoal.model.defaults import spec_of_init, with_cluster_defaults, with_init_settings
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
-from shoal.model.json_names import SwarmJSON
+from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.cluster import ClusterSpec, InitRequest
 from shoal.model.validate.cluster import check_cluster
 

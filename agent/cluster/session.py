@@ -20,7 +20,7 @@ from shoal.model.assignment import Assignments, Difference, Stamp
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.objects import NodeReport
 from shoal.model.releases import FIRST_VERSION
-from shoal.model.volume_locations import HostVolumes
+from shoal.model.volumes.locations import HostVolumes
 
 _log = structlog.get_logger(__name__)
 

@@ -36,9 +36,9 @@ from agent.runtime.oci.security import security
 from agent.runtime.runtime import Bundle
 from agent.volumes import image_content
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.model.apps.project_binds import bind_path
 from shoal.model.container import BindOptions, HostConfig
 from shoal.model.linux import CAPABILITIES
-from shoal.model.project_binds import bind_path
 
 ROOT = "fs"
 _TMPFS_DEFAULTS = ("noexec", "nosuid", "nodev")

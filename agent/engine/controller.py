@@ -23,8 +23,8 @@ from agent.network.desired_state import ANY_ADDRESS, GWBRIDGE
 from agent.runtime.task_controller import ContainerState, OwnerEnded, RuntimeFailure
 from shoal.model.assignment import AssignedTask, Assignments, RoutedPorts
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
+from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from shoal.model.ids import TaskID
-from shoal.model.registry_auth import RegistryAuth, decode_auth
 from shoal.model.run_options import PUBLISH
 from shoal.model.states import ENDED_BY_SHUTDOWN, EXIT_CODE_LOST
 

@@ -13,7 +13,7 @@ import msgspec
 from shoal.common.clock import Clock
 from shoal.common.engine_http.query import Filters
 from shoal.model.errors import InvalidArgument
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 REPLAYED = 256
 _BACKLOG = 1024

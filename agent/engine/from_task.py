@@ -10,13 +10,13 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from agent.network.desired_state import GWBRIDGE, Attachment
-from shoal.model.addresses import with_link_local_prefix
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, LogConfig, PortBinding, Ulimit
 from shoal.model.endpoint_options import INTERFACE_NAME, LINK_LOCAL_IPS, option_of
+from shoal.model.formats.addresses import with_link_local_prefix
 from shoal.model.host_paths import API_SOCKET_LABEL, API_SOCKETS, bind_source
 from shoal.model.ids import ServiceID
-from shoal.model.log_options import usable_options
+from shoal.model.logs.options import usable_options
 from shoal.model.run_options import DOMAINNAME, NETWORK, PUBLISH, with_run_options
 from shoal.model.spec.task import ContainerSpec, Limit
 from shoal.model.validate.container_settings import extra_hosts

@@ -17,7 +17,7 @@ from agent.engine.container import Container
 from agent.engine.records import Record
 from agent.network.desired_state import Endpoint
 from shoal.model.container import HostConfig
-from shoal.model.text_encoding import decode_text
+from shoal.model.formats.text_encoding import decode_text
 
 _RESOLV_CONF = Path("/etc/resolv.conf")
 _SYSTEMD_RESOLVED = Path("/run/systemd/resolve/resolv.conf")

@@ -23,8 +23,8 @@ from agent.engine.health.health_check import ended_health
 from agent.runtime.runtime import Exit, Runtime
 from shoal.common.aio.background import TaskOwner
 from shoal.common.clock import Clock
-from shoal.model import signals
 from shoal.model.errors import ClusterError, Conflict, NotFound, ResourceExhausted, Unavailable
+from shoal.model.formats import signals
 from shoal.model.states import ENDED_BY_SHUTDOWN, EXIT_CODE_LOST
 
 log = structlog.get_logger(__name__)

@@ -34,8 +34,8 @@ from shoal.model.errors import (
     NotFound,
     PermissionDenied,
 )
-from shoal.model.routes import RouteConflicts
 from shoal.model.spec.network import NetworkSpec, mtu_of, with_ipv6_option
+from shoal.model.subnet_conflicts import RouteConflicts
 from shoal.model.validate.local_network import (
     BRIDGE_NAME,
     ICC,

@@ -20,8 +20,8 @@ from agent.logs.forwarding.forwarder import Forwarder
 from agent.logs.reader import LogReader
 from agent.plugins.host import HostPlugins
 from shoal.common.aio.background import TaskOwner
-from shoal.model.log_forwarding import FORWARDING_DRIVERS
-from shoal.model.log_options import is_log_plugin
+from shoal.model.logs.forwarding import FORWARDING_DRIVERS
+from shoal.model.logs.options import is_log_plugin
 from shoal.model.plugins import short_name
 
 if TYPE_CHECKING:

@@ -3,10 +3,10 @@
 from agent.engine.records import Record
 from agent.logs.rotation import Rotation
 from shoal.model.container import HostConfig, LogConfig
-from shoal.model.log_forwarding import FORWARDING_DRIVERS
-from shoal.model.log_options import LogSource, is_log_plugin
-from shoal.model.numbers import parse_bool, parse_integer
-from shoal.model.units import parse_size
+from shoal.model.formats.numbers import parse_bool, parse_integer
+from shoal.model.formats.units import parse_size
+from shoal.model.logs.forwarding import FORWARDING_DRIVERS
+from shoal.model.logs.options import LogSource, is_log_plugin
 
 _MIN_FILE_BYTES = 64 << 10
 _UNROTATED_DEFAULTS = ("", "1")

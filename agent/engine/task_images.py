@@ -9,11 +9,11 @@ from agent.engine.trusted_images import TrustPolicy, check_images
 from agent.images.image import Image, Progress
 from agent.images.progress import PullProgress, run_concurrently
 from agent.runtime.task_controller import FilesMissing, RuntimeFailure
+from shoal.model.apps.project_binds import is_uploaded
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied
-from shoal.model.project_binds import is_uploaded
-from shoal.model.reference import parse_reference
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.registry_auth import RegistryAuth
 
 
 class ImagePuller(TrustPolicy, Protocol):

@@ -10,9 +10,9 @@ from agent.engine.records import MountPoint
 from agent.volumes.seeding.plan import OtherUsers
 from agent.volumes.seeding.record import Seed
 from agent.volumes.seeding.volume_seeding import SeedImages, SeedRequest, VolumeSeeding
+from shoal.model.apps.project_binds import bind_path
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import Mount
-from shoal.model.project_binds import bind_path
 
 
 class TaskSeeds:

@@ -8,11 +8,11 @@ from agent.delays import delayed_by
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.runtime.task_controller import RuntimeFailure
-from shoal.model.apps import app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.assignment import AssignedTask, AssignedVolumes
 from shoal.model.ids import TaskID
 from shoal.model.task_labels import SERVICE_NAME_LABEL
-from shoal.model.volume_locations import HostVolumes, TaskVolumes, VolumeDetails
+from shoal.model.volumes.locations import HostVolumes, TaskVolumes, VolumeDetails
 
 
 async def assign(engine: Engine, assigned: AssignedVolumes) -> None:

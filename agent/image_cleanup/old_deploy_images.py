@@ -14,7 +14,7 @@ import structlog
 from agent.image_cleanup.removal import ImageRemoval
 from agent.images.image import Image
 from agent.images.store import ImageStore
-from shoal.model.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL
+from shoal.model.apps.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL
 from shoal.model.errors import ClusterError, NotFound
 
 _log = structlog.get_logger(__name__)

@@ -27,7 +27,7 @@ from agent.images.platforms import Platform, fits
 from agent.images.written_files import WrittenFiles
 from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model.errors import InvalidArgument, NotFound, ResourceExhausted
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 _CHUNK = 1 << 20
 _MAX_BUFFERED = 32

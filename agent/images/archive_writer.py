@@ -17,7 +17,7 @@ from agent.images.image import unix_seconds
 from agent.images.manifest import Descriptor, Manifest
 from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model.errors import NotFound
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 _CHUNK = 1 << 20
 _BLOCK = 512

@@ -10,7 +10,7 @@ import msgspec
 
 from agent.images.image import Origin
 from shoal.model.errors import Internal, InvalidArgument, NotFound
-from shoal.model.reference import Reference, parse_reference
+from shoal.model.formats.image_reference import Reference, parse_reference
 
 FORMAT = 1
 _MIN_PREFIX_LENGTH = 4

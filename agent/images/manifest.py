@@ -14,8 +14,8 @@ import msgspec
 from agent.images.image import ImageDocument
 from agent.images.platforms import Platform, distance
 from shoal.model.errors import InvalidArgument, NotFound, Unimplemented
-from shoal.model.json_names import fold_keys
-from shoal.model.reference import check_digest
+from shoal.model.formats.image_reference import check_digest
+from shoal.model.formats.json_names import fold_keys
 
 T = TypeVar("T")
 DOCKER_MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"

@@ -44,8 +44,8 @@ from agent.images.trust.pull_check import OpenRepository, PullCheck
 from agent.images.trust.signatures import Evidence
 from shoal.common.outbound.credential_helpers import helper_for
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.reference import Reference, parse_reference
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.registry_auth import RegistryAuth
 
 _PARALLEL_DOWNLOADS = 3
 _OpenWith = Callable[[Sequence[Endpoint]], AbstractAsyncContextManager[Repository]]

@@ -29,8 +29,8 @@ from agent.images.store import ImageStore
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.outbound.credential_helpers import helper_for
 from shoal.model.errors import InvalidArgument, NotFound, Unavailable
-from shoal.model.reference import Reference, parse_reference
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.registry_auth import RegistryAuth
 
 _ATTEMPTS = 5
 _MOUNT_ATTEMPTS = 3

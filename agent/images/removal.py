@@ -11,7 +11,7 @@ import msgspec
 
 from agent.images.catalog import ImageRecord
 from shoal.model.errors import Conflict
-from shoal.model.reference import Reference, parse_reference
+from shoal.model.formats.image_reference import Reference, parse_reference
 
 
 class ImageUser(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from agent.images.image import Image
 from shoal.model.errors import NotFound
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 
 def find_in_repository(find: Callable[[str], Image], text: str) -> Image:

@@ -13,9 +13,9 @@ from agent.images.registry.errors import RegistryError
 from agent.images.registry.tokens import basic_header
 from shoal.common.outbound.http_client import read_small_body
 from shoal.model.errors import InvalidArgument, NotFound, Unavailable
-from shoal.model.json_names import fold_keys
-from shoal.model.reference import DEFAULT_DOMAIN
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import DEFAULT_DOMAIN
+from shoal.model.formats.json_names import fold_keys
+from shoal.model.formats.registry_auth import RegistryAuth
 
 _HUB = "index.docker.io"
 _DEFAULT_LIMIT = 25

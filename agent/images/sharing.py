@@ -11,7 +11,7 @@ from agent.images import manifest as documents
 from agent.images.image import Image, Origin, RemoteDescriptor, platform_of
 from agent.images.store import ImageStore
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.reference import Reference, parse_reference
+from shoal.model.formats.image_reference import Reference, parse_reference
 
 
 def offered_digest(images: ImageStore, name: str) -> str:

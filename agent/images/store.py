@@ -61,8 +61,8 @@ from agent.images.trust.image_trust import ImageTrust
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.reference import Reference, parse_reference
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.registry_auth import RegistryAuth
 
 OnLayer = Callable[[documents.Descriptor, int], None]  # with the bytes that are unpacked
 

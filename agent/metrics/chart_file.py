@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from agent.metrics.readings import HOST
-from shoal.model.charts import KEPT_MINUTES, ChartQuery, Minutes, Usage
+from shoal.model.api.charts import KEPT_MINUTES, ChartQuery, Minutes, Usage
 
 FILE_BYTES = 10**7
 _SLOT_BYTES = FILE_BYTES // KEPT_MINUTES

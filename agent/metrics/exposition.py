@@ -4,7 +4,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable
 
-from shoal.model.metrics import METRICS, PREFIX, Sample
+from shoal.model.api.metrics import METRICS, PREFIX, Sample
 
 TEXT = "text/plain; version=0.0.4; charset=utf-8"
 OPEN_METRICS = "application/openmetrics-text; version=1.0.0; charset=utf-8"

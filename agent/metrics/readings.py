@@ -6,7 +6,7 @@ from collections.abc import Mapping
 import msgspec
 
 from agent.runtime.runtime import Stats
-from shoal.model.charts import Usage
+from shoal.model.api.charts import Usage
 
 HOST = ""
 """Stands for the whole host among the names of services."""

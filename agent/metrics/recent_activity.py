@@ -9,7 +9,7 @@ from agent.metrics.ingress_requests import Series, read_series, requests_by_rout
 from agent.metrics.meter import cpu_seconds
 from agent.metrics.route_errors import RouteErrors
 from shoal.common.clock import Clock
-from shoal.model.host_usage import FailingRoute
+from shoal.model.api.host_usage import FailingRoute
 
 _IDLE_SECONDS = 10.0
 _FRESH_SECONDS = 1.0

@@ -10,7 +10,7 @@ import structlog
 from agent.metrics.chart_file import ChartFile
 from agent.metrics.readings import HOST, Reading, usage_between
 from shoal.common.clock import Clock
-from shoal.model.charts import STEP_SECONDS, ChartQuery, Minutes, Usage
+from shoal.model.api.charts import STEP_SECONDS, ChartQuery, Minutes, Usage
 
 _log = structlog.get_logger(__name__)
 

@@ -10,7 +10,7 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from shoal.model.host_usage import FailingRoute
+from shoal.model.api.host_usage import FailingRoute
 
 MIN_ERRORS = 5
 KEPT = timedelta(minutes=10)

@@ -6,7 +6,7 @@ from typing import get_args
 from agent.engine.records import Status
 from agent.metrics.readings import ContainerReading, Reading
 from shoal import __version__
-from shoal.model.metrics import Sample, sample
+from shoal.model.api.metrics import Sample, sample
 
 
 def host_samples(reading: Reading, hostname: str) -> Iterator[Sample]:

@@ -14,8 +14,8 @@ from agent.network.link_plan import kernel_names
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel
 from shoal.common.linux.synced_files import replace_synced
-from shoal.model.addresses import AnyNetwork
-from shoal.model.routes import find_avoiding_routes
+from shoal.model.formats.addresses import AnyNetwork
+from shoal.model.subnet_conflicts import find_avoiding_routes
 
 DEFAULT_SUBNET = "172.29.0.0/16"
 _ALTERNATIVES = (*(f"172.{number}.0.0/16" for number in range(28, 16, -1)), "192.168.240.0/20")

@@ -13,7 +13,7 @@ from agent.network.dns.upstream import HostServers, is_address
 from agent.network.link_plan import KernelNames
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel
-from shoal.model.routes import specific_routes
+from shoal.model.subnet_conflicts import specific_routes
 
 _read_name_servers = HostServers()
 

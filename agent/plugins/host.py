@@ -19,7 +19,7 @@ from agent.plugins.volumes import PluginVolumes
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import Clock
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.log_options import DRIVERS, is_log_plugin
+from shoal.model.logs.options import DRIVERS, is_log_plugin
 from shoal.model.plugins import LOG, PROBLEM, SHARED, VOLUME, Entry, note, short_name
 
 

@@ -14,7 +14,7 @@ from agent.disk import state_files
 from agent.disk.state_files import StateFiles
 from agent.volumes.local_driver import Volume, Volumes
 from shoal.model.access.privileges import is_host_volume
-from shoal.model.local_volumes import is_on_local_disk
+from shoal.model.volumes.local_volumes import is_on_local_disk
 
 _log = structlog.get_logger(__name__)
 

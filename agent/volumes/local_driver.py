@@ -27,8 +27,8 @@ from shoal.common.random_values import new_hex_id
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.assignment import AssignedVolumes, OutdatedVolume
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unimplemented
-from shoal.model.local_volumes import is_on_local_disk
-from shoal.model.volume_locations import MAX_REPORTED, VolumeReport
+from shoal.model.volumes.local_volumes import is_on_local_disk
+from shoal.model.volumes.locations import MAX_REPORTED, VolumeReport
 
 _log = structlog.get_logger(__name__)
 

@@ -13,7 +13,7 @@ from manager.view import View
 from shoal.model.access.records import DeployerImages
 from shoal.model.changes import Change, Create, Update
 from shoal.model.errors import PermissionDenied
-from shoal.model.reference import Reference
+from shoal.model.formats.image_reference import Reference
 
 MAX_LISTED = 500
 

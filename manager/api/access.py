@@ -15,7 +15,7 @@ from shoal.common.engine_http.router import Router
 from shoal.model.access import api
 from shoal.model.access.image_names import NAME_CHECK_PATH, NameChanges
 from shoal.model.errors import FailedPrecondition
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 
 class AccessHandlers:

@@ -17,7 +17,7 @@ from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
-from shoal.model.app_api import (
+from shoal.model.api.apps import (
     API_VERSION,
     APPS_PATH,
     VERSIONS_PATH,
@@ -27,8 +27,8 @@ from shoal.model.app_api import (
     RollbackRequest,
     Verdict,
 )
-from shoal.model.apps import AppVersion, app_of
-from shoal.model.compose_files import app_owner
+from shoal.model.apps.compose_files import app_owner
+from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.errors import ClusterError, InvalidArgument
 
 if TYPE_CHECKING:

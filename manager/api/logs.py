@@ -31,8 +31,8 @@ from shoal.common.engine_http.log_lines import (
 from shoal.common.engine_http.router import Router
 from shoal.model.changes import Event
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+from shoal.model.formats.numbers import parse_integer
 from shoal.model.ids import NodeID, ServiceID, TaskID
-from shoal.model.numbers import parse_integer
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
 

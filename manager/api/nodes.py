@@ -18,12 +18,12 @@ from manager.control.networks import route_conflicts_of
 from manager.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
+from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID
-from shoal.model.json_names import SwarmJSON
 from shoal.model.objects import Cluster, Network, Node
-from shoal.model.routes import RouteConflicts
 from shoal.model.spec.node import NodeSpec
 from shoal.model.states import Availability
+from shoal.model.subnet_conflicts import RouteConflicts
 
 _Context = tuple[Cluster | None, NodeID | None, RouteConflicts]
 """The cluster, its leader, and conflicts between routes of hosts and subnets of the cluster."""

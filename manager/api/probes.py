@@ -21,10 +21,10 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.outbound.http_client import failure_reason
+from shoal.model.api.probes import PROBE_PATH, Probe, ProbeOutcome
 from shoal.model.defaults import ingress_ports
 from shoal.model.ingress.routes import routes_of, urls_of
 from shoal.model.objects import Service
-from shoal.model.probe_api import PROBE_PATH, Probe, ProbeOutcome
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
 from shoal.model.states import NodeState, TaskState
 

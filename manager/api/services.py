@@ -21,11 +21,11 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.versions import Version
 from shoal.model.errors import InvalidArgument
-from shoal.model.local_volumes import volume_warnings
-from shoal.model.numbers import parse_integer
+from shoal.model.formats.numbers import parse_integer
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.task import task_warnings
+from shoal.model.volumes.local_volumes import volume_warnings
 
 _AUTH = "X-Registry-Auth"
 

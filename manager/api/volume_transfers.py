@@ -18,10 +18,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.error_responses import error_from_status
 from shoal.common.engine_http.response_framing import ResponseHead
 from shoal.common.engine_http.router import Router
-from shoal.model.changes import Create, Delete, Group, Update
-from shoal.model.errors import InvalidArgument, Unavailable
-from shoal.model.ids import NodeID
-from shoal.model.volume_transfer import (
+from shoal.model.api.volume_transfer import (
     ARCHIVE_PATH,
     HOLD_TIME,
     HOLDS_PATH,
@@ -32,6 +29,9 @@ from shoal.model.volume_transfer import (
     HoldRequest,
     HoldStatus,
 )
+from shoal.model.changes import Create, Delete, Group, Update
+from shoal.model.errors import InvalidArgument, Unavailable
+from shoal.model.ids import NodeID
 
 
 class VolumeTransferHandlers:

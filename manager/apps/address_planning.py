@@ -19,12 +19,12 @@ from manager.orchestration.allocator.addresses import range_of_pool
 from manager.orchestration.allocator.fixed_addresses import has_chosen_subnet
 from manager.orchestration.allocator.networks import chosen_pools
 from manager.view import View
-from shoal.model.address_plan import AddressPlan
-from shoal.model.addresses import address_to_int, family_of
-from shoal.model.apps import app_of
+from shoal.model.apps.address_plan import AddressPlan
+from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.defaults import Mode, endpoint_of, is_job, mode_of, replicas_of
 from shoal.model.endpoint_options import fixed_addresses
+from shoal.model.formats.addresses import address_to_int, family_of
 from shoal.model.objects import Network
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateOrder

@@ -13,7 +13,7 @@ from manager.control.operations import Operations
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import current_caller
-from shoal.model.app_records import AppEdits, AppOrigin, ManualEdit, ProjectOrigin
+from shoal.model.apps.records import AppEdits, AppOrigin, ManualEdit, ProjectOrigin
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import ClusterError
 

@@ -17,7 +17,7 @@ from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.model.apps import ENGINE_API, AppVersion, VersionState
+from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict, PermissionDenied

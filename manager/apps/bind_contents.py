@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from manager.apps.bind_mounts import Images
 from manager.apps.seed_states import VolumeState
-from shoal.model.bind_records import BindVolume
-from shoal.model.project_binds import (
+from shoal.model.apps.bind_records import BindVolume
+from shoal.model.apps.project_binds import (
     Content,
     LocalBind,
     PathKind,

@@ -11,10 +11,15 @@ from manager.apps.versions import current_specs, stored_versions
 from manager.control.operations import Operations
 from manager.view import managers_in
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.apps.project_binds import (
+    content_digest,
+    is_data_image,
+    is_uploaded,
+    seed_images,
+)
 from shoal.model.defaults import mounts_in
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
-from shoal.model.project_binds import content_digest, is_data_image, is_uploaded, seed_images
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
 

@@ -9,15 +9,15 @@ from msgspec.structs import replace
 from manager.apps.bind_layout import Layout
 from manager.apps.compose.app_spec import AppService, ProjectBind
 from manager.apps.compose.project_binds import path_below
-from shoal.model.container import ImageOptions, Mount, VolumeOptions
-from shoal.model.defaults import mounts_in
-from shoal.model.project_binds import (
+from shoal.model.apps.project_binds import (
     CONTENT_ROOT,
     PATH_LABEL,
     TRACKED_LABEL,
     UNTRACKED_LABEL,
     bind_path,
 )
+from shoal.model.container import ImageOptions, Mount, VolumeOptions
+from shoal.model.defaults import mounts_in
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.stack_labels import APP_LABEL

@@ -7,13 +7,13 @@ from manager.apps.bind_mounts import BindMounts, Images
 from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind
 from manager.apps.seed_states import VolumeState
 from manager.view import View
-from shoal.model.apps import short_name
+from shoal.model.apps.project_binds import Content, PathKind, is_data_image
+from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
+from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_global, mounts_in
-from shoal.model.project_binds import Content, PathKind, is_data_image
-from shoal.model.risks import RiskKind, RiskyChange, service_risk
+from shoal.model.formats.units import format_size
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.units import format_size
 
 _NAMED = 5
 

@@ -9,14 +9,14 @@ from manager.apps.versions import current_specs, stored_versions
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View
-from shoal.model.apps import AppVersion, app_of
-from shoal.model.bind_records import AppBinds, BindVolume
+from shoal.model.apps.bind_records import AppBinds, BindVolume
+from shoal.model.apps.project_binds import bind_path, file_images
+from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Change, Create, Delete, Update
-from shoal.model.local_volumes import volume_mounts
 from shoal.model.objects import Node
-from shoal.model.project_binds import bind_path, file_images
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volume_locations import VolumeClaim
+from shoal.model.volumes.local_volumes import volume_mounts
+from shoal.model.volumes.locations import VolumeClaim
 
 
 def bind_volumes(specs: Iterable[ServiceSpec]) -> dict[str, str]:

@@ -41,18 +41,18 @@ from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.address_plan import AddressPlan
-from shoal.model.app_api import DeployRequest, Plan, RollbackRequest
-from shoal.model.app_placement import AppPlacement
-from shoal.model.app_records import AppOrigin, ProjectOrigin
-from shoal.model.apps import AppVersion, VersionState
+from shoal.model.api.apps import DeployRequest, Plan, RollbackRequest
+from shoal.model.apps.address_plan import AddressPlan
+from shoal.model.apps.compose_files import app_owner
+from shoal.model.apps.placement import AppPlacement
+from shoal.model.apps.project_binds import BindRoot
+from shoal.model.apps.records import AppOrigin, ProjectOrigin
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.changes import Group, Update
-from shoal.model.compose_files import app_owner
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Config, Network, Secret
-from shoal.model.project_binds import BindRoot
-from shoal.model.risks import RiskyChange
 
 MAX_TIMEOUT = 7 * 24 * 3600
 _REPORT_SECONDS = 4

@@ -7,12 +7,12 @@ from manager.apps.service_risks import adopted_paths
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.path_pins import leave_command, pins_of
 from manager.view import View
-from shoal.model.data_mounts import data_mounts
+from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.defaults import Mode, mode_of
-from shoal.model.local_volumes import volumes_of_task
 from shoal.model.objects import Node, Service, Task
-from shoal.model.risks import RiskKind, RiskyChange
 from shoal.model.shoal_labels import abandoned_hosts
+from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.local_volumes import volumes_of_task
 
 
 def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:

@@ -7,13 +7,13 @@ from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
 from manager.view import View
-from shoal.model.apps import short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_global
-from shoal.model.local_volumes import local_volumes, volume_mounts
 from shoal.model.objects import Node
 from shoal.model.plugins import VOLUME, reported
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volume_locations import NodeVolumes
+from shoal.model.volumes.local_volumes import local_volumes, volume_mounts
+from shoal.model.volumes.locations import NodeVolumes
 
 
 def missing_volumes(view: View, app: AppSpec) -> tuple[list[str], list[str]]:

@@ -14,8 +14,8 @@ from manager.apps.path_survey import survey_paths
 from manager.apps.versions import current_specs
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.apps.project_binds import bind_path, folder_path, is_uploaded
 from shoal.model.defaults import mounts_in
-from shoal.model.project_binds import bind_path, folder_path, is_uploaded
 from shoal.model.spec.service import ServiceSpec
 
 Document = Mapping[str, Any]

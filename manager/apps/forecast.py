@@ -17,8 +17,8 @@ from manager.orchestration.orchestrator.slots import OutdatedTasks, stopping
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from manager.view import View
-from shoal.model.app_api import PlannedChange
-from shoal.model.apps import short_name
+from shoal.model.api.apps import PlannedChange
+from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Update
 from shoal.model.defaults import is_job
 from shoal.model.errors import InvalidArgument

@@ -14,11 +14,11 @@ import structlog
 from manager.apps.images import AskAgent
 from manager.serving import is_wanted_and_running
 from manager.view import View, adopted_volumes
-from shoal.model.apps import short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.errors import ClusterError
-from shoal.model.json_names import SwarmJSON
+from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.objects import Service, Task
-from shoal.model.volume_locations import OutdatedCopy
+from shoal.model.volumes.locations import OutdatedCopy
 
 _log = structlog.get_logger(__name__)
 

@@ -15,14 +15,14 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppService
 from manager.apps.target import Target
 from manager.view import View, managers_in, nodes_without_image_sharing
-from shoal.model.app_api import DeployRequest
-from shoal.model.apps import short_name
+from shoal.model.api.apps import DeployRequest
+from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
+from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.formats.registry_auth import RegistryAuth, auth_for, encode_auth
 from shoal.model.ids import NodeID
-from shoal.model.json_names import SwarmJSON
-from shoal.model.reference import Reference, parse_reference
-from shoal.model.registry_auth import RegistryAuth, auth_for, encode_auth
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, Platform
 from shoal.model.states import NodeState

@@ -21,7 +21,7 @@ from manager.ingress.web_ports import (
     web_ports,
 )
 from manager.view import View
-from shoal.model.apps import app_of, short_name
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import endpoint_of, is_host_port
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.host_label import HOST_LABEL, TLS_PORT_LABEL

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from manager.control.operations import Operations
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
+from shoal.model.apps.compose_files import ComposeFiles, WrittenProject
 from shoal.model.changes import Change, Create, Delete, Group, Update
-from shoal.model.compose_files import ComposeFiles, WrittenProject
 
 
 class KeptFiles:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from manager.apps.service_specs import without_platforms
 from manager.view import View
-from shoal.model.app_records import AppEdits, ManualEdit
+from shoal.model.apps.records import AppEdits, ManualEdit
 from shoal.model.audit import Caller
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.host_label import HOST_LABEL

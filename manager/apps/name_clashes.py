@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 from manager.view import View
-from shoal.model.apps import app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import aliases

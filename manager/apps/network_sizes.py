@@ -9,11 +9,11 @@ from manager.apps.readiness import readiness_of
 from manager.control.lookup import visible_networks
 from manager.orchestration.allocator.network_growth import RESERVED, ipv4_capacity
 from manager.view import View
-from shoal.model.addresses import network_of
-from shoal.model.apps import app_of
+from shoal.model.apps.network_demand import NetworkDemand
+from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Create, Update
 from shoal.model.defaults import endpoint_of, is_job
-from shoal.model.network_demand import NetworkDemand
+from shoal.model.formats.addresses import network_of
 from shoal.model.objects import Network, Service
 
 

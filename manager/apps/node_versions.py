@@ -10,7 +10,7 @@ from manager.apps.images import AskAgent
 from manager.apps.planner import DeployPlan
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
-from shoal.model.apps import short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.endpoint_options import has_endpoint_options
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ingress.host_label import TLS_PORT_LABEL

@@ -9,8 +9,7 @@ import msgspec
 from manager.apps.images import AskAgent
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.errors import ClusterError, PermissionDenied
-from shoal.model.host_path_api import (
+from shoal.model.api.host_paths import (
     HOST_PATHS_PATH,
     MAX_PATHS,
     OLD_VERSION,
@@ -18,6 +17,7 @@ from shoal.model.host_path_api import (
     PathState,
     PathSurvey,
 )
+from shoal.model.errors import ClusterError, PermissionDenied
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.states import NodeState

@@ -39,21 +39,21 @@ from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
 from manager.view import View
-from shoal.model.apps import SHOAL_DEPLOY, AppVersion, VersionState, app_of, short_name
+from shoal.model.apps.one_shot import keeping_one_shot
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.versions import SHOAL_DEPLOY, AppVersion, VersionState, app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Update
-from shoal.model.data_mounts import Storage, data_mounts
 from shoal.model.defaults import is_job, job_schedule, mode_of
 from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
 from shoal.model.objects import Service
-from shoal.model.one_shot import keeping_one_shot
-from shoal.model.risks import RiskyChange
 from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec_differences import differing_services
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES, check_spec
 from shoal.model.validate.spec_errors import plain_sentence
+from shoal.model.volumes.data_mounts import Storage, data_mounts
 
 
 class Action(StrEnum):

@@ -1,6 +1,6 @@
 """Resolves the binds of the project's folder for a plan or a deploy.
 
-See `shoal.model.project_binds`, and "Binds of the project's folder" in docs/design/apps.md.
+See `shoal.model.apps.project_binds`, and "Binds of the project's folder" in docs/design/apps.md.
 """
 
 import asyncio
@@ -30,13 +30,13 @@ from manager.apps.versions import current_specs
 from manager.control.operations import Operations
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.app_api import DeployRequest
-from shoal.model.app_names import service_key
-from shoal.model.apps import short_name
+from shoal.model.api.apps import DeployRequest
+from shoal.model.apps.names import service_key
+from shoal.model.apps.project_binds import BindRoot
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.versions import short_name
 from shoal.model.defaults import mounts_in
 from shoal.model.errors import InvalidArgument
-from shoal.model.project_binds import BindRoot
-from shoal.model.risks import RiskyChange
 from shoal.model.spec.service import ServiceSpec
 
 _Use = tuple[ServiceSpec, ProjectBind]

@@ -17,7 +17,7 @@ from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import current_caller
-from shoal.model.apps import app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.changes import Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.spec.service import ServiceSpec

@@ -16,13 +16,13 @@ from manager.orchestration.orchestrator.slots import unreachable
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.address_plan import AddressPlan
-from shoal.model.app_api import AppRemoval
-from shoal.model.app_records import AppEdits, AppOrigin
-from shoal.model.apps import app_of, short_name
-from shoal.model.bind_records import AppBinds
+from shoal.model.api.apps import AppRemoval
+from shoal.model.apps.address_plan import AddressPlan
+from shoal.model.apps.bind_records import AppBinds
+from shoal.model.apps.compose_files import ComposeFiles, app_owner
+from shoal.model.apps.records import AppEdits, AppOrigin
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group
-from shoal.model.compose_files import ComposeFiles, app_owner
 from shoal.model.defaults import secret_and_config_ids
 from shoal.model.errors import NotFound
 from shoal.model.ids import ServiceID

@@ -10,13 +10,13 @@ from manager.apps.planner import Action, ServiceStep
 from manager.apps.service_risks import adopted_paths, service_risks
 from manager.apps.target import Target
 from manager.view import View
-from shoal.model.app_names import built_image_name, service_key
-from shoal.model.apps import app_of, short_name
-from shoal.model.data_mounts import Storage, data_mounts
+from shoal.model.apps.names import built_image_name, service_key
+from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of, is_job, mounts_in
 from shoal.model.objects import Service
-from shoal.model.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.data_mounts import Storage, data_mounts
 
 
 def deploy_risks(

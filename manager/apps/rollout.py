@@ -24,8 +24,8 @@ from manager.apps.target import Target
 from manager.apps.versions import kept_versions
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
-from shoal.model.app_api import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
-from shoal.model.apps import VersionState
+from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
+from shoal.model.apps.versions import VersionState
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.objects import Service, Task
 

@@ -10,9 +10,9 @@ from manager.apps.bind_volumes import nodes_with
 from manager.apps.images import AskAgent
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
+from shoal.model.apps.project_binds import SEED_PATH, SeedState
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Node
-from shoal.model.project_binds import SEED_PATH, SeedState
 from shoal.model.states import NodeState
 
 _SECONDS = 20.0

@@ -1,8 +1,8 @@
 """Finds the risks of one service's update, with what the cluster knows of its volumes. Pure."""
 
 from manager.view import View, adopted_volumes
+from shoal.model.apps.risks import RiskyChange, update_risks
 from shoal.model.objects import Service
-from shoal.model.risks import RiskyChange, update_risks
 from shoal.model.spec.service import ServiceSpec
 
 

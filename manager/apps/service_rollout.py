@@ -25,12 +25,12 @@ from manager.orchestration.orchestrator.slots import compare_specs, name_of, unr
 from manager.sidecars import is_healthy
 from manager.view import View
 from shoal.common.clock import Clock
-from shoal.model.app_api import Progress, ServiceFailure
-from shoal.model.apps import short_name
+from shoal.model.api.apps import Progress, ServiceFailure
+from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
+from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_job, job_schedule, longest_stop_time, update_rule
 from shoal.model.errors import ClusterError, Conflict, Unavailable
 from shoal.model.objects import Service
-from shoal.model.one_shot import as_one_shot, is_one_shot, may_run_once
 from shoal.model.sidecars import owner_names
 from shoal.model.states import FailureAction, TaskState, UpdateOrder, UpdateState
 from shoal.model.validate.spec_errors import plain_sentence

@@ -19,13 +19,13 @@ from shoal.model.defaults import (
 )
 from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
-from shoal.model.local_volumes import local_volumes
 from shoal.model.objects import Service
 from shoal.model.run_options import run_options
 from shoal.model.shoal_labels import OVERLAP, SHARE_VOLUMES, is_on
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec, UpdateConfig
 from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
+from shoal.model.volumes.local_volumes import local_volumes
 
 
 def resolved(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:

@@ -14,7 +14,7 @@ from manager.control.networks import canonical_network, check_subnets
 from manager.control.secrets_and_configs import secret_bytes
 from manager.store.encryption import Sealer
 from manager.view import View
-from shoal.model.apps import app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Create, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import IdSource, NetworkID

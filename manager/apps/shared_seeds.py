@@ -12,8 +12,8 @@ from manager.apps.bind_mounts import Images, seeds_of, with_seeds
 from manager.apps.compose.app_spec import AppService
 from manager.apps.service_specs import with_network_names
 from manager.view import View
+from shoal.model.apps.project_binds import is_data_image
 from shoal.model.defaults import is_job, job_schedule
-from shoal.model.project_binds import is_data_image
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec
 

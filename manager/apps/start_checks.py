@@ -15,21 +15,21 @@ from manager.apps.forecast import Forecast
 from manager.apps.images import AskAgent
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
-from shoal.model.app_api import PlannedChange
-from shoal.model.apps import short_name
+from shoal.model.api.apps import PlannedChange
+from shoal.model.api.host_paths import MAX_PATHS
+from shoal.model.api.start_check import MAX_PORTS, START_CHECK_PATH, NodeNeeds, NodePort
+from shoal.model.apps.versions import short_name
 from shoal.model.container import HostConfig
 from shoal.model.defaults import endpoint_of, host_ports, is_host_port, protocol_of
 from shoal.model.errors import ClusterError, Unavailable
-from shoal.model.host_path_api import MAX_PATHS
 from shoal.model.ids import NetworkID
 from shoal.model.ingress.host_label import HOST_LABEL, INGRESS_PORTS
-from shoal.model.local_volumes import volume_mounts
 from shoal.model.objects import Node
 from shoal.model.run_options import address_ports, run_options, with_run_options
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.start_check import MAX_PORTS, START_CHECK_PATH, NodeNeeds, NodePort
 from shoal.model.states import NodeState
 from shoal.model.validate.macvlan_ipvlan import parent_of
+from shoal.model.volumes.local_volumes import volume_mounts
 
 _log = structlog.get_logger(__name__)
 

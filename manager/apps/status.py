@@ -15,8 +15,8 @@ from manager.control.list_filters import count_tasks
 from manager.ingress.proxy_service import active_settings
 from manager.orchestration.orchestrator.slots import creation_order, name_of
 from manager.view import View
-from shoal.model.app_api import AppStatus, ServiceStatus
-from shoal.model.apps import VersionState, app_of, short_name
+from shoal.model.api.apps import AppStatus, ServiceStatus
+from shoal.model.apps.versions import VersionState, app_of, short_name
 from shoal.model.defaults import image_of, ingress_ports, is_job, job_schedule, protocol_of
 from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import urls_of

@@ -14,16 +14,16 @@ from manager.apps.shared_seeds import reseeded_services, without_deleted_seeds
 from manager.apps.versions import current_specs
 from manager.control.lookup import visible_networks
 from manager.view import View
-from shoal.model.app_api import DeployRequest
-from shoal.model.app_names import service_key
-from shoal.model.app_records import ProjectOrigin
-from shoal.model.apps import AppVersion, app_of, short_name
-from shoal.model.bind_records import BindVolume
-from shoal.model.compose_files import WrittenProject
+from shoal.model.api.apps import DeployRequest
+from shoal.model.apps.bind_records import BindVolume
+from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.names import service_key
+from shoal.model.apps.records import ProjectOrigin
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.versions import AppVersion, app_of, short_name
 from shoal.model.errors import InvalidArgument
-from shoal.model.local_volumes import volume_warnings
-from shoal.model.risks import RiskyChange
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.local_volumes import volume_warnings
 
 
 class BindOutcome(msgspec.Struct, frozen=True, kw_only=True):

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from manager.apps.readiness import IN_PROGRESS, PAUSED, readiness_of, update_state
 from manager.store.codec import encode_object
 from manager.view import View
-from shoal.model.app_api import HistoryEntry
-from shoal.model.apps import ENGINE_API, AppVersion, VersionState, short_name
+from shoal.model.api.apps import HistoryEntry
+from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState, short_name
 from shoal.model.changes import Change, Create, Delete
 from shoal.model.defaults import image_of, job_schedule
 from shoal.model.errors import InvalidArgument, NotFound

@@ -17,15 +17,15 @@ from manager.apps.images import AskAgent
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, adopted_volumes
-from shoal.model.apps import app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.container import DriverConfig, Mount
 from shoal.model.errors import ClusterError
-from shoal.model.local_volumes import may_be_same, volume_mounts
 from shoal.model.objects import Node
 from shoal.model.plugins import is_volume_plugin, short_name
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import NodeState
+from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 _ANSWER_SECONDS = 10.0
 _NAMES_IN_A_REQUEST = 20

@@ -10,17 +10,18 @@ from typing import NamedTuple
 from manager.store.keys import TABLES
 from manager.store.tables import Tables
 from shoal.model.access.records import DeployerImages, DeployerSidecar, EndedSession, User
-from shoal.model.address_plan import AddressPlan
 from shoal.model.alerts import AlertSilence
-from shoal.model.app_placement import AppPlacement
-from shoal.model.app_records import AppEdits, AppOrigin
-from shoal.model.apps import AppVersion, VersionState
+from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.address_plan import AddressPlan
+from shoal.model.apps.bind_records import AppBinds
+from shoal.model.apps.network_demand import NetworkDemand
+from shoal.model.apps.placement import AppPlacement
+from shoal.model.apps.records import AppEdits, AppOrigin
+from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.backup import LastBackup
-from shoal.model.bind_records import AppBinds
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.certificates import Certificate
-from shoal.model.network_demand import NetworkDemand
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -35,7 +36,6 @@ from shoal.model.objects import (
 )
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import UpdateState
-from shoal.model.volume_transfer import VolumeHold
 
 _BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec", "stamp"})
 _DEPLOY_ENDS = {VersionState.DEPLOYED: "finish", VersionState.FAILED: "fail"}

@@ -5,11 +5,11 @@ from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
 from manager.view import View
+from shoal.model.api.volume_transfer import RestoreTarget
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
-from shoal.model.volume_locations import VolumeClaim
-from shoal.model.volume_transfer import RestoreTarget
+from shoal.model.volumes.locations import VolumeClaim
 
 
 def restore_target(view: View, volume: str, me: NodeID) -> RestoreTarget:

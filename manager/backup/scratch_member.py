@@ -17,7 +17,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_metrics import SOCKET_NAME
 from shoal.common.host.etcd_programs import choose_etcd
 from shoal.model.errors import Conflict, Unavailable
-from shoal.model.units import parse_size
+from shoal.model.formats.units import parse_size
 
 _START_SECONDS = 60
 _POLL_SECONDS = 0.05

@@ -17,8 +17,8 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.release_files import newest_format
 from shoal.model.backup import Verification
 from shoal.model.errors import Internal, InvalidArgument
+from shoal.model.formats.units import parse_size
 from shoal.model.releases import check_format
-from shoal.model.units import parse_size
 
 
 async def verify(

@@ -20,20 +20,20 @@ from manager.orchestration.scheduler.volume_holds import (
 from manager.orchestration.scheduler.volume_hosts import current_spec, pinned_volumes
 from manager.sidecars import linked_services
 from manager.view import View, adopted_volumes
-from shoal.model.changes import Change, Delete, Group, Update
-from shoal.model.defaults import longest_stop_time
-from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
-from shoal.model.ids import NodeID
-from shoal.model.objects import Node, Service, Task
-from shoal.model.states import Availability, TaskState
-from shoal.model.volume_locations import AnonymousVolumes, VolumeClaim
-from shoal.model.volume_transfer import (
+from shoal.model.api.volume_transfer import (
     HOLD_TIME,
     HoldRequest,
     HoldStatus,
     VolumeHold,
     VolumePlace,
 )
+from shoal.model.changes import Change, Delete, Group, Update
+from shoal.model.defaults import longest_stop_time
+from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node, Service, Task
+from shoal.model.states import Availability, TaskState
+from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
 MAX_VOLUMES = 100
 

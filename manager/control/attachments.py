@@ -16,9 +16,14 @@ from manager.control.store_writer import StoreWriter
 from manager.control.wait_until import wait_until
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
-from shoal.model.addresses import address_to_int, family_of, int_to_address, without_prefix
 from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition, PermissionDenied, Unavailable
+from shoal.model.formats.addresses import (
+    address_to_int,
+    family_of,
+    int_to_address,
+    without_prefix,
+)
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.objects import Network, Task, TaskStatus, UserContainer
 from shoal.model.spec.service import ServiceSpec

@@ -8,9 +8,9 @@ the service's tasks.
 
 from manager.store.encryption import Sealer
 from shoal.model.defaults import image_registry
+from shoal.model.formats.registry_auth import bind_auth, decode_auth, encode_auth, unbind_auth
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
-from shoal.model.registry_auth import bind_auth, decode_auth, encode_auth, unbind_auth
 from shoal.model.spec.service import ServiceSpec
 
 

@@ -10,9 +10,8 @@ from manager.orchestration.allocator.fixed_addresses import (
 )
 from manager.orchestration.allocator.networks import chosen_pools
 from manager.view import View
-from shoal.model.address_plan import AddressPlan
-from shoal.model.addresses import family_of, network_of
-from shoal.model.apps import app_of
+from shoal.model.apps.address_plan import AddressPlan
+from shoal.model.apps.versions import app_of
 from shoal.model.endpoint_options import (
     MAC_ADDRESS,
     fixed_addresses,
@@ -20,6 +19,7 @@ from shoal.model.endpoint_options import (
     option_of,
     options_on,
 )
+from shoal.model.formats.addresses import family_of, network_of
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Network, Service, Task
 from shoal.model.spec.service import ServiceSpec

@@ -18,14 +18,14 @@ from manager.orchestration.allocator.pools import held_by_networks, held_by_node
 from manager.store.memory import Memory
 from manager.view import View, ingress_of
 from shoal.common.clock import Clock
-from shoal.model.addresses import network_of
 from shoal.model.changes import Create, Group, Update
 from shoal.model.defaults import endpoint_of, ingress_ports
 from shoal.model.errors import AlreadyExists
+from shoal.model.formats.addresses import network_of
 from shoal.model.ids import IdSource, NetworkID
 from shoal.model.objects import Cluster, Network, NetworkPool, Service, Task
-from shoal.model.routes import RouteConflicts
 from shoal.model.spec.network import IPAM, NetworkSpec, with_ipv6_option
+from shoal.model.subnet_conflicts import RouteConflicts
 from shoal.model.validate.macvlan_ipvlan import parent_of
 from shoal.model.validate.network import check_network
 from shoal.model.validate.spec_errors import failed_precondition, invalid

@@ -18,13 +18,13 @@ from manager.store.codec import encode_object
 from manager.store.kv import KV, Compacted
 from manager.store.memory import Memory
 from shoal.model.access.records import EndedSession
+from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import Mode, job_size, mode_of, replicas_of
 from shoal.model.errors import ResourceExhausted, Unavailable, Unimplemented
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
 from shoal.model.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
-from shoal.model.volume_transfer import VolumeHold
 
 _log = structlog.get_logger(__name__)
 

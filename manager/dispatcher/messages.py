@@ -4,7 +4,7 @@ from manager.dispatcher.sessions import AgentSession
 from proto import dispatcher_pb2
 from proto.convert import from_message
 from shoal import __version__
-from shoal.model.volume_locations import HostVolumes
+from shoal.model.volumes.locations import HostVolumes
 
 
 def welcome(session: AgentSession) -> dispatcher_pb2.ManagerMessage:

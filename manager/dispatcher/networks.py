@@ -20,9 +20,8 @@ from manager.serving import (
 )
 from manager.view import View
 from shoal.model import shoal_labels
-from shoal.model.addresses import mac_of_endpoint, without_prefix
-from shoal.model.app_records import AppOrigin
-from shoal.model.apps import AppVersion, app_of
+from shoal.model.apps.records import AppOrigin
+from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.assignment import (
     AssignedNetwork,
     NetworkEndpoint,
@@ -33,6 +32,7 @@ from shoal.model.assignment import (
 from shoal.model.changes import Event, Failure
 from shoal.model.defaults import endpoint_of, is_job
 from shoal.model.endpoint_options import fixed_addresses, fixed_mac, has_fixed_address
+from shoal.model.formats.addresses import mac_of_endpoint, without_prefix
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.objects import (
     Endpoint,

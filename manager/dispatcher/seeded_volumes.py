@@ -7,13 +7,13 @@ was uploaded for has them, so that they do not stay on the disks twice more.
 from collections.abc import Iterable
 
 from manager.view import View
+from shoal.model.apps.project_binds import SeedState, content_digest, seed_images
 from shoal.model.defaults import is_global, mounts_in
 from shoal.model.objects import Node
-from shoal.model.project_binds import SeedState, content_digest, seed_images
 from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
-from shoal.model.volume_locations import NodeVolumes, OutdatedCopy, copy_name
+from shoal.model.volumes.locations import NodeVolumes, OutdatedCopy, copy_name
 
 
 def volumes_to_ask(

@@ -32,12 +32,12 @@ from manager.store.kv import KV, DeleteRange, ModRevisionIs, Op, Put, ValueIs
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from shoal.common.clock import Clock
-from shoal.model.addresses import is_subnet
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import PermissionDenied, Unavailable
+from shoal.model.formats.addresses import is_subnet
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import NodeReport, NodeSession
-from shoal.model.volume_locations import (
+from shoal.model.volumes.locations import (
     HostVolumes,
     NodeVolumeDetails,
     NodeVolumes,

@@ -7,15 +7,15 @@ from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import meets_constraints, shared_plugins
 from manager.orchestration.scheduler.volume_nodes import node_of_copy
 from manager.view import View, adopted_volumes
+from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.assignment import AssignedVolumes, ClaimedVolume, OutdatedVolume
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
-from shoal.model.local_volumes import local_volumes, volumes_of_slot
 from shoal.model.objects import Node, Service
 from shoal.model.task_context import context_of_slot
 from shoal.model.template import expand
-from shoal.model.volume_locations import AnonymousVolumes, OutdatedCopy, VolumeClaim
-from shoal.model.volume_transfer import VolumeHold
+from shoal.model.volumes.local_volumes import local_volumes, volumes_of_slot
+from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, VolumeClaim
 
 
 class VolumeAssignments:

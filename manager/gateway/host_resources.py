@@ -15,10 +15,10 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT
 from shoal.model.access.privileges import is_host_volume, of_joined_network
 from shoal.model.errors import ClusterError, Unavailable
-from shoal.model.local_volumes import may_be_same
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
-from shoal.model.volume_locations import VolumeClaim
+from shoal.model.volumes.local_volumes import may_be_same
+from shoal.model.volumes.locations import VolumeClaim
 
 _ASK_SECONDS = 15.0
 _MAX_BYTES = 16 << 20

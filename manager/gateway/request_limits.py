@@ -25,8 +25,8 @@ from shoal.model.access.privileges import refuse
 from shoal.model.access.roles import Check
 from shoal.model.container import ContainerCreate, EndpointSettings, EngineJSON, HostConfig
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.numbers import parse_integer
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.numbers import parse_integer
 from shoal.model.spec.network import VXLAN_IDS, NetworkSpec
 from shoal.model.task_labels import SERVICE_NAME_LABEL
 

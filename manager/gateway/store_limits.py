@@ -20,16 +20,16 @@ from shoal.model.access import privileges
 from shoal.model.access.image_names import NameChanges, images_of
 from shoal.model.access.privileges import refuse
 from shoal.model.access.records import DeployerSidecar
-from shoal.model.apps import AppVersion
+from shoal.model.apps.project_binds import bind_path, seed_images
+from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.defaults import endpoint_of, host_ports, image_registry, secret_and_config_ids
-from shoal.model.local_volumes import may_be_same, volume_mounts
+from shoal.model.formats.image_reference import parse_reference
 from shoal.model.objects import Config, Network, Secret, Service
-from shoal.model.project_binds import bind_path, seed_images
-from shoal.model.reference import parse_reference
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
+from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 
 class StoreLimits:

@@ -16,11 +16,11 @@ from manager.images.hosts import COPIES, Copy, ImageHosts
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.aio.pacing import paced
+from shoal.model.apps.project_binds import is_data_image
 from shoal.model.errors import ClusterError
+from shoal.model.formats.image_reference import parse_reference
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service
-from shoal.model.project_binds import is_data_image
-from shoal.model.reference import parse_reference
 
 _log = structlog.get_logger(__name__)
 

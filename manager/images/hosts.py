@@ -22,13 +22,13 @@ from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
 from manager.view import View, nodes_without_image_sharing
 from shoal.common.aio.pacing import paced
 from shoal.common.pki.image_tickets import Instant
-from shoal.model.apps import AppVersion, app_of
+from shoal.model.apps.project_binds import SEED_PATH, SeedState, is_data_image
+from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.built_steps import STEPS_PATH, BuiltStep
 from shoal.model.errors import ClusterError
+from shoal.model.formats.image_reference import Reference
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
-from shoal.model.project_binds import SEED_PATH, SeedState, is_data_image
-from shoal.model.reference import Reference
 from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeRole, NodeState, TaskState

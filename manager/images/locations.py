@@ -24,8 +24,8 @@ from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.pki.image_tickets import Ticket, sign
 from shoal.common.pki.tls import peer_of_call
 from shoal.model.errors import NotFound
+from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.ids import NodeID
-from shoal.model.reference import Reference, parse_reference
 
 ACCESS: Access = {
     "/shoal.Images/Find": EVERY_ROLE,

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from manager.ingress.proxy_service import proxy_service
 from manager.view import View
-from shoal.model.apps import app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.ingress.routes import NO_ROUTES, Routes, certificate_names, routes_of
 from shoal.model.objects import Service

@@ -12,8 +12,8 @@ from manager.ingress.claims import Routed
 from manager.ingress.servers import servers_of
 from manager.serving import holds_routed_requests
 from manager.view import View
-from shoal.model.app_names import service_name
-from shoal.model.apps import app_of
+from shoal.model.apps.names import service_name
+from shoal.model.apps.versions import app_of
 from shoal.model.ids import ServiceID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT, LOCAL_PORT

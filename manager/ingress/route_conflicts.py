@@ -10,8 +10,8 @@ from urllib.parse import urlsplit
 from manager.ingress.claims import Routed, routed_services
 from manager.ingress.definitions import Definitions
 from manager.view import View
-from shoal.model.app_names import service_name
-from shoal.model.apps import app_of
+from shoal.model.apps.names import service_name
+from shoal.model.apps.versions import app_of
 from shoal.model.ingress.host_label import wildcard_of
 from shoal.model.ingress.routes import NO_ROUTES, Routes, routes_of
 from shoal.model.ingress.rules import Rule

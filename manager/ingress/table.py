@@ -12,7 +12,7 @@ import msgspec
 from manager.ingress.claims import Routed, host_owners, routed_services, taken_hosts
 from manager.ingress.definitions import CLOSED, RETRY, TO_HTTPS, Definitions, qualified
 from manager.view import View
-from shoal.model.apps import app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.ids import ServiceID
 from shoal.model.ingress.api import RouteProblem, RouteStatus
 from shoal.model.ingress.delivery import Routing

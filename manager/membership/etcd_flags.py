@@ -7,8 +7,8 @@ from msgspec import Struct
 from manager.store.raft_log import SNAPSHOT_ENTRIES
 from shoal.common.host.config import HostConfig, host_and_port
 from shoal.common.host.etcd_known_bugs import Version
+from shoal.model.formats.units import parse_size
 from shoal.model.ids import ClusterID, NodeID
-from shoal.model.units import parse_size
 
 _CLIENT_URL = "unix://localhost:2379"
 _SNAPSHOT_FLAG = "--snapshot-count="

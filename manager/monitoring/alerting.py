@@ -72,7 +72,7 @@ async def alert_while_starting(
     from manager.monitoring.host_usages import HostUsages
     from manager.monitoring.problems.cluster import quorum_problems
     from manager.monitoring.problems.facts import Facts
-    from shoal.model.problems import Problem
+    from shoal.model.api.problems import Problem
 
     async def problems(memory: Memory) -> Sequence[Problem]:
         try:

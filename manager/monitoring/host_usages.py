@@ -13,8 +13,8 @@ from manager.agents.connector import AgentConnector
 from manager.serving import is_down
 from manager.view import View
 from shoal.common.engine_http.log_lines import LineSplitter
+from shoal.model.api.host_usage import USAGE_PATH, USAGE_SECONDS, HostUsage
 from shoal.model.errors import ClusterError
-from shoal.model.host_usage import USAGE_PATH, USAGE_SECONDS, HostUsage
 from shoal.model.ids import NodeID
 
 _OLD_AGENT_SECONDS = 30.0

@@ -20,11 +20,11 @@ from manager.monitoring.problems.standing import Standing, standing_of
 from manager.monitoring.task_outputs import TaskOutputs
 from manager.serving import is_wanted_and_running
 from shoal.common.clock import Clock
+from shoal.model.api.problems import Problem
 from shoal.model.errors import Unavailable
 from shoal.model.ids import ServiceID, TaskID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.certificates import CertificateStatus
-from shoal.model.problems import Problem
 
 _MANY_SUSPECTS = 50
 _QUORUM_SECONDS = 1.5

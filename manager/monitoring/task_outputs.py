@@ -13,10 +13,10 @@ from manager.agents.connector import AgentConnector
 from manager.monitoring.problems.facts import TaskOutput
 from shoal.common.clock import Clock
 from shoal.common.engine_http.log_lines import LineSplitter
+from shoal.model.api.host_usage import HEALTH_TRIAL_PATH, HealthCheck
 from shoal.model.errors import ClusterError
-from shoal.model.host_usage import HEALTH_TRIAL_PATH, HealthCheck
+from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID, TaskID
-from shoal.model.json_names import SwarmJSON
 from shoal.model.objects import Task
 
 _log = structlog.get_logger(__name__)

@@ -9,14 +9,16 @@ from shoal.model.access.records import (
     OidcProvider,
     User,
 )
-from shoal.model.address_plan import AddressPlan
 from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
-from shoal.model.app_placement import AppPlacement
-from shoal.model.app_records import AppEdits, AppOrigin
-from shoal.model.apps import AppVersion
+from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.address_plan import AddressPlan
+from shoal.model.apps.bind_records import AppBinds
+from shoal.model.apps.compose_files import ComposeFiles
+from shoal.model.apps.network_demand import NetworkDemand
+from shoal.model.apps.placement import AppPlacement
+from shoal.model.apps.records import AppEdits, AppOrigin
+from shoal.model.apps.versions import AppVersion
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
-from shoal.model.bind_records import AppBinds
-from shoal.model.compose_files import ComposeFiles
 from shoal.model.ingress.certificates import (
     AcmeAccount,
     Certificate,
@@ -25,12 +27,11 @@ from shoal.model.ingress.certificates import (
     IngressCA,
 )
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
-from shoal.model.network_demand import NetworkDemand
 from shoal.model.objects import KeyedObject
 from shoal.model.plugins import ClusterPlugin
 from shoal.model.releases import ClusterFormat
 from shoal.model.sidecars import NamespaceOwners
-from shoal.model.volume_locations import (
+from shoal.model.volumes.locations import (
     AnonymousVolumes,
     HostMountVolume,
     NodeVolumeDetails,
@@ -38,7 +39,6 @@ from shoal.model.volume_locations import (
     OutdatedCopy,
     VolumeClaim,
 )
-from shoal.model.volume_transfer import VolumeHold
 
 KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     ClusterFormat,  # cluster/format

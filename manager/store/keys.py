@@ -45,7 +45,7 @@ from shoal.model.objects import (
 )
 from shoal.model.releases import ClusterFormat
 from shoal.model.spec.network import HOST_NETWORK
-from shoal.model.volume_locations import NodeVolumeDetails, NodeVolumes
+from shoal.model.volumes.locations import NodeVolumeDetails, NodeVolumes
 
 ROOT = "shoal/"
 LEADER_KEY = b"leader"

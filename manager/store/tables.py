@@ -12,7 +12,7 @@ from typing import Any, TypeVar, cast
 
 from manager.store.network_use import NO_CLAIMS, NetworkClaims, add_claims, add_count, claims_of
 from manager.view import NO_TOTALS, NO_USE, NetworkUse, NodeTotals
-from shoal.model.apps import app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.defaults import host_ports
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.objects import (

@@ -9,7 +9,7 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
-from shoal.model.host_api import NODES_PATH, AvailabilityChange, HostForecast, ServiceForecast
+from shoal.model.api.hosts import NODES_PATH, AvailabilityChange, HostForecast, ServiceForecast
 from shoal.model.states import Availability
 
 

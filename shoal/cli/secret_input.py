@@ -4,7 +4,7 @@ import getpass
 import sys
 
 from shoal.model.errors import InvalidArgument
-from shoal.model.text_encoding import decode_text
+from shoal.model.formats.text_encoding import decode_text
 
 
 def read_secret(what: str, *, confirm: bool = False) -> str:

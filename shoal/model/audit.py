@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 from typing_extensions import override
 
-from shoal.model.json_names import SwarmJSON, always
+from shoal.model.formats.json_names import SwarmJSON, always
 
 AUDIT_PATH = "/shoal/v1/audit"
 TIMELINE_PATH = "/shoal/v1/timeline"

@@ -5,10 +5,10 @@ from datetime import datetime
 
 import msgspec
 
-from shoal.model.app_api import API_VERSION
+from shoal.model.api.apps import API_VERSION
 from shoal.model.assignment import Assignments, OutdatedVolume, Stamp
+from shoal.model.formats.json_names import FullJSON, SwarmJSON
 from shoal.model.ids import TaskID
-from shoal.model.json_names import FullJSON, SwarmJSON
 from shoal.model.objects import KeyedObject, NodeReport, TaskStatus
 
 BACKUP_PATH = f"/shoal/{API_VERSION}/backup"

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import field
 
-from shoal.model.json_names import always
+from shoal.model.formats.json_names import always
 
 
 class EngineJSON(

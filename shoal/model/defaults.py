@@ -16,15 +16,15 @@ from shoal.model import run_options, shoal_labels
 from shoal.model.container import Mount
 from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.image_reference import parse_reference
 from shoal.model.lifecycle_hooks import PRE_STOP
-from shoal.model.local_volumes import local_volumes
 from shoal.model.objects import Cluster, Endpoint
-from shoal.model.reference import parse_reference
 from shoal.model.spec.cluster import ClusterSpec, EncryptionConfig, InitRequest
 from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.spec.service import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
 from shoal.model.spec.task import TaskSpec
 from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
+from shoal.model.volumes.local_volumes import local_volumes
 
 DEFAULT_REPLICAS = 1
 DEFAULT_RESTART_DELAY = timedelta(seconds=5)

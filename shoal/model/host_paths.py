@@ -13,11 +13,11 @@ from shoal.model.defaults import (
     mounts_in,
     replicas_of,
 )
-from shoal.model.local_volumes import local_volumes
 from shoal.model.run_options import address_ports, run_options, with_run_options
 from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement
+from shoal.model.volumes.local_volumes import local_volumes
 
 API_SOCKETS = {
     f"{directory}/{name}": name

@@ -10,7 +10,7 @@ import msgspec
 from msgspec import field
 
 from shoal.model.errors import InvalidArgument
-from shoal.model.numbers import parse_integer
+from shoal.model.formats.numbers import parse_integer
 from shoal.model.spec.task import (
     DiscreteResource,
     GenericResource,

@@ -24,9 +24,9 @@ from shoal.model.container import (
     WeightDevice,
 )
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.numbers import parse_integer, parse_integer_in_range
+from shoal.model.formats.units import parse_size
 from shoal.model.lifecycle_hooks import POST_START, PRE_STOP, parse_hooks
-from shoal.model.numbers import parse_integer, parse_integer_in_range
-from shoal.model.units import parse_size
 
 PREFIX = "shoal.run."
 DOMAINNAME = "domainname"

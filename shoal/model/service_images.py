@@ -1,6 +1,6 @@
 """The images that a service needs on its nodes. Pure."""
 
-from shoal.model.project_binds import is_uploaded, seed_images
+from shoal.model.apps.project_binds import is_uploaded, seed_images
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
 

@@ -11,9 +11,9 @@ from datetime import timedelta
 from shoal.model import run_options
 from shoal.model.container import HostConfig
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.units import parse_duration
 from shoal.model.ingress.host_label import HOST_LABEL, TLS_PORT_LABEL, parse_hosts, port_number
 from shoal.model.spec.network import is_alias
-from shoal.model.units import parse_duration
 
 PREFIX = "shoal."
 UPDATE_DEADLINE = "shoal.update.deadline"

@@ -5,9 +5,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from shoal.model.apps import short_name
+from shoal.model.apps.project_binds import (
+    TRACKED_LABEL,
+    UNTRACKED_LABEL,
+    bind_path,
+    is_uploaded,
+)
+from shoal.model.apps.versions import short_name
 from shoal.model.container import Mount
-from shoal.model.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, bind_path, is_uploaded
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import IMAGE_LABEL
 

@@ -34,7 +34,7 @@ def read() -> set[str]:
     """The names that are looked up somewhere, as attributes or by `getattr`."""
     found = set()
     models = {Path(str(module.__file__)) for module in MODELS}
-    models.add(ROOT / "shoal/model/json_names.py")  # spells them
+    models.add(ROOT / "shoal/model/formats/json_names.py")  # spells them
     for package in ("manager/apps/compose", "shoal/cli/compose"):  # they only fill them in
         models.update((ROOT / package).glob("*.py"))
     for package in ("agent", "manager", "shoal"):

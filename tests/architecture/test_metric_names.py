@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from shoal.model.metrics import METRICS, PREFIX
+from shoal.model.api.metrics import METRICS, PREFIX
 
 ROOT = Path(__file__).resolve().parents[2]
 MANUAL = (ROOT / "docs" / "metrics.md").read_text()

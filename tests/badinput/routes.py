@@ -15,16 +15,16 @@ from agent.cluster.join_and_leave import JoinRequest
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.execs import ExecCreate
 from shoal.model import backup
-from shoal.model import volume_transfer as volumes
 from shoal.model.access import api as access
 from shoal.model.access.image_names import NameChanges
-from shoal.model.alert_api import ChannelSpec, SettingsSpec, SilenceSpec
-from shoal.model.app_api import DeployRequest, RollbackRequest
+from shoal.model.api import volume_transfer as volumes
+from shoal.model.api.alerts import ChannelSpec, SettingsSpec, SilenceSpec
+from shoal.model.api.apps import DeployRequest, RollbackRequest
+from shoal.model.api.hosts import AvailabilityChange
+from shoal.model.api.services import SecretChange, ServiceChange, Source
 from shoal.model.container import ContainerConfig, ContainerCreate
-from shoal.model.host_api import AvailabilityChange
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import CA_ROUTE, CERTIFICATES_ROUTE, OwnCertificate
-from shoal.model.service_api import SecretChange, ServiceChange, Source
 from shoal.model.spec.cluster import ClusterSpec, InitRequest, UnlockRequest
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec

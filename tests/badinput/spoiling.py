@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 from msgspec import Raw, inspect
 
-from shoal.model.json_names import STRING_OR_LIST
+from shoal.model.formats.json_names import STRING_OR_LIST
 
 Steps = tuple[str | int, ...]
 

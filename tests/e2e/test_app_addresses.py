@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.model.app_names import service_name
+from shoal.model.apps.names import service_name
 from tests.e2e.cluster import Cluster, container_of, eventually
 from tests.e2e.test_compose_elements import shoal
 from tests.project_files import write_files

@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from shoal.model.metrics import METRICS, PREFIX
+from shoal.model.api.metrics import METRICS, PREFIX
 from tests.e2e.cluster import ROOT, Cluster, container_of, eventually
 from tests.loopback import free_port
 from tests.tools import tool

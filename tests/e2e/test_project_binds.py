@@ -15,9 +15,9 @@ import pytest
 from shoal.cli.apps.bind_files import BindFiles
 from shoal.cli.apps.display import PlainDisplay
 from shoal.cli.client.api import Client
-from shoal.model.app_api import DeployRequest
+from shoal.model.api.apps import DeployRequest
+from shoal.model.apps.project_binds import image_name
 from shoal.model.errors import FailedPrecondition, NotFound
-from shoal.model.project_binds import image_name
 from tests.e2e.cluster import Cluster, eventually
 from tests.project_files import commit_files, project_of, write_files
 

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from shoal.model.project_binds import FILES_PATH
+from shoal.model.apps.project_binds import FILES_PATH
 from tests.e2e.cluster import Cluster, container_of, eventually
 from tests.e2e.test_kept_images import hosts_with, image_id
 from tests.unit.agent.images.crafting import entry, folder, tar

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.model.volume_transfer import ARCHIVE_PATH
+from shoal.model.api.volume_transfer import ARCHIVE_PATH
 from tests.e2e.backup_client import PASSPHRASE, shoal
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster, container_of, eventually

@@ -10,9 +10,9 @@ from ipaddress import IPv4Network, IPv6Network, ip_network
 from agent.runtime.fake_controller import ContainerEvent
 from manager.control.spec_defaults import canonical_service
 from manager.orchestration.orchestrator.slots import SlotKey, slot_key_of
-from shoal.model.addresses import without_prefix
 from shoal.model.changes import Event
 from shoal.model.defaults import is_host_port, protocol_of, update_rule
+from shoal.model.formats.addresses import without_prefix
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.objects import Network, Node, Service, Task
 from shoal.model.spec.node import NodeSpec

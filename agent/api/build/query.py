@@ -11,9 +11,9 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.container import HostConfig, Ulimit
 from shoal.model.errors import InvalidArgument, Unimplemented
-from shoal.model.json_names import fold_keys
-from shoal.model.reference import parse_reference
-from shoal.model.registry_auth import RegistryAuth, decode_auths
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.json_names import fold_keys
+from shoal.model.formats.registry_auth import RegistryAuth, decode_auths
 
 T = TypeVar("T")
 BUILDKIT = "2"

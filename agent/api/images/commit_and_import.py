@@ -12,11 +12,11 @@ from agent.images.project_files import store_files
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
+from shoal.model.apps.project_binds import FILES_PATH, UploadedFiles
 from shoal.model.container import ContainerConfig
 from shoal.model.dockerfile.changes import apply_changes
 from shoal.model.errors import ClusterError, InvalidArgument
-from shoal.model.project_binds import FILES_PATH, UploadedFiles
-from shoal.model.reference import with_tag
+from shoal.model.formats.image_reference import with_tag
 
 _CHUNK = 1 << 18
 

@@ -27,7 +27,7 @@ from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.shared_filters import PRUNE_FILTERS, PruneFilters
 from shoal.common.engine_http.versions import Version
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound
-from shoal.model.reference import parse_reference, with_tag
+from shoal.model.formats.image_reference import parse_reference, with_tag
 
 _NEVER = "0001-01-01T00:00:00Z"
 _PRUNE_FILTERS = PRUNE_FILTERS | {"dangling"}

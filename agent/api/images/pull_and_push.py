@@ -20,9 +20,9 @@ from agent.images.store import ImageStore
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
 from shoal.model.errors import ClusterError, InvalidArgument
-from shoal.model.json_names import fold_keys
-from shoal.model.reference import parse_reference, with_tag
-from shoal.model.registry_auth import RegistryAuth, decode_auth, registry_of
+from shoal.model.formats.image_reference import parse_reference, with_tag
+from shoal.model.formats.json_names import fold_keys
+from shoal.model.formats.registry_auth import RegistryAuth, decode_auth, registry_of
 
 _HOST = re.compile(r"[A-Za-z0-9.-]+(?::\d{1,5})?|\[[0-9a-fA-F:]+\](?::\d{1,5})?", re.ASCII)
 

@@ -28,7 +28,7 @@ from shoal.common.pki.certificates import Peer
 from shoal.common.pki.tls import peer_of_transport
 from shoal.model.built_steps import STEPS_PATH
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 _log = structlog.get_logger(__name__)
 

@@ -16,8 +16,8 @@ from agent.images.repository_check import find_in_repository
 from agent.images.store import ImageStore
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import NotFound
-from shoal.model.reference import parse_reference
-from shoal.model.registry_auth import auth_for
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.registry_auth import auth_for
 
 _ID = "sha256:"
 

@@ -28,8 +28,8 @@ from shoal.model.dockerfile.context_paths import source_paths
 from shoal.model.dockerfile.file_modes import FileMode, parse_file_mode
 from shoal.model.dockerfile.heredocs import Heredoc
 from shoal.model.dockerfile.instructions import Instruction
-from shoal.model.dockerignore import IgnorePatterns
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.dockerignore import IgnorePatterns
 
 _TRUE, _FALSE = "true", "false"
 _MAX_EXCLUDES = 100

@@ -11,7 +11,7 @@ from agent.images.platforms import Platform, is_same
 from agent.images.registry.errors import RegistryError, pull_error
 from agent.images.registry.repository import Repository
 from shoal.model.errors import InvalidArgument, Unimplemented
-from shoal.model.reference import Reference
+from shoal.model.formats.image_reference import Reference
 
 _CHUNK = 1 << 18
 _MAX_IMAGES = 200

@@ -18,9 +18,9 @@ from agent.images.archive_reader import DecompressingWriter
 from agent.images.image import Image
 from agent.runtime.oci.rootfs import open_inside
 from shoal.common.aio.uninterrupted import open_in_thread
-from shoal.model import dockerignore
 from shoal.model.errors import InvalidArgument
-from shoal.model.text_encoding import decode_text, has_byte_order_mark
+from shoal.model.formats import dockerignore
+from shoal.model.formats.text_encoding import decode_text, has_byte_order_mark
 
 _UNPACKER = Path(copy_program.__file__)
 _MAX_SIZE = 64 << 30

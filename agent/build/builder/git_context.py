@@ -22,7 +22,7 @@ from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.outbound.masked_urls import mask_passwords
 from shoal.model.errors import InvalidArgument, Unimplemented
-from shoal.model.numbers import parse_bool
+from shoal.model.formats.numbers import parse_bool
 
 _TIMEOUT_SECONDS = 600.0
 _PREFIXES = ("git://", "git@", "ssh://", "github.com/")

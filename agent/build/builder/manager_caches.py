@@ -23,7 +23,7 @@ from agent.images.registry.repository import Repository
 from agent.images.store import ImageStore
 from shoal.model.built_steps import STEPS_PATH, BuiltStep
 from shoal.model.errors import ClusterError
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 _log = structlog.get_logger(__name__)
 

@@ -14,7 +14,7 @@ from agent.images.platforms import Platform
 from shoal.model.dockerfile.build_args import BuildArgs
 from shoal.model.dockerfile.instructions import Instruction
 from shoal.model.errors import InvalidArgument
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 _SCRATCH = "scratch"
 _ALL_FILES = Instruction(name="COPY", text="COPY . /", words=(".", "/"), is_literal=True)

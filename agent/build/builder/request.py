@@ -9,7 +9,7 @@ from agent.build.builder.build_client import BuildClient, NoBuildClient
 from agent.build.builder.remote_cache import CachedImage
 from agent.images.image import Progress
 from shoal.model.container import HostConfig
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.registry_auth import RegistryAuth
 
 
 class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -12,9 +12,9 @@ from pathlib import Path
 from agent.build.builder import sources
 from agent.build.builder.sources import Source
 from agent.runtime.oci.rootfs import open_inside
-from shoal.model.dockerignore import IgnorePatterns, Matched
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.path_patterns import PathPattern
+from shoal.model.formats.dockerignore import IgnorePatterns, Matched
+from shoal.model.formats.path_patterns import PathPattern
 
 _MAX_DEPTH = 400
 _PIVOT = "/./"

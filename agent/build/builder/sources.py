@@ -22,7 +22,7 @@ from typing_extensions import override
 from agent.build.builder.copy_program import KEPT_ATTRIBUTES
 from agent.runtime.oci.rootfs import open_inside
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.path_patterns import PathPattern
+from shoal.model.formats.path_patterns import PathPattern
 
 _BLOCK = 1 << 20
 _WILDCARD = re.compile(r"(?:[^\\]|^)(?:\\\\)*[*?\[]")

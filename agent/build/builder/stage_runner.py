@@ -28,7 +28,7 @@ from shoal.model.dockerfile.instructions import Instruction, parse_trigger
 from shoal.model.dockerfile.stage_references import changes_files, find_stage, references
 from shoal.model.dockerfile.stages import Dockerfile, Stage
 from shoal.model.errors import ClusterError, InvalidArgument
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 _SCRATCH = "scratch"
 _NO_STAGE = -1

@@ -6,8 +6,8 @@ from typing import Any
 import msgspec
 
 from shoal.model.errors import InvalidArgument, Unimplemented
-from shoal.model.numbers import parse_bool
-from shoal.model.reference import Reference, parse_reference
+from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.numbers import parse_bool
 
 INLINE, REGISTRY, LOCAL = "inline", "registry", "local"
 _PLACES = {

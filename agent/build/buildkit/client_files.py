@@ -13,8 +13,8 @@ from agent.build.buildkit.directory_copy import update_copy
 from agent.build.buildkit.kept_contexts import KeptContexts
 from agent.build.buildkit.progress import BuildProgress
 from shoal.model.dockerfile.context_paths import absolute
-from shoal.model.dockerignore import clean_patterns
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.dockerignore import clean_patterns
 
 _IGNORED = ".dockerignore"
 _MAX_TEXT_SIZE = 4 << 20

@@ -22,8 +22,8 @@ from proto.buildkit import (
 )
 from shoal.common.cluster.rpc import from_status
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
-from shoal.model.reference import DEFAULT_DOMAIN
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import DEFAULT_DOMAIN
+from shoal.model.formats.registry_auth import RegistryAuth
 
 _DIFF_COPY = "/moby.filesync.v1.FileSync/DiffCopy"
 _UPLOAD = "/moby.upload.v1.Upload/Pull"

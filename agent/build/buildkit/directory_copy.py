@@ -14,9 +14,9 @@ from agent.build.buildkit.file_lists import SECOND, ListedFile, check_tree, unch
 from agent.build.buildkit.file_sync import Chunks, FileTransfer
 from agent.disk import state_files
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.model import go_file_mode
 from shoal.model.build_protocol import CAPABILITY
 from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.formats import go_file_mode
 
 _MAX_SIZE = 64 << 30
 

@@ -25,7 +25,7 @@ from agent.images.push import Pusher
 from agent.images.single_image_archive import image_archive, packed_image
 from agent.images.store import ImageStore
 from shoal.model.errors import ClusterError, InvalidArgument
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 _DIRECTORY = "export"
 """How clients call the directory for an image that is not to be an archive."""

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 import msgspec
 
-from shoal.model import go_file_mode
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats import go_file_mode
 
 _NOT_REGULAR = (
     go_file_mode.DIRECTORY | go_file_mode.SYMLINK | go_file_mode.FIFO | go_file_mode.SOCKET

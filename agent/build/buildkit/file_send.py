@@ -17,8 +17,8 @@ import grpc
 from proto.buildkit import filesync_pb2
 from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.common.cluster.rpc import from_status
-from shoal.model import go_file_mode
 from shoal.model.errors import Internal, InvalidArgument, Unavailable
+from shoal.model.formats import go_file_mode
 
 T = TypeVar("T")
 _METHOD = "/moby.filesync.v1.FileSend/DiffCopy"

@@ -17,7 +17,7 @@ from agent.images.platforms import is_same, parse_platform
 from shoal.model.build_protocol import BUILD_GROUP
 from shoal.model.container import Ulimit
 from shoal.model.errors import InvalidArgument, Unimplemented
-from shoal.model.numbers import parse_integer
+from shoal.model.formats.numbers import parse_integer
 from shoal.model.validate.container_settings import HOST_GATEWAY
 
 _BUILD_ARG, _LABEL, _CONTEXT = "build-arg:", "label:", "context:"

@@ -12,7 +12,7 @@ import msgspec
 from agent.images.catalog import new_tag
 from agent.images.manifest_formats import ManifestFormat
 from shoal.model.errors import InvalidArgument, Unimplemented
-from shoal.model.numbers import parse_bool, parse_integer
+from shoal.model.formats.numbers import parse_bool, parse_integer
 
 IMAGE, LOCAL, TAR = "image", "local", "tar"
 ARCHIVES = ("docker", "oci")

@@ -17,8 +17,8 @@ from agent.build.buildkit.client_session import ClientSession
 from agent.build.buildkit.definitions import RemoteSource
 from agent.runtime.oci.rootfs import open_inside
 from proto.buildkit import filesync_pb2
-from shoal.model import go_file_mode
 from shoal.model.errors import InvalidArgument, NotFound, Unimplemented
+from shoal.model.formats import go_file_mode
 
 UPLOAD = "http://buildkit-session/"
 """Begins the URL of an archive on the client's standard input."""

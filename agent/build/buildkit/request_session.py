@@ -5,7 +5,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Mapping
 from typing_extensions import override
 
 from agent.build.buildkit.client_session import ClientSession
-from shoal.model.registry_auth import RegistryAuth, auth_for
+from shoal.model.formats.registry_auth import RegistryAuth, auth_for
 
 
 class RequestSession(ClientSession):

@@ -34,7 +34,7 @@ from agent.images.store import ImageStore
 from shoal.common.random_values import new_hex_id
 from shoal.model.dockerfile.stages import WrongInstruction
 from shoal.model.errors import ClusterError, Unimplemented
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 _FRONTEND = "dockerfile.v0"
 _KEPT_RESULTS = 500

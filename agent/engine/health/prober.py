@@ -20,7 +20,7 @@ from agent.engine.health.health_check import (
 from shoal.common.clock import Clock
 from shoal.model.container import HealthConfig
 from shoal.model.errors import ClusterError
-from shoal.model.units import go_duration
+from shoal.model.formats.units import go_duration
 
 
 class ProbeRunner(Protocol):

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from agent.engine.networks.links import parse
 from agent.engine.records import JoinedNetwork, NetworkKind, Record
 from agent.network.desired_state import BRIDGE, Attachment
-from shoal.model.addresses import with_link_local_prefix
 from shoal.model.container import (
     ContainerConfig,
     ContainerCreate,
@@ -23,6 +22,7 @@ from shoal.model.container import (
     NetworkingConfig,
 )
 from shoal.model.errors import InvalidArgument, Unimplemented
+from shoal.model.formats.addresses import with_link_local_prefix
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.validate.container_settings import is_docker_network_option
 

@@ -13,7 +13,7 @@ from agent.network.desired_state import (
 )
 from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import InvalidArgument
-from shoal.model.numbers import parse_integer_in_range
+from shoal.model.formats.numbers import parse_integer_in_range
 
 _HOST_PORTS = re.compile(r"(\d{1,5})?(?:-(\d{1,5}))?", re.ASCII)
 _MAX_EXPOSED = 3 * 65535  # TCP, UDP and SCTP

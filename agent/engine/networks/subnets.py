@@ -10,8 +10,8 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
 from agent.network.local_networks import Pool
 from shoal.model.errors import PermissionDenied, ResourceExhausted
-from shoal.model.routes import find_avoiding_routes
 from shoal.model.spec.network import IPAMConfig, NetworkSpec
+from shoal.model.subnet_conflicts import find_avoiding_routes
 
 AnyNetwork = IPv4Network | IPv6Network
 

@@ -31,7 +31,7 @@ from shoal import __version__
 from shoal.common.linux.keep_alive import enable_keep_alive
 from shoal.common.outbound import http_client
 from shoal.model.errors import Unavailable
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.registry_auth import RegistryAuth
 
 _log = structlog.get_logger(__name__)
 

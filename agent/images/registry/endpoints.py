@@ -20,7 +20,7 @@ from yarl import URL
 
 from shoal.common.outbound.http_client import public_tls_context
 from shoal.model.errors import FailedPrecondition
-from shoal.model.reference import DEFAULT_DOMAIN
+from shoal.model.formats.image_reference import DEFAULT_DOMAIN
 
 DOCKER_HUB_HOST = "registry-1.docker.io"
 HOLDER_HEADER = "Shoal-Holder"

@@ -16,7 +16,7 @@ from shoal.model.errors import (
     Unauthenticated,
     Unavailable,
 )
-from shoal.model.reference import Reference
+from shoal.model.formats.image_reference import Reference
 
 _UNAUTHORIZED, _FORBIDDEN, _NOT_FOUND, _RATE_LIMIT, _SERVER_ERROR = 401, 403, 404, 429, 500
 _TIMEOUT, _NOT_IMPLEMENTED = 408, 501

@@ -4,7 +4,7 @@ from agent.images.registry import errors
 from agent.images.registry.connection import Connection, Request, open_session
 from agent.images.registry.endpoints import RegistrySettings, endpoints_of
 from agent.images.registry.errors import RegistryError
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.registry_auth import RegistryAuth
 
 
 async def login(domain: str, auth: RegistryAuth, settings: RegistrySettings) -> str:

@@ -26,8 +26,8 @@ from shoal.common.outbound.credential_helper_client import ask_helper
 from shoal.common.outbound.credential_helpers import helper_for
 from shoal.common.outbound.http_client import read_small_body
 from shoal.model.errors import InvalidArgument, Unavailable
-from shoal.model.reference import Reference
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import Reference
+from shoal.model.formats.registry_auth import RegistryAuth
 
 _log = structlog.get_logger(__name__)
 

@@ -14,7 +14,7 @@ from yarl import URL
 
 from agent.images.registry.errors import RegistryError
 from shoal.common.outbound.http_client import read_small_body, retry_after
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.registry_auth import RegistryAuth
 
 _PARAMETER = re.compile(r'\b(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,]+))')
 _CLIENT_ID = "docker"

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from shoal.model.errors import InvalidArgument
-from shoal.model.reference import Reference, parse_reference
+from shoal.model.formats.image_reference import Reference, parse_reference
 
 
 class _Identity(

@@ -20,9 +20,9 @@ from agent.images.trust.judge import find_objection, needs_signatures
 from agent.images.trust.policy import Policy, Reject, Rule, find_rule, parse_policy
 from agent.images.trust.signatures import Evidence, Signature
 from shoal.common.linux.synced_files import replace_synced
+from shoal.model.apps.project_binds import is_uploaded
 from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied
-from shoal.model.project_binds import is_uploaded
-from shoal.model.reference import Reference, parse_reference
+from shoal.model.formats.image_reference import Reference, parse_reference
 
 DEFAULT_POLICY = "/etc/containers/policy.json"
 

@@ -16,7 +16,7 @@ from agent.images.trust.policy import (
 )
 from agent.images.trust.signatures import BUNDLE, COSIGN, OPENPGP, Claim, Evidence
 from shoal.model.errors import InvalidArgument, Unimplemented
-from shoal.model.reference import Reference
+from shoal.model.formats.image_reference import Reference
 
 _MATCH_REPOSITORY = '"signedIdentity": {"type": "matchRepository"}'
 

@@ -16,8 +16,8 @@ from agent.images.trust.policy import scopes_of
 from agent.images.trust.signatures import OPENPGP, Signature
 from shoal.common.outbound import http_client
 from shoal.model.errors import InvalidArgument, Unavailable
-from shoal.model.reference import Reference
-from shoal.model.text_encoding import decode_text
+from shoal.model.formats.image_reference import Reference
+from shoal.model.formats.text_encoding import decode_text
 
 _DEFAULT_BASE = "file:///var/lib/containers/sigstore"
 _MAX_SIGNATURES = 100

@@ -15,8 +15,8 @@ import msgspec
 
 from agent.images.trust.identity import Identity, MatchRepoDigestOrExact
 from shoal.model.errors import InvalidArgument
-from shoal.model.reference import Reference
-from shoal.model.text_encoding import decode_text, no_break_space_hint
+from shoal.model.formats.image_reference import Reference
+from shoal.model.formats.text_encoding import decode_text, no_break_space_hint
 
 _TRANSPORT = "docker"
 _COMMENTS = ("//", "/*", "#")

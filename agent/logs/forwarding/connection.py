@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from shoal.common.outbound.http_client import public_tls_context
-from shoal.model.log_forwarding import Address
+from shoal.model.logs.forwarding import Address
 
 TIMEOUT_SECONDS = 10.0
 """Time limit for connecting and sending one message."""

@@ -22,9 +22,9 @@ import msgspec
 from agent.logs.forwarding.connection import Message
 from agent.logs.forwarding.line_parts import LinePart
 from agent.logs.lines import STDERR
-from shoal.model.log_forwarding import FACILITIES, Address
-from shoal.model.log_options import LogSource, log_details
-from shoal.model.numbers import parse_bool
+from shoal.model.formats.numbers import parse_bool
+from shoal.model.logs.forwarding import FACILITIES, Address
+from shoal.model.logs.options import LogSource, log_details
 
 _ERROR, _INFORMATION = 3, 6
 _CHUNK = 1408  # bytes of a GELF datagram without its 12-byte header; fits an Ethernet packet

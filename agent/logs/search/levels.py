@@ -4,7 +4,7 @@ import re
 
 import msgspec
 
-from shoal.model.log_search import LEVELS, Level
+from shoal.model.logs.search import LEVELS, Level
 
 _KEYS = (
     *("level_name", "levelname", "level", "severity", "severity_text"),

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 
 from agent.logs.lines import LogLine
 from agent.logs.search.levels import level_of
-from shoal.model.log_search import LEVELS, LogEntry, LogSearch
+from shoal.model.logs.search import LEVELS, LogEntry, LogSearch
 
 MAX_TEXT_LENGTH = 16_000
 

@@ -4,7 +4,7 @@ import signal
 
 import msgspec
 
-from shoal.model.log_search import LogSearch
+from shoal.model.logs.search import LogSearch
 
 STEP_SECONDS = 2
 """The processor time for one block of a log, which takes milliseconds with sane patterns."""

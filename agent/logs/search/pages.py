@@ -17,7 +17,13 @@ from agent.logs.lines import LineAssembler, LogLine
 from agent.logs.query import find_record
 from agent.logs.search.messages import ContainerLog, SearchRequest
 from agent.logs.search.task_log import Tail, begun_lines, blocks, time_before
-from shoal.model.log_search import MAX_LIMIT, MAX_PAGE_CHARACTERS, LogEntry, LogPage, PageWriter
+from shoal.model.logs.search import (
+    MAX_LIMIT,
+    MAX_PAGE_CHARACTERS,
+    LogEntry,
+    LogPage,
+    PageWriter,
+)
 
 _FOLLOWED_BLOCKS = 64  # of one log in one round
 

@@ -24,7 +24,7 @@ from agent.logs.search.messages import (
     SearchRequest,
 )
 from agent.logs.search.pages import HostLogs
-from shoal.model.log_search import LogEntry, LogPage
+from shoal.model.logs.search import LogEntry, LogPage
 
 _PAGE_SECONDS = 2.0
 _FOLLOW_SECONDS = 0.25  # new lines are sent together, so that a busy log costs managers little

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from agent.logs.files import OpenLog
 from agent.logs.lines import RECORD, STDERR, STDOUT, LineAssembler, LogLine, utc
 from agent.logs.query import assembler_at, find_record, next_record
-from shoal.model.log_search import LogSearch
+from shoal.model.logs.search import LogSearch
 
 # Small at first, because a page needs only a few lines of each of many logs.
 _FIRST_BLOCK, _MAX_BLOCK = 16 << 10, 512 << 10

@@ -19,7 +19,7 @@ from agent.network.dns.held_virtual_ips import HeldVirtualIps
 from agent.network.dns.network_views import ClusterViews, NetworkView, app_of_container
 from agent.network.nftables.inbound_rules import add_inbound_rules
 from agent.network.subnet_routes import add_routes, missing_routes, several_subnets
-from shoal.model.apps import app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.errors import ClusterError, Internal, Unavailable
 
 _log = structlog.get_logger(__name__)

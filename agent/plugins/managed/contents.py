@@ -19,9 +19,9 @@ from agent.plugins.managed.record import Content, PluginRecord, pinned
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.plugins import PluginCopy, Privilege
-from shoal.model.reference import parse_reference
-from shoal.model.registry_auth import RegistryAuth
 
 
 class PluginContents:

@@ -26,7 +26,7 @@ from shoal.common.aio.backoff import Backoff
 from shoal.common.linux.synced_files import replace_synced, sync_directory
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import AlreadyExists, ClusterError, Conflict, InvalidArgument, NotFound
-from shoal.model.log_options import DRIVERS
+from shoal.model.logs.options import DRIVERS
 from shoal.model.plugins import COPIED, REVISION, note, short_name
 
 _log = structlog.get_logger(__name__)

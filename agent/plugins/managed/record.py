@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from agent.plugins.managed.config import PluginConfig, with_settings
 from shoal.model.errors import InvalidArgument
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 
 class Content(Struct, frozen=True, kw_only=True):

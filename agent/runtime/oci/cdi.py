@@ -17,7 +17,7 @@ from agent.runtime.oci.request import ResolvedDevice, User
 from agent.runtime.oci.rootfs import resolve_devices
 from shoal.model.container import DeviceRequest
 from shoal.model.errors import InvalidArgument
-from shoal.model.json_names import fold_keys
+from shoal.model.formats.json_names import fold_keys
 
 log = structlog.get_logger(__name__)
 

@@ -10,7 +10,7 @@ from typing import Any
 from agent.runtime.oci.request import ResolvedDevice
 from shoal.model.container import HostConfig, ThrottleDevice
 from shoal.model.errors import InvalidArgument
-from shoal.model.numbers import parse_integer
+from shoal.model.formats.numbers import parse_integer
 
 _PERIOD = 100_000  # microseconds, as Docker uses for NanoCpus
 

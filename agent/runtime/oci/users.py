@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from agent.runtime.oci.request import User
 from shoal.model.errors import InvalidArgument
-from shoal.model.numbers import parse_integer_in_range
+from shoal.model.formats.numbers import parse_integer_in_range
 
 _INTEGER = re.compile(r"-?\d+", re.ASCII)
 

@@ -13,7 +13,7 @@ from agent.volumes.seeding.entries import (
     same_content,
     with_parents,
 )
-from shoal.model.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, content_digest
+from shoal.model.apps.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, content_digest
 
 MAX_UNTRACKED_FILES = 100_000
 """A volume seeded with more counts as written, because checking them would delay deploys."""

@@ -32,7 +32,7 @@ from agent.volumes.seeding.seed_files import SeedDirectories, copy_entry, copy_t
 from agent.volumes.seeding.steps import Result, StepRunner
 from agent.volumes.seeding.volume_files import scan, stamp_of
 from shoal.common.linux.synced_files import sync_directory
-from shoal.model.project_binds import SeedState, content_digest, is_data_image
+from shoal.model.apps.project_binds import SeedState, content_digest, is_data_image
 
 log = structlog.get_logger(__name__)
 

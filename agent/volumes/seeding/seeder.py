@@ -15,7 +15,7 @@ from agent.volumes.seeding.record_file import RecordFile
 from agent.volumes.seeding.seeded_volume import SeededVolume
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.model.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, SeedState
+from shoal.model.apps.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, SeedState
 
 T = TypeVar("T")
 

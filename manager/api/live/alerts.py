@@ -7,7 +7,7 @@ from manager.api.backend import Backend
 from manager.monitoring.alerts.configuration import Configuration
 from manager.monitoring.alerts.status import alerts_status
 from shoal.common.engine_http.call import Call
-from shoal.model.alert_api import ChannelSpec, SettingsSpec, SilenceSpec
+from shoal.model.api.alerts import ChannelSpec, SettingsSpec, SilenceSpec
 
 
 class AlertHandlers:

@@ -13,9 +13,9 @@ from manager.orchestration.orchestrator.slots import name_of
 from manager.serving import gets_requests
 from manager.store.tables import Tables
 from manager.view import View
+from shoal.model.api.hosts import HostForecast, ServiceForecast
 from shoal.model.changes import Update
 from shoal.model.defaults import ingress_ports, is_job, moves_start_first
-from shoal.model.host_api import HostForecast, ServiceForecast
 from shoal.model.ids import IdSource
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, NodeState, TaskState

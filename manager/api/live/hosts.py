@@ -1,4 +1,4 @@
-"""`/shoal/v1/nodes` and `/shoal/v1/inventory`; `shoal.model.host_api` lists the routes."""
+"""`/shoal/v1/nodes` and `/shoal/v1/inventory`; `shoal.model.api.hosts` lists the routes."""
 
 import asyncio
 from urllib.parse import quote, urlencode
@@ -16,8 +16,8 @@ from manager.monitoring.problems.quorum import is_lost
 from manager.orchestration.orchestrator.slots import name_of
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
+from shoal.model.api.hosts import AvailabilityChange, Inventory, Pruned
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound, Unavailable
-from shoal.model.host_api import AvailabilityChange, Inventory, Pruned
 from shoal.model.objects import Node
 from shoal.model.states import NodeRole
 

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from manager.apps.external_volumes import named_volumes
 from manager.control.lookup import visible_networks
 from manager.view import View
+from shoal.model.api.hosts import InventoryItem
 from shoal.model.defaults import ingress_ports, secret_and_config_ids
-from shoal.model.host_api import InventoryItem
 from shoal.model.ids import NodeID
 from shoal.model.objects import Config, Secret
 from shoal.model.service_images import image_names

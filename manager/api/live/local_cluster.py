@@ -7,11 +7,11 @@ from manager.apps.status import app_status
 from manager.control.lookup import find_service
 from manager.ingress.status import ingress_status
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.app_api import AppStatus, ServiceStatus
+from shoal.model.api.apps import AppStatus, ServiceStatus
+from shoal.model.api.probes import Probe
 from shoal.model.errors import PermissionDenied
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus
-from shoal.model.probe_api import Probe
 from shoal.model.spec.service import ServiceSpec
 
 

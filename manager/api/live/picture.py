@@ -13,8 +13,7 @@ from manager.monitoring.problem_watch import ProblemWatch
 from manager.monitoring.problems.standing import Standing
 from manager.orchestration.orchestrator.slots import OutdatedTasks
 from shoal import __version__
-from shoal.model.ids import ServiceID
-from shoal.model.live_state import (
+from shoal.model.api.live_state import (
     ClusterRow,
     NodeRow,
     Revisions,
@@ -22,7 +21,8 @@ from shoal.model.live_state import (
     StateChange,
     TaskRow,
 )
-from shoal.model.problems import Problem, Severity
+from shoal.model.api.problems import Problem, Severity
+from shoal.model.ids import ServiceID
 
 Row = TypeVar("Row")
 _TASKS_IN_A_LINE = 500

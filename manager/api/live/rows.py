@@ -9,11 +9,11 @@ from manager.orchestration.orchestrator.update import next_deadline
 from manager.orchestration.orchestrator.update_rules import rule_of
 from manager.serving import is_down, shown_desired_state
 from manager.view import View
-from shoal.model.apps import app_of
+from shoal.model.api.host_usage import HostUsage
+from shoal.model.api.live_state import NodeRow, RolloutRow, ServiceRow, TaskRow
+from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_job, mode_of
-from shoal.model.host_usage import HostUsage
 from shoal.model.ids import NodeID
-from shoal.model.live_state import NodeRow, RolloutRow, ServiceRow, TaskRow
 from shoal.model.objects import Node, NodeDescription, Task
 from shoal.model.states import NodeState
 

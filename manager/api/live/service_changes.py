@@ -10,11 +10,11 @@ from manager.apps.recorder import VersionRecorder
 from manager.apps.service_risks import service_risks
 from manager.control.lookup import find_service
 from shoal.common.engine_http.call import Call
+from shoal.model.api.services import SecretChange, ServiceChange
 from shoal.model.changes import Group, Update
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.numbers import parse_integer
 from shoal.model.ids import ServiceID
-from shoal.model.numbers import parse_integer
-from shoal.model.service_api import SecretChange, ServiceChange
 from shoal.model.spec.service import ServiceSpec
 
 

@@ -29,17 +29,17 @@ from manager.control.lookup import find_service
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.app_api import APPS_PATH, DeployRequest, RollbackRequest
-from shoal.model.apps import app_of, short_name
+from shoal.model.api.apps import APPS_PATH, DeployRequest, RollbackRequest
+from shoal.model.api.problems import Request
+from shoal.model.api.services import SERVICES_PATH, Preview, Source
+from shoal.model.apps.compose_files import WrittenProject, app_owner, service_owner
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.compose.compose_text import compose_text
-from shoal.model.compose_files import WrittenProject, app_owner, service_owner
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
-from shoal.model.numbers import parse_integer
+from shoal.model.formats.numbers import parse_integer
+from shoal.model.formats.registry_auth import decode_auth
 from shoal.model.objects import Service
-from shoal.model.problems import Request
-from shoal.model.registry_auth import decode_auth
-from shoal.model.service_api import SERVICES_PATH, Preview, Source
 from shoal.model.spec.service import ServiceSpec
 
 

@@ -18,7 +18,7 @@ from manager.api.live.revisions import following_revisions
 from manager.monitoring.problem_watch import ProblemWatch
 from shoal.common.aio.broadcast import Broadcast, Relist
 from shoal.common.engine_http.call import Call, Stream
-from shoal.model.live_state import KEEP_ALIVE_SECONDS, Revisions, StateChange
+from shoal.model.api.live_state import KEEP_ALIVE_SECONDS, Revisions, StateChange
 from shoal.model.objects import Object
 
 _LOOK_SECONDS = 1.0

@@ -21,7 +21,7 @@ from manager.control.lookup import find_service
 from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.deploy_checks.verification import unanswered_services, verify
 from shoal.common.engine_http.call import Call
-from shoal.model.app_api import (
+from shoal.model.api.apps import (
     KEEP_ALIVE_SECONDS,
     AppStatus,
     DeployEvent,

@@ -7,7 +7,7 @@ from manager.api.backend import Backend
 from manager.api.observability.host_query import HostQuery
 from manager.api.observability.selection import nodes_to_ask, selected_node, selected_services
 from shoal.common.engine_http.call import Call
-from shoal.model.charts import (
+from shoal.model.api.charts import (
     KEPT_MINUTES,
     STEP_SECONDS,
     ChartQuery,

@@ -23,7 +23,7 @@ from shoal.common.engine_http.timestamps import (
 )
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.ids import NodeID
-from shoal.model.log_search import (
+from shoal.model.logs.search import (
     CONTENT_TYPE,
     DEFAULT_LIMIT,
     LEVELS,

@@ -12,10 +12,10 @@ from manager.ingress.certificates.inventory import Inventory
 from manager.orchestration.control_loop.statistics import PASS_BOUNDS, LoopStatistics
 from manager.orchestration.control_loop.table import TABLE
 from manager.view import View
-from shoal.model.apps import app_of
+from shoal.model.api.metrics import Sample, sample
+from shoal.model.apps.versions import app_of
 from shoal.model.defaults import mode_of
 from shoal.model.errors import Unavailable
-from shoal.model.metrics import Sample, sample
 from shoal.model.objects import Service
 from shoal.model.states import NodeState, TaskState
 

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 from manager.api.wire.envelope import Json, envelope, instant
 from manager.view import View
-from shoal.model.addresses import without_prefix
+from shoal.model.formats.addresses import without_prefix
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Network, Node, Service, Task
 from shoal.model.spec.network import PREDEFINED_IDS, VXLAN_IDS, NetworkSpec

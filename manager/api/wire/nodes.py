@@ -6,8 +6,8 @@ from shoal.model.ids import NodeID
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
 from shoal.model.objects import Node
 from shoal.model.plugins import NOTE
-from shoal.model.routes import RouteConflicts
 from shoal.model.states import NodeState, Reachability
+from shoal.model.subnet_conflicts import RouteConflicts
 
 
 def node_json(

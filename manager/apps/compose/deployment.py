@@ -3,9 +3,9 @@
 from collections.abc import Callable
 
 from manager.apps.compose.element import Element
+from shoal.model.apps.one_shot import job_mode
 from shoal.model.defaults import Mode
-from shoal.model.numbers import parse_integer
-from shoal.model.one_shot import job_mode
+from shoal.model.formats.numbers import parse_integer
 from shoal.model.spec.service import (
     Global,
     GlobalJob,

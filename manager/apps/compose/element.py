@@ -11,7 +11,7 @@ from decimal import Decimal
 
 import msgspec
 
-from shoal.model.units import parse_duration, parse_size
+from shoal.model.formats.units import parse_duration, parse_size
 
 MAX_REFUSALS = 100
 _MAX_SHOWN = 80

@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.compose.element import Element
+from shoal.model.formats.numbers import parse_integer_in_range
 from shoal.model.ingress.host_label import (
     HOST_LABEL,
     INGRESS_PORTS,
@@ -18,7 +19,6 @@ from shoal.model.ingress.host_label import (
     HostRoute,
     parse_hosts,
 )
-from shoal.model.numbers import parse_integer_in_range
 from shoal.model.run_options import AddressPort
 from shoal.model.shoal_labels import HOST_PORT_FROM_FILE
 from shoal.model.spec.service import PortConfig

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from manager.apps.compose.document import Document, is_external, note_settings_of_external
 from manager.apps.compose.element import Element
 from manager.apps.compose.spec_checks import refusing
-from shoal.model.compose_files import PROGRAMS
+from shoal.model.apps.compose_files import PROGRAMS
 from shoal.model.shoal_labels import REPLACE
 from shoal.model.spec.secrets_and_configs import Driver, PayloadSpec
 from shoal.model.spec.task import ConfigReference, ReferenceFile, SecretReference

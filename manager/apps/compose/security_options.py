@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from manager.apps.compose.document import Document
 from manager.apps.compose.element import Element
-from shoal.model.numbers import parse_bool
+from shoal.model.formats.numbers import parse_bool
 from shoal.model.spec.task import Privileges, SeccompOpts
 
 

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from manager.apps.compose.app_spec import AppService, Condition
 from manager.apps.compose.document import Document
 from manager.apps.compose.element import Element
-from shoal.model.app_names import service_name
+from shoal.model.apps.names import service_name
 from shoal.model.defaults import Mode, is_global, is_job, mode_of
 from shoal.model.run_options import AFTER_HEALTHY, PREFIX, SERVICE_MODE
 from shoal.model.sidecars import COMPOSE_KEYS

@@ -18,14 +18,14 @@ from manager.apps.folder_sources import deployed_sources, with_relative_sources
 from manager.apps.target import Target
 from manager.view import View
 from shoal.common.compose.without_folder import KeptReader, spelled_out_secrets
-from shoal.model.apps import short_name
+from shoal.model.api.services import Source
+from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.versions import short_name
 from shoal.model.compose.compose_text import compose_text
 from shoal.model.compose.text_changes import with_value
 from shoal.model.compose.yaml_documents import parse_documents
-from shoal.model.compose_files import WrittenProject
 from shoal.model.errors import Conflict, InvalidArgument
 from shoal.model.objects import Service
-from shoal.model.service_api import Source
 
 MAX_CHARACTERS = 1 << 20
 _NEW_FILE = "compose.yaml"

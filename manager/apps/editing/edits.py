@@ -27,17 +27,17 @@ from manager.apps.service_specs import (
 from manager.apps.target import Target, references_of, with_services
 from manager.control.spec_defaults import canonical_service
 from manager.view import View
-from shoal.model.apps import app_of, short_name
-from shoal.model.compose_files import NOT_KEPT
+from shoal.model.apps.compose_files import NOT_KEPT
+from shoal.model.apps.one_shot import keeping_one_shot
+from shoal.model.apps.project_binds import bind_path
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of, mounts_in
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.host_label import HOST_LABEL
-from shoal.model.local_volumes import volume_warnings
-from shoal.model.one_shot import keeping_one_shot
-from shoal.model.project_binds import bind_path
 from shoal.model.shoal_labels import SHARE_VOLUMES, hosts_of_flag
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import IMAGE_LABEL
+from shoal.model.volumes.local_volumes import volume_warnings
 
 
 class Converted(Struct, frozen=True):

@@ -6,7 +6,7 @@ A service with such options is privileged, so a deployer cannot write a masked s
 from msgspec.structs import replace
 
 from shoal.common.engine_http.masking import MASKED
-from shoal.model.compose_files import WrittenProject
+from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.container import Mount
 from shoal.model.spec.service import ServiceSpec
 

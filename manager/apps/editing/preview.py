@@ -14,7 +14,9 @@ from manager.control.services import ServiceUpdate, changed_service
 from manager.ingress.proxy_service import proxy_service
 from manager.store.tables import Tables
 from manager.view import View
-from shoal.model.apps import short_name
+from shoal.model.api.problems import Request
+from shoal.model.api.services import SERVICES_PATH, Preview
+from shoal.model.apps.versions import short_name
 from shoal.model.changes import Update
 from shoal.model.compose.compose_text import compose_text
 from shoal.model.defaults import image_registry
@@ -23,8 +25,6 @@ from shoal.model.ids import IdSource
 from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Service
-from shoal.model.problems import Request
-from shoal.model.service_api import SERVICES_PATH, Preview
 from shoal.model.spec.network import PREDEFINED_IDS
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.spec_errors import plain_sentence

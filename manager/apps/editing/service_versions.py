@@ -1,10 +1,10 @@
 """The kept specs of one service, which users can go back to. Pure."""
 
 from manager.view import View
+from shoal.model.api.services import SpecVersion
 from shoal.model.defaults import image_of
 from shoal.model.errors import NotFound
 from shoal.model.objects import Service
-from shoal.model.service_api import SpecVersion
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec_differences import differing_fields
 

@@ -10,20 +10,20 @@ from manager.control.credentials import seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
 from shoal.common.clock import Clock
+from shoal.model.api.services import SecretChange, ServiceChange, successor_name
 from shoal.model.defaults import Mode, endpoint_of, image_registry, is_job, mode_of
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.numbers import parse_integer_in_range
+from shoal.model.formats.registry_auth import RegistryAuth, encode_auth
+from shoal.model.formats.units import parse_size
 from shoal.model.ids import SecretID
-from shoal.model.numbers import parse_integer_in_range
 from shoal.model.objects import Service
-from shoal.model.reference import parse_reference
-from shoal.model.registry_auth import RegistryAuth, encode_auth
-from shoal.model.service_api import SecretChange, ServiceChange, successor_name
 from shoal.model.spec.secrets_and_configs import Driver, PayloadSpec
 from shoal.model.spec.service import Replicated, ServiceMode, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, Limit, ResourceRequirements, Resources
 from shoal.model.stack_labels import IMAGE_LABEL
 from shoal.model.states import UpdateState
-from shoal.model.units import parse_size
 
 Decide = Callable[[Service], Service]
 

@@ -17,7 +17,6 @@ from manager.apps.placement.room import Room, Usage
 from manager.orchestration.scheduler.volume_claims import can_abandon, shared_plugins
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
 from manager.view import View, adopted_volumes
-from shoal.model.data_mounts import is_data_path
 from shoal.model.defaults import is_global
 from shoal.model.host_paths import (
     api_sockets,
@@ -27,8 +26,9 @@ from shoal.model.host_paths import (
     is_within,
 )
 from shoal.model.ids import NodeID
-from shoal.model.local_volumes import local_volumes, volumes_of_slot
 from shoal.model.sidecars import owner_names
+from shoal.model.volumes.data_mounts import is_data_path
+from shoal.model.volumes.local_volumes import local_volumes, volumes_of_slot
 
 _RUNTIME_DIRECTORIES = ("/run/", "/var/run/", "/dev/shm/")  # noqa: S108
 """Services share directories there for their sockets."""

@@ -14,7 +14,7 @@ from manager.orchestration.scheduler.volume_claims import (
     meets_constraints,
 )
 from manager.view import View
-from shoal.model.app_placement import AppPlacement, PathRule
+from shoal.model.apps.placement import AppPlacement, PathRule
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service, Task

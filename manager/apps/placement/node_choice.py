@@ -7,7 +7,7 @@ from manager.apps.placement.groups import Candidate, Reason
 from manager.apps.placement.room import Room
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.view import View
-from shoal.model.app_placement import AppPlacement, PathUse
+from shoal.model.apps.placement import AppPlacement, PathUse
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.states import NodeRole

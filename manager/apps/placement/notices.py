@@ -6,7 +6,7 @@ from manager.apps.placement.groups import Candidate, Grouping, Link, Reason
 from manager.apps.placement.members import Member
 from manager.apps.placement.path_rules import node_names
 from manager.view import View
-from shoal.model.apps import short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.host_paths import is_spread
 from shoal.model.ids import NodeID
 

@@ -10,14 +10,14 @@ from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.path_pins import pinned_node
 from manager.orchestration.scheduler.volume_claims import is_abandoned
 from manager.view import View
-from shoal.model.app_placement import AppPlacement, PathUse
-from shoal.model.apps import app_of
-from shoal.model.data_mounts import is_data_path
+from shoal.model.api.host_paths import PathKind, PathState, PathSurvey
+from shoal.model.apps.placement import AppPlacement, PathUse
+from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_global
-from shoal.model.host_path_api import PathKind, PathState, PathSurvey
 from shoal.model.host_paths import HostPath, host_paths, is_spread, is_within
 from shoal.model.ids import NodeID
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
+from shoal.model.volumes.data_mounts import is_data_path
 
 Nodes = frozenset[NodeID]
 _DIRECTORIES = (PathKind.DIRECTORY, PathKind.EMPTY_DIRECTORY)

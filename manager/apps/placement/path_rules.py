@@ -8,13 +8,13 @@ from manager.apps.placement.path_needs import Nodes, PathNeed
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
-from shoal.model.app_placement import PathRule, PathUse
-from shoal.model.data_mounts import is_data_path
+from shoal.model.api.host_paths import OLD_VERSION
+from shoal.model.apps.placement import PathRule, PathUse
 from shoal.model.defaults import is_global
-from shoal.model.host_path_api import OLD_VERSION
 from shoal.model.host_paths import concurrent_tasks, is_spread
 from shoal.model.ids import NodeID
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
+from shoal.model.volumes.data_mounts import is_data_path
 
 _NAMED = 3
 

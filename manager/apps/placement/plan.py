@@ -17,11 +17,11 @@ from manager.apps.planner import Action, DeployPlan
 from manager.apps.target import Target
 from manager.store.tables import Tables
 from manager.view import View
-from shoal.model.app_placement import AppPlacement, NodeGroup, PathRule, PathUse
-from shoal.model.apps import short_name
+from shoal.model.api.host_paths import PathSurvey
+from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUse
+from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Create, Update
 from shoal.model.errors import InvalidArgument
-from shoal.model.host_path_api import PathSurvey
 from shoal.model.host_paths import api_sockets, host_paths
 from shoal.model.ids import NodeID
 

@@ -9,7 +9,7 @@ from manager.view import View, is_returning
 from shoal.model.backup import ConstraintWaivers
 from shoal.model.ids import NodeID
 from shoal.model.states import TaskState
-from shoal.model.volume_locations import VolumeClaim
+from shoal.model.volumes.locations import VolumeClaim
 
 
 def kept_tasks(view: View, states: States) -> int:

@@ -37,12 +37,12 @@ from shoal.common.host.restore_request import unfinished_restore_path
 from shoal.common.host.swarm_ports import BESIDE_SWARM, USUAL
 from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
 from shoal.common.pki.identity import Identity, IdentityStore, identity_of
+from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.backup import HostState, RestoreReport
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import FailedPrecondition, Internal
 from shoal.model.ids import ClusterID, IdSource, NodeID
 from shoal.model.objects import ManagerInfo
-from shoal.model.volume_transfer import VolumeHold
 
 _log = structlog.get_logger(__name__)
 

@@ -14,8 +14,8 @@ from manager.orchestration.scheduler.outdated_copies import (
 from manager.view import View
 from shoal.model.changes import Change, Update
 from shoal.model.ids import NodeID
-from shoal.model.local_volumes import is_named_by_node
-from shoal.model.volume_locations import NodeVolumes, OutdatedCopy, VolumeClaim, copy_name
+from shoal.model.volumes.local_volumes import is_named_by_node
+from shoal.model.volumes.locations import NodeVolumes, OutdatedCopy, VolumeClaim, copy_name
 
 
 def follow_moves(view: View, states: States, now: datetime) -> Iterator[Change]:

@@ -7,9 +7,9 @@ from cryptography import x509
 from msgspec.structs import replace
 from yarl import URL
 
-from shoal.model.alert_api import ChannelKind, ChannelSpec, channel_kind
+from shoal.model.api.alerts import ChannelKind, ChannelSpec, channel_kind
+from shoal.model.api.problems import Severity
 from shoal.model.errors import InvalidArgument
-from shoal.model.problems import Severity
 
 HTTP = ("https", "http")
 _NAME = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}")

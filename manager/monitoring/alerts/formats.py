@@ -14,7 +14,7 @@ from yarl import URL
 
 from manager.monitoring.alerts.messages import Message
 from manager.monitoring.alerts.rules import RESOLVED
-from shoal.model.alert_api import ChannelKind, ChannelSpec
+from shoal.model.api.alerts import ChannelKind, ChannelSpec
 
 Document = dict[str, Any]
 

@@ -16,8 +16,8 @@ from manager.store.memory import Memory
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.access.records import AccessSettings
 from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
+from shoal.model.api.problems import ProblemKind
 from shoal.model.objects import Cluster, Node
-from shoal.model.problems import ProblemKind
 
 _log = structlog.get_logger(__name__)
 

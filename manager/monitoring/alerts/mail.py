@@ -14,7 +14,7 @@ from yarl import URL
 from manager.monitoring.alerts.messages import Message, PartlyDelivered
 from shoal.common.error_text import printable
 from shoal.common.outbound.http_client import public_tls_context
-from shoal.model.alert_api import ChannelSpec
+from shoal.model.api.alerts import ChannelSpec
 from shoal.model.errors import Unavailable
 
 _MAX_BYTES = 32 << 10

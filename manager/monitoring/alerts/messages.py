@@ -10,9 +10,9 @@ from shoal.common.error_text import printable
 from shoal.model.access.api import DEFAULT_PORT
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings
 from shoal.model.alerts import Alert
+from shoal.model.api.problems import Problem
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
-from shoal.model.problems import Problem
 
 _LOG_LINES = 10
 _LINE_LENGTH = 300

@@ -19,10 +19,10 @@ from manager.store.kv import KV
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.alerts import Alert, AlertChannel
+from shoal.model.api.problems import Problem, ProblemKind
 from shoal.model.changes import Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
-from shoal.model.problems import Problem, ProblemKind
 
 _log = structlog.get_logger(__name__)
 

@@ -11,8 +11,8 @@ from manager.monitoring.alerts.rules import Tracker, settings_of
 from manager.view import View
 from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import Clock
-from shoal.model.alert_api import ChannelKind
 from shoal.model.alerts import AlertChannel
+from shoal.model.api.alerts import ChannelKind
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 

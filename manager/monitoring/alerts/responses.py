@@ -9,7 +9,7 @@ from yarl import URL
 
 from manager.monitoring.alerts.formats import base64_of
 from shoal.common.error_text import printable
-from shoal.model.alert_api import ChannelKind, ChannelSpec
+from shoal.model.api.alerts import ChannelKind, ChannelSpec
 
 _MAX_REASON = 300
 _MIN_CREDENTIAL = 4

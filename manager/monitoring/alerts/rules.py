@@ -6,7 +6,6 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.view import View
-from shoal.model.alert_api import ChannelKind
 from shoal.model.alerts import (
     SETTINGS_NAME,
     Alert,
@@ -15,7 +14,8 @@ from shoal.model.alerts import (
     AlertSilence,
     Delivery,
 )
-from shoal.model.problems import Problem, ProblemKind, Severity
+from shoal.model.api.alerts import ChannelKind
+from shoal.model.api.problems import Problem, ProblemKind, Severity
 
 ALL = "all"
 RESOLVED = "resolved"

@@ -4,15 +4,15 @@ from datetime import datetime
 
 from manager.monitoring.alerts.rules import RESOLVED, is_silenced, settings_of
 from manager.view import View
-from shoal.model.alert_api import (
+from shoal.model.alerts import Alert, AlertChannel, AlertSilence
+from shoal.model.api.alerts import (
     AlertsStatus,
     AlertStatus,
     ChannelStatus,
     SettingsSpec,
     SilenceStatus,
 )
-from shoal.model.alerts import Alert, AlertChannel, AlertSilence
-from shoal.model.units import go_duration
+from shoal.model.formats.units import go_duration
 
 
 def alerts_status(view: View, now: datetime) -> AlertsStatus:

@@ -12,13 +12,13 @@ from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
+from shoal.model.api.hosts import NODES_PATH
+from shoal.model.api.problems import Action, Input, ProblemKind, Request
+from shoal.model.api.services import successor_name
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import Mode, endpoint_of, image_registry, mode_of
-from shoal.model.host_api import NODES_PATH
 from shoal.model.objects import Node, Service, Task
-from shoal.model.problems import Action, Input, ProblemKind, Request
 from shoal.model.resources import reservations_of
-from shoal.model.service_api import successor_name
 from shoal.model.states import NodeState, UpdateState
 
 ADD_HOST = Action(

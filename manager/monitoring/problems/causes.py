@@ -11,11 +11,11 @@ from msgspec import Struct
 from manager.apps.readiness import trouble_of
 from manager.monitoring.problems.facts import TaskOutput
 from manager.monitoring.problems.wording import capitalized, listed, sentences, size
+from shoal.model.api.problems import ProblemKind
 from shoal.model.defaults import image_registry
+from shoal.model.formats.image_reference import parse_reference
 from shoal.model.ingress.port_readiness import ClosedPort, closed_port_of
 from shoal.model.objects import Task
-from shoal.model.problems import ProblemKind
-from shoal.model.reference import parse_reference
 from shoal.model.resources import reservations_of
 from shoal.model.service_images import image_names
 from shoal.model.sidecars import WAITS_FOR_OWNER

@@ -13,6 +13,7 @@ from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
+from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.backup import RUN_PATH, BackupSchedule
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import (
@@ -21,7 +22,6 @@ from shoal.model.ingress.certificates import (
     CertificateStatus,
     Source,
 )
-from shoal.model.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.store_usage import DATA_LIMIT, store_warning
 
 

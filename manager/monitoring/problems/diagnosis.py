@@ -11,9 +11,9 @@ from manager.monitoring.problems.services import Trouble, service_problem, troub
 from manager.monitoring.problems.standing import Standing
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.view import View
+from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
-from shoal.model.problems import Problem, ProblemKind, Severity
 from shoal.model.states import TaskState
 
 _RANKS: dict[str, int] = {one: rank for rank, one in enumerate((*Severity, *ProblemKind))}

@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec import Struct, field
 
-from shoal.model.host_usage import HostUsage
+from shoal.model.api.host_usage import HostUsage
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.certificates import CertificateStatus

@@ -13,11 +13,11 @@ from manager.monitoring.problems.wording import listed, sentences, size
 from manager.orchestration.orchestrator.node_health import MASS_SILENCE_MESSAGE
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
+from shoal.model.api.host_usage import HostUsage
+from shoal.model.api.hosts import NODES_PATH
+from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.defaults import ingress_ports, protocol_of
-from shoal.model.host_api import NODES_PATH
-from shoal.model.host_usage import HostUsage
 from shoal.model.objects import Node
-from shoal.model.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.states import Availability, NodeState
 
 DISK_WARNING = 0.9

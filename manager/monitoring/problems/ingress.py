@@ -13,13 +13,13 @@ from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.serving import gets_requests
 from manager.view import View
-from shoal.model.host_usage import FailingRoute
+from shoal.model.api.host_usage import FailingRoute
+from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.ingress.api import INGRESS_PATH
 from shoal.model.ingress.host_label import HOST_LABEL
 from shoal.model.ingress.routes import routes_of
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Service
-from shoal.model.problems import Action, Problem, ProblemKind, Request, Severity
 
 _CAUSES = {
     502: "The ingress cannot connect to its tasks, or gets no HTTP response. Check that the"

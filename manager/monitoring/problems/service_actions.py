@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from shlex import quote
 from urllib.parse import urlencode
 
+from shoal.model.api.problems import Action, Input, Request
+from shoal.model.api.services import SERVICES_PATH
 from shoal.model.defaults import is_host_port, protocol_of
-from shoal.model.problems import Action, Input, Request
-from shoal.model.service_api import SERVICES_PATH
 from shoal.model.spec.service import PortConfig
 from shoal.model.spec.task import SecretReference
 

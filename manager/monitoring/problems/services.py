@@ -14,9 +14,9 @@ from manager.monitoring.problems.standing import Standing, exit_code_of, was_rol
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
+from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.defaults import is_job
 from shoal.model.objects import Task
-from shoal.model.problems import Problem, ProblemKind, Severity
 
 _ROLLBACK_SHOWN = timedelta(days=1)
 _SHARED = {ProblemKind.IMAGE_MISSING: "image", ProblemKind.REGISTRY_LOGIN: "registry"}

@@ -6,9 +6,9 @@ from manager.monitoring.problems.causes import Cause, awaits_owner, owner_cause
 from manager.monitoring.problems.facts import Facts, TaskOutput
 from manager.monitoring.problems.standing import Standing
 from manager.monitoring.problems.wording import sentences
+from shoal.model.api.problems import ProblemKind
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.objects import Task
-from shoal.model.problems import ProblemKind
 from shoal.model.states import TaskState
 
 SLOW = timedelta(seconds=20)

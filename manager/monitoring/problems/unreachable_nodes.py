@@ -9,9 +9,9 @@ from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
+from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
-from shoal.model.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.states import NodeState
 
 

@@ -10,9 +10,9 @@ from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.scheduler.path_pins import leave_command, pins_of
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, current_spec
 from manager.view import View
+from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.objects import Task
-from shoal.model.problems import Action, Problem, ProblemKind, Severity
-from shoal.model.volume_locations import OutdatedCopy
+from shoal.model.volumes.locations import OutdatedCopy
 
 _SHOWN_FOR = timedelta(days=7)
 

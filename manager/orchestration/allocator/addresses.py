@@ -12,7 +12,7 @@ import msgspec
 
 from manager.orchestration.allocator.fixed_addresses import reserved_addresses
 from manager.view import NetworkUse, View
-from shoal.model.addresses import address_to_int, int_to_address, network_of
+from shoal.model.formats.addresses import address_to_int, int_to_address, network_of
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Network, NetworkPool
 

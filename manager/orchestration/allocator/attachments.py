@@ -22,8 +22,8 @@ from manager.orchestration.allocator.fixed_addresses import (
     reserved_addresses,
 )
 from manager.view import View
-from shoal.model.addresses import address_to_int, family_of, network_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
+from shoal.model.formats.addresses import address_to_int, family_of, network_of
 from shoal.model.ids import IdSource, TaskID
 from shoal.model.objects import (
     Network,

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 
 from manager.view import View
-from shoal.model.address_plan import AddressPlan
-from shoal.model.addresses import address_to_int
+from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.endpoint_options import fixed_addresses
+from shoal.model.formats.addresses import address_to_int
 from shoal.model.objects import Network, Service, Task
 
 

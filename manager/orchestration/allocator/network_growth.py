@@ -1,7 +1,7 @@
 """Sizes the automatic subnets of networks that need more than the default. Pure."""
 
 from manager.orchestration.allocator.addresses import range_of_pool
-from shoal.model.addresses import network_of
+from shoal.model.formats.addresses import network_of
 from shoal.model.objects import Network
 
 RESERVED = 3

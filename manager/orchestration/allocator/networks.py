@@ -23,13 +23,13 @@ from manager.orchestration.allocator.pools import (
     unique_local,
 )
 from manager.view import View
-from shoal.model.addresses import AnyNetwork, int_to_address, network_of
+from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
+from shoal.model.formats.addresses import AnyNetwork, int_to_address, network_of
 from shoal.model.ids import IdSource, NetworkID
-from shoal.model.network_demand import NetworkDemand
 from shoal.model.objects import Cluster, Network, NetworkPool
-from shoal.model.routes import find_avoiding_routes
 from shoal.model.spec.network import VXLAN_IDS, IPAMConfig
+from shoal.model.subnet_conflicts import find_avoiding_routes
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

@@ -26,11 +26,11 @@ from manager.orchestration.allocator.pools import (
     span_of,
 )
 from manager.view import View, ingress_of
-from shoal.model.addresses import AnyNetwork, network_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
+from shoal.model.formats.addresses import AnyNetwork, network_of
 from shoal.model.ids import IdSource
 from shoal.model.objects import Node
-from shoal.model.routes import find_avoiding_routes
+from shoal.model.subnet_conflicts import find_avoiding_routes
 
 LARGE_PREFIX, SMALL_PREFIX = 22, 24
 """Prefix lengths of a node's subnet: in a large pool, and in a small one."""

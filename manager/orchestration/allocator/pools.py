@@ -3,7 +3,7 @@
 IPv4: the first free subnet of the cluster's address pools. It must not overlap another network,
 the address of a node or the nodes' pool. IPv6: a unique local /64 made from the network's id.
 Both avoid subnets that hosts route outside of Shoal, where that is possible
-(`shoal.model.routes`).
+(`shoal.model.subnet_conflicts`).
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -12,10 +12,10 @@ from ipaddress import IPv4Network, IPv6Network
 
 from manager.orchestration.allocator.addresses import ingress_service_range
 from manager.view import View
-from shoal.model.addresses import AnyNetwork, address_to_int, network_of
+from shoal.model.formats.addresses import AnyNetwork, address_to_int, network_of
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Cluster, Network, Node
-from shoal.model.routes import find_avoiding_routes
+from shoal.model.subnet_conflicts import find_avoiding_routes
 
 Span = tuple[int, int]
 

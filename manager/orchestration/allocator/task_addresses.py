@@ -20,10 +20,10 @@ from manager.orchestration.allocator.addresses import (
 from manager.orchestration.allocator.fixed_addresses import describe_holder, holders_of
 from manager.serving import is_on_down_node
 from manager.view import View
-from shoal.model.addresses import family_of, network_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_on_host_network
 from shoal.model.endpoint_options import fixed_addresses
+from shoal.model.formats.addresses import family_of, network_of
 from shoal.model.ids import IdSource, NetworkID, ServiceID
 from shoal.model.objects import (
     Network,

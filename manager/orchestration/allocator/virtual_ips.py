@@ -16,12 +16,12 @@ from manager.orchestration.allocator.addresses import (
     pools_by_family,
 )
 from manager.view import View, ingress_of
-from shoal.model.address_plan import AddressPlan
-from shoal.model.addresses import family_of, network_of
-from shoal.model.apps import app_of
+from shoal.model.apps.address_plan import AddressPlan
+from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import endpoint_of, ingress_ports
 from shoal.model.endpoint_options import fixed_addresses
+from shoal.model.formats.addresses import family_of, network_of
 from shoal.model.ids import IdSource, NetworkID, ServiceID
 from shoal.model.objects import Network, NetworkPool, Service, VirtualIP
 

@@ -51,12 +51,13 @@ from manager.orchestration.scheduler import (
     volume_holds,
 )
 from manager.view import View
-from shoal.model.address_plan import AddressPlan
-from shoal.model.app_placement import AppPlacement
-from shoal.model.app_records import AppEdits, AppOrigin
-from shoal.model.apps import AppVersion, app_of
+from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.address_plan import AddressPlan
+from shoal.model.apps.compose_files import ComposeFiles
+from shoal.model.apps.placement import AppPlacement
+from shoal.model.apps.records import AppEdits, AppOrigin
+from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Event
-from shoal.model.compose_files import ComposeFiles
 from shoal.model.ids import NetworkID
 from shoal.model.objects import (
     Cluster,
@@ -71,13 +72,12 @@ from shoal.model.objects import (
 )
 from shoal.model.shoal_labels import ABANDON_VOLUMES
 from shoal.model.states import TaskState
-from shoal.model.volume_locations import (
+from shoal.model.volumes.locations import (
     AnonymousVolumes,
     NodeVolumes,
     OutdatedCopy,
     VolumeClaim,
 )
-from shoal.model.volume_transfer import VolumeHold
 
 ALL = ""
 """The only key of rows that decide on everything at once."""

@@ -4,12 +4,12 @@ from collections.abc import Iterable
 
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.view import View
-from shoal.model.app_placement import AppPlacement
-from shoal.model.apps import AppVersion, app_of
+from shoal.model.apps.placement import AppPlacement
+from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Event
-from shoal.model.local_volumes import volume_mounts
 from shoal.model.objects import Node, Service, Task
-from shoal.model.volume_locations import (
+from shoal.model.volumes.local_volumes import volume_mounts
+from shoal.model.volumes.locations import (
     AnonymousVolumes,
     NodeVolumeDetails,
     NodeVolumes,

@@ -9,11 +9,11 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.view import View
-from shoal.model.apps import AppVersion, VersionState, app_of
+from shoal.model.apps.one_shot import as_one_shot, may_run_once
+from shoal.model.apps.versions import AppVersion, VersionState, app_of
 from shoal.model.changes import Change, Decision, Group, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import JobStatus, Service
-from shoal.model.one_shot import as_one_shot, may_run_once
 from shoal.model.states import TaskState
 from shoal.model.validate.service import check_service
 

@@ -14,11 +14,11 @@ import msgspec
 
 from manager.orchestration.orchestrator.slots import by_slot, ended_by_itself
 from manager.view import View
-from shoal.model.address_plan import AddressPlan
-from shoal.model.app_records import AppEdits, AppOrigin
-from shoal.model.apps import ENGINE_API, AppVersion
+from shoal.model.apps.address_plan import AddressPlan
+from shoal.model.apps.compose_files import ComposeFiles
+from shoal.model.apps.records import AppEdits, AppOrigin
+from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
-from shoal.model.compose_files import ComposeFiles
 from shoal.model.defaults import history_limit, restart_rule, secret_and_config_ids
 from shoal.model.ids import ConfigID, IdSource, NodeID, SecretID, ServiceID
 from shoal.model.objects import Service, Task, TaskStatus

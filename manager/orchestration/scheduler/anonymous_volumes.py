@@ -14,14 +14,14 @@ from manager.orchestration.scheduler.outdated_copies import recording
 from manager.orchestration.scheduler.volume_claims import has_started
 from manager.orchestration.scheduler.volume_nodes import details_of
 from manager.view import View
-from shoal.model.apps import ENGINE_API, AppVersion, app_of
+from shoal.model.apps.versions import ENGINE_API, AppVersion, app_of
 from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
 from shoal.model.defaults import has_one_pinned_replica
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.states import TaskState, UpdateState
-from shoal.model.volume_locations import AnonymousVolumes, OutdatedCopy, copy_name
+from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, copy_name
 
 _SETTLED = (UpdateState.COMPLETED, UpdateState.ROLLBACK_COMPLETED)
 

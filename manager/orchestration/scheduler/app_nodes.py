@@ -24,7 +24,7 @@ from manager.orchestration.scheduler.volume_claims import (
 )
 from manager.orchestration.scheduler.volume_hosts import current_spec
 from manager.view import View
-from shoal.model.app_placement import NodeGroup, PathRule, PathUse
+from shoal.model.apps.placement import NodeGroup, PathRule, PathUse
 from shoal.model.host_paths import is_spread
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task

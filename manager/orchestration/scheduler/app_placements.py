@@ -12,13 +12,13 @@ from manager.orchestration.scheduler.volume_claims import (
     meets_constraints,
 )
 from manager.view import View
-from shoal.model.app_placement import AppPlacement, NodeGroup, PathRule, PathUse
-from shoal.model.apps import AppVersion
+from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUse
+from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import IdSource
-from shoal.model.local_volumes import local_volumes
 from shoal.model.states import Availability, NodeState
+from shoal.model.volumes.local_volumes import local_volumes
 
 KEPT_REMOVED_APPS = 100
 """So many removed apps keep their pins."""

@@ -14,7 +14,7 @@ from shoal.model.constraints import Constraint, first_unmet, parse_all
 from shoal.model.defaults import host_ports, protocol_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID
-from shoal.model.log_options import is_log_plugin
+from shoal.model.logs.options import is_log_plugin
 from shoal.model.objects import Node, NodeDescription
 from shoal.model.plugins import LOG, PROBLEM, VOLUME, is_volume_plugin, reported, short_name
 from shoal.model.resources import missing_resource, reservations_of

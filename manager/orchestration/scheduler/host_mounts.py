@@ -13,8 +13,8 @@ from manager.view import View
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.changes import Change, Create, Decision, Delete, Group
 from shoal.model.ids import IdSource
-from shoal.model.local_volumes import may_be_same, volume_mounts
-from shoal.model.volume_locations import HostMountVolume
+from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
+from shoal.model.volumes.locations import HostMountVolume
 
 
 def known_host_mounts(view: View) -> set[str]:

@@ -14,8 +14,8 @@ from manager.view import View
 from shoal.model.changes import Change, Create, Decision, Delete, Group, Update
 from shoal.model.defaults import is_global
 from shoal.model.ids import IdSource, NodeID
-from shoal.model.local_volumes import is_named_by_node, local_volumes
-from shoal.model.volume_locations import (
+from shoal.model.volumes.local_volumes import is_named_by_node, local_volumes
+from shoal.model.volumes.locations import (
     NodeVolumes,
     OutdatedCopy,
     VolumeClaim,

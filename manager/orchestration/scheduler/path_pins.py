@@ -6,15 +6,15 @@ from shlex import join
 from manager.orchestration.scheduler.volume_claims import is_abandoned
 from manager.orchestration.scheduler.volume_nodes import node_of_copy
 from manager.view import View
-from shoal.model.app_placement import AppPlacement, PathRule, PathUse
-from shoal.model.apps import app_of
+from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
+from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_global
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID
-from shoal.model.local_volumes import local_volumes
 from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES, abandoned_hosts, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
+from shoal.model.volumes.local_volumes import local_volumes
 
 
 def placement_of(view: View, spec: ServiceSpec) -> AppPlacement | None:

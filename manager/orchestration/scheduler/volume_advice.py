@@ -11,11 +11,11 @@ from typing import NamedTuple
 from manager.orchestration.scheduler.volume_claims import can_abandon
 from manager.view import View
 from shoal.model.ids import NodeID
-from shoal.model.local_volumes import is_named_by_node
 from shoal.model.objects import Node
 from shoal.model.shoal_labels import ABANDON_VOLUMES, abandoned_hosts
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
+from shoal.model.volumes.local_volumes import is_named_by_node
 
 _SEPARATOR = re.compile(r"[\s,]")
 

@@ -17,12 +17,12 @@ from shoal.model import shoal_labels
 from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
 from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.ids import IdSource, NodeID, ServiceID
-from shoal.model.local_volumes import IsShared, is_named_by_node, volumes_of_task
 from shoal.model.objects import Node, Service, Task
 from shoal.model.plugins import SHARED, reported, short_name
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState
-from shoal.model.volume_locations import (
+from shoal.model.volumes.local_volumes import IsShared, is_named_by_node, volumes_of_task
+from shoal.model.volumes.locations import (
     NodeVolumes,
     OutdatedCopy,
     VolumeClaim,

@@ -5,13 +5,13 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.view import View, adopted_volumes
+from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
 from shoal.model.task_context import context_of
 from shoal.model.template import expand
-from shoal.model.volume_transfer import VolumeHold
 
 
 def mounted_volumes(view: View, task: Task, node: NodeID) -> set[str]:

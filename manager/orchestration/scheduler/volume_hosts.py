@@ -28,12 +28,12 @@ from manager.orchestration.scheduler.volume_holds import anonymous_volumes, why_
 from manager.view import View, adopted_volumes
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID
-from shoal.model.local_volumes import is_named_by_node, local_volumes, volumes_of_task
 from shoal.model.objects import Node, Task
 from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
-from shoal.model.volume_locations import VolumeClaim, claim_name
+from shoal.model.volumes.local_volumes import is_named_by_node, local_volumes, volumes_of_task
+from shoal.model.volumes.locations import VolumeClaim, claim_name
 
 HostsByVolume = Mapping[str, frozenset[NodeID]]
 _NAMED_HOSTS = 3

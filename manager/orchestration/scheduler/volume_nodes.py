@@ -3,7 +3,7 @@
 from manager.view import View
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
-from shoal.model.volume_locations import NodeVolumeDetails, VolumeDetails
+from shoal.model.volumes.locations import NodeVolumeDetails, VolumeDetails
 
 
 def details_of(view: View, node: NodeID) -> VolumeDetails | None:

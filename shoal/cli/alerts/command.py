@@ -10,7 +10,8 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.cli.secret_input import read_secret
 from shoal.cli.tables import local_time, print_table
-from shoal.model.alert_api import (
+from shoal.model.alerts import ALERTS_PATH, CHANNELS_PATH, SETTINGS_PATH, SILENCES_PATH
+from shoal.model.api.alerts import (
     AlertsStatus,
     ChannelKind,
     ChannelSpec,
@@ -18,9 +19,8 @@ from shoal.model.alert_api import (
     SilenceSpec,
     channel_kind,
 )
-from shoal.model.alerts import ALERTS_PATH, CHANNELS_PATH, SETTINGS_PATH, SILENCES_PATH
+from shoal.model.api.problems import PROBLEMS_PATH, Problem
 from shoal.model.errors import FailedPrecondition, Unavailable
-from shoal.model.problems import PROBLEMS_PATH, Problem
 
 _NO_CHANNEL = "no alerts are sent: add a channel with `shoal alerts add KIND URL`"
 _SETTINGS = {

@@ -1,5 +1,5 @@
 """The verbs for apps: `deploy`, `history`, `rollback`, `ps`, `logs` and `exec`.
 
 They read the project, build, and show what happens. Managers convert and decide
-(`shoal.model.app_api`).
+(`shoal.model.api.apps`).
 """

@@ -9,7 +9,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.common.error_text import printable
-from shoal.model.app_api import APPS_PATH, AppRemoval
+from shoal.model.api.apps import APPS_PATH, AppRemoval
 from shoal.model.errors import FailedPrecondition
 
 

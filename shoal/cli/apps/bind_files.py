@@ -27,9 +27,8 @@ from shoal.cli.compose.relative_binds import (
     relative_binds,
     relative_devices,
 )
-from shoal.model.app_api import APPS_PATH, DeployRequest, Progress
-from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
-from shoal.model.project_binds import (
+from shoal.model.api.apps import APPS_PATH, DeployRequest, Progress
+from shoal.model.apps.project_binds import (
     FILES_PATH,
     BindRoot,
     Content,
@@ -37,7 +36,8 @@ from shoal.model.project_binds import (
     UploadedFiles,
     image_name,
 )
-from shoal.model.units import format_size
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
+from shoal.model.formats.units import format_size
 
 T = TypeVar("T")
 _BAR_CELLS = 20

@@ -8,7 +8,7 @@ from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.scan import Scan
 from shoal.cli.build.code_binds import code_binds
 from shoal.cli.compose.project import Project
-from shoal.model.units import format_size
+from shoal.model.formats.units import format_size
 
 _SHOWN_NAMES = 3
 

@@ -8,7 +8,7 @@ from shoal.cli.build.services import BuiltImage, build_services
 from shoal.cli.client.api import Client
 from shoal.cli.compose.implied_project import FALLBACK_IMAGE, with_fallback_server
 from shoal.cli.compose.project import Project
-from shoal.model.app_api import Progress
+from shoal.model.api.apps import Progress
 from shoal.model.errors import NotFound
 
 _MEGABYTE = 1_000_000

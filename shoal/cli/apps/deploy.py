@@ -29,7 +29,7 @@ from shoal.cli.watch.rules import watch_rules
 from shoal.cli.watch.watcher import Deployment, Running, watch
 from shoal.common.compose.file_reader import STDIN
 from shoal.common.error_text import printable
-from shoal.model.app_api import APPS_PATH, DeployRequest, Plan, Verdict
+from shoal.model.api.apps import APPS_PATH, DeployRequest, Plan, Verdict
 from shoal.model.ingress.api import INGRESS_PATH, IngressStatus
 
 _SWITCHES = {

@@ -12,10 +12,10 @@ from shoal.cli.client.docker_config import DockerConfig
 from shoal.cli.compose import implied_project
 from shoal.cli.compose.origin import project_origin
 from shoal.cli.compose.project import Project
-from shoal.model.app_api import DeployRequest
+from shoal.model.api.apps import DeployRequest
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
-from shoal.model.reference import parse_reference
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.registry_auth import RegistryAuth
 
 
 def services_to_deploy(project: Project, arguments: argparse.Namespace) -> list[str]:

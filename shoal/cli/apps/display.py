@@ -13,7 +13,7 @@ from rich.text import Text
 
 from shoal.common.clock import Clock, SystemClock
 from shoal.common.error_text import printable
-from shoal.model.app_api import Progress
+from shoal.model.api.apps import Progress
 
 _SPINNER = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
 _OUTPUT_LINES = 5

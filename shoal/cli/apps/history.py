@@ -10,7 +10,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import print_table
 from shoal.common.clock import SystemClock
-from shoal.model.app_api import APPS_PATH, HistoryEntry
+from shoal.model.api.apps import APPS_PATH, HistoryEntry
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -13,9 +13,9 @@ from shoal.cli.apps.targets import app_status, service_spec
 from shoal.cli.build.planning import exposes_port
 from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
-from shoal.model.app_api import APPS_PATH, HistoryEntry
-from shoal.model.app_names import service_key
-from shoal.model.apps import VersionState
+from shoal.model.api.apps import APPS_PATH, HistoryEntry
+from shoal.model.apps.names import service_key
+from shoal.model.apps.versions import VersionState
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.ingress.host_label import HOST_LABEL, parse_hosts
 from shoal.model.shoal_labels import HOST_FROM_FLAG, hosts_of_flag

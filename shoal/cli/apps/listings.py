@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from datetime import datetime
 
 from shoal.cli.tables import print_table
-from shoal.model.app_api import PlannedChange, ServiceStatus
+from shoal.model.api.apps import PlannedChange, ServiceStatus
 
 _UNITS = (("day", 86_400), ("hour", 3_600), ("minute", 60), ("second", 1))
 

@@ -8,9 +8,9 @@ from shoal.cli.apps.targets import service_spec
 from shoal.cli.client.api import Client, Query
 from shoal.common.engine_http.frames import SYSTEM_ERROR
 from shoal.common.engine_http.log_lines import LineSplitter
-from shoal.model.app_api import ServiceStatus
+from shoal.model.api.apps import ServiceStatus
 from shoal.model.errors import NotFound, Unavailable
-from shoal.model.log_search import MAX_LIMIT, LogPage
+from shoal.model.logs.search import MAX_LIMIT, LogPage
 
 _PREFIX = re.compile(rb"(\S+) \S*com\.docker\.swarm\.task\.id=(\w+)\S* ")
 _QUERY = {"stdout": "1", "stderr": "1", "timestamps": "1", "details": "1"}

@@ -14,10 +14,10 @@ from shoal.cli.client.api import Client, Query
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.timestamps import parse_datetime
-from shoal.model.app_api import ServiceStatus
-from shoal.model.app_names import service_name
+from shoal.model.api.apps import ServiceStatus
+from shoal.model.apps.names import service_name
 from shoal.model.errors import ClusterError, NotFound
-from shoal.model.log_search import LogPage
+from shoal.model.logs.search import LogPage
 
 _COLORS = (36, 33, 32, 35, 34, 96, 93, 92, 95, 94)
 

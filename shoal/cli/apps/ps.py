@@ -11,7 +11,7 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import print_table
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
-from shoal.model.app_api import APPS_PATH, AppStatus
+from shoal.model.api.apps import APPS_PATH, AppStatus
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

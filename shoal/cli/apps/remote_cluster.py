@@ -2,10 +2,10 @@
 
 from shoal.cli.apps.targets import app_status, service_spec
 from shoal.cli.client.api import Client
-from shoal.model.app_api import APPS_PATH, AppStatus, ServiceStatus
+from shoal.model.api.apps import APPS_PATH, AppStatus, ServiceStatus
+from shoal.model.api.probes import PROBE_PATH, Probe
 from shoal.model.ingress.api import INGRESS_PATH, IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CERTIFICATES_ROUTE, CertificateStatus
-from shoal.model.probe_api import PROBE_PATH, Probe
 from shoal.model.spec.service import ServiceSpec
 
 

@@ -14,7 +14,7 @@ from shoal.cli.build.events import BuildFailed
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
 from shoal.common.error_text import printable
-from shoal.model.app_api import AppStatus, ServiceFailure, ServiceStatus, Verdict
+from shoal.model.api.apps import AppStatus, ServiceFailure, ServiceStatus, Verdict
 from shoal.model.errors import ClusterError, NotFound
 
 _LOG_LINES = 20

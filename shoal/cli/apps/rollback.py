@@ -9,8 +9,8 @@ from shoal.cli.apps.rollout import Rollout, add_rollout_arguments
 from shoal.cli.apps.targets import app_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.model.app_api import APPS_PATH, HistoryEntry, RollbackRequest, Verdict
-from shoal.model.numbers import parse_integer
+from shoal.model.api.apps import APPS_PATH, HistoryEntry, RollbackRequest, Verdict
+from shoal.model.formats.numbers import parse_integer
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

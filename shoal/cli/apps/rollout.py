@@ -15,7 +15,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.common.deploy_checks.verification import verify
-from shoal.model.app_api import (
+from shoal.model.api.apps import (
     APPS_PATH,
     KEEP_ALIVE_SECONDS,
     DeployEvent,
@@ -24,9 +24,9 @@ from shoal.model.app_api import (
     RollbackRequest,
     Verdict,
 )
+from shoal.model.apps.risks import RiskyChange
 from shoal.model.errors import Unavailable
-from shoal.model.risks import RiskyChange
-from shoal.model.units import parse_duration
+from shoal.model.formats.units import parse_duration
 
 _RECONNECT_SECONDS = 60
 _SILENCE_SECONDS = 6 * KEEP_ALIVE_SECONDS

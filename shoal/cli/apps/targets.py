@@ -9,9 +9,9 @@ from datetime import datetime
 from msgspec import Struct
 
 from shoal.cli.client.api import Client
-from shoal.model.app_api import APPS_PATH, AppStatus, ServiceStatus
+from shoal.model.api.apps import APPS_PATH, AppStatus, ServiceStatus
 from shoal.model.errors import NotFound
-from shoal.model.json_names import SwarmJSON
+from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.service import ServiceSpec
 
 _APP = re.compile(r"\w[\w.-]*")

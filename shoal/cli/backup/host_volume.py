@@ -10,15 +10,7 @@ from msgspec import Struct
 from shoal.cli.apps.execute import run_in_container
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
-from shoal.model.errors import (
-    ClusterError,
-    FailedPrecondition,
-    InvalidArgument,
-    NotFound,
-    Unavailable,
-)
-from shoal.model.json_names import SwarmJSON
-from shoal.model.volume_transfer import (
+from shoal.model.api.volume_transfer import (
     HOLD_TIME,
     HOLDS_PATH,
     PLACES_PATH,
@@ -31,6 +23,14 @@ from shoal.model.volume_transfer import (
     VolumeUse,
     VolumeUser,
 )
+from shoal.model.errors import (
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    Unavailable,
+)
+from shoal.model.formats.json_names import SwarmJSON
 
 ON_A_MANAGER = (
     "run this on any manager, or here with an admin's credentials: -H ssh://USER@MANAGER, or"

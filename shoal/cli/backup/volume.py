@@ -20,14 +20,14 @@ from shoal.cli.backup.host_volume import (
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.common.backup.encryption import encrypt
-from shoal.model.errors import ClusterError, InvalidArgument
-from shoal.model.volume_transfer import (
+from shoal.model.api.volume_transfer import (
     ARCHIVE_PATH,
     HOLDS_PATH,
     USE_PATH,
     VOLUME_PATH,
     HoldRequest,
 )
+from shoal.model.errors import ClusterError, InvalidArgument
 
 _COMMON_FLAGS = (
     ("--node", "node", "HOST", "the volume's host (default: the one that has it)"),

@@ -10,7 +10,7 @@ from collections.abc import Generator, Iterator, Sequence
 from msgspec import Struct
 
 from shoal.cli.binds.entries import Entry, Source, entry_of
-from shoal.model.project_binds import CONTAINER_USER, CONTENT_ROOT
+from shoal.model.apps.project_binds import CONTAINER_USER, CONTENT_ROOT
 
 _CHUNK = 1 << 20
 END_OF_ARCHIVE = bytes(2 * tarfile.BLOCKSIZE)

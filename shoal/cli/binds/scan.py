@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from shoal.cli.binds.entries import Entry, Source, entry_of
 from shoal.cli.binds.git import has_history, tracked_files
 from shoal.cli.compose.relative_binds import leaves_project, real_source
+from shoal.model.apps.project_binds import MAX_CONTENT_BYTES, BindRoot, PathKind
 from shoal.model.errors import InvalidArgument
-from shoal.model.project_binds import MAX_CONTENT_BYTES, BindRoot, PathKind
 
 MAX_ENTRIES = 2_000_000
 _MAX_DEPTH = 198

@@ -6,8 +6,8 @@ import stat
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 
-from shoal.model.dockerignore import IgnorePatterns, Matched
-from shoal.model.path_patterns import PathPattern
+from shoal.model.formats.dockerignore import IgnorePatterns, Matched
+from shoal.model.formats.path_patterns import PathPattern
 
 _MAX_LINKS = 40
 

@@ -15,9 +15,9 @@ from typing_extensions import override
 from proto.buildkit import filesync_pb2, filesync_pb2_grpc
 from shoal.cli.build.file_listing import FileFilter, list_files
 from shoal.cli.build.solve_request import CONTEXT
-from shoal.model import go_file_mode
 from shoal.model.build_protocol import CAPABILITY, CHANGE_ID
 from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.formats import go_file_mode
 
 _Packet = filesync_pb2.Packet
 _CHUNK = 1 << 20

@@ -8,7 +8,7 @@ from shoal.cli.compose.local_files import read_file
 from shoal.cli.compose.project import Project
 from shoal.common.compose.file_paths import is_remote
 from shoal.model.errors import InvalidArgument
-from shoal.model.text_encoding import decode_text
+from shoal.model.formats.text_encoding import decode_text
 
 
 def served_directories(settings: BuildSettings, work: Path) -> dict[str, Path]:

@@ -17,8 +17,8 @@ from shoal.model.dockerfile.stage_references import find_stage
 from shoal.model.dockerfile.stages import Dockerfile, parse_dockerfile, target_number
 from shoal.model.dockerfile.used_images import used_images
 from shoal.model.errors import ClusterError, InvalidArgument
-from shoal.model.reference import parse_reference
-from shoal.model.text_encoding import decode_text
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.text_encoding import decode_text
 
 _IMAGE_PREFIX = "docker-image://"
 _MAX_TAG_LENGTH = 128

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from shoal.cli.compose.project import Project
 from shoal.common.compose.file_paths import SERVICE_PREFIX, is_remote
-from shoal.model.app_names import built_image_name
+from shoal.model.apps.names import built_image_name
 from shoal.model.compose.key_paths import WrongValue, check_keys, errors_at
-from shoal.model.numbers import parse_bool
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.numbers import parse_bool
 
 HOST_NETWORK = "network.host"
 _NO_PRIVILEGES = "privileged builds are not supported: do such steps when the container starts"

@@ -8,7 +8,7 @@ from typing import Any
 from proto.buildkit import control_pb2
 from shoal.cli.build.settings import HOST_NETWORK, BuildSettings
 from shoal.common.compose.file_paths import SERVICE_PREFIX, is_remote
-from shoal.model.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL
+from shoal.model.apps.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL
 from shoal.model.errors import InvalidArgument
 from shoal.model.validate.container_settings import HOST_GATEWAY
 

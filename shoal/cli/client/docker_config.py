@@ -13,9 +13,9 @@ from msgspec import Struct
 from shoal.common.outbound.credential_helper_client import ask_helper
 from shoal.common.outbound.credential_helpers import helper_for
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.json_names import fold_keys
-from shoal.model.registry_auth import RegistryAuth, registry_of
-from shoal.model.text_encoding import decode_text
+from shoal.model.formats.json_names import fold_keys
+from shoal.model.formats.registry_auth import RegistryAuth, registry_of
+from shoal.model.formats.text_encoding import decode_text
 
 T = TypeVar("T")
 

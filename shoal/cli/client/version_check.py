@@ -7,9 +7,9 @@ from msgspec import field
 from shoal import __version__
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.api import Client
-from shoal.model.app_api import API_VERSION, VERSIONS_PATH, ApiVersions
+from shoal.model.api.apps import API_VERSION, VERSIONS_PATH, ApiVersions
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
-from shoal.model.json_names import SwarmJSON
+from shoal.model.formats.json_names import SwarmJSON
 
 _ANSWER_SECONDS = 60
 

@@ -13,7 +13,7 @@ from shoal.common.compose.file_reader import STDIN, FileReader
 from shoal.model.compose import values
 from shoal.model.compose.key_paths import errors_at
 from shoal.model.errors import InvalidArgument
-from shoal.model.numbers import parse_bool
+from shoal.model.formats.numbers import parse_bool
 
 _FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 _OVERRIDES = (

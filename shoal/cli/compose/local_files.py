@@ -4,7 +4,7 @@ from pathlib import Path
 
 from shoal.common.compose.file_reader import STDIN
 from shoal.model.errors import InvalidArgument
-from shoal.model.text_encoding import decode_text
+from shoal.model.formats.text_encoding import decode_text
 
 _MAX_SIZE = 4 << 20
 

@@ -5,7 +5,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from shoal.model.app_records import ProjectOrigin
+from shoal.model.apps.records import ProjectOrigin
 
 _GIT_SECONDS = 5
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from shoal.model.compose_files import WrittenProject
+from shoal.model.apps.compose_files import WrittenProject
 
 
 class ProjectOptions(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,8 +8,8 @@ from typing import Any
 
 from shoal.cli.compose.local_files import read_file
 from shoal.cli.compose.relative_binds import leaves_project, real_source, relative_binds
+from shoal.model.apps.compose_files import stand_in
 from shoal.model.compose.key_paths import KeyPath, WrongValue, errors_at
-from shoal.model.compose_files import stand_in
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES
 
 _SECCOMP_FILE = re.compile(r"seccomp[=:](?!unconfined$|builtin$|\{)(.+)")

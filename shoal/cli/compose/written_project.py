@@ -14,9 +14,9 @@ from shoal.cli.compose.project import Project
 from shoal.cli.compose.referenced_files import stand_ins
 from shoal.common.compose.file_reader import Files
 from shoal.common.compose.without_folder import SpecReader, definitions, spelled_out_secrets
+from shoal.model.apps.compose_files import NOT_KEPT, WrittenProject
 from shoal.model.compose.text_changes import ABSENT, with_value
 from shoal.model.compose.yaml_documents import YamlDocument
-from shoal.model.compose_files import NOT_KEPT, WrittenProject
 from shoal.model.errors import InvalidArgument
 
 _VARIABLE = re.compile(r"\$\$|\$\{?(\w+)", re.ASCII)

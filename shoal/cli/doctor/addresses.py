@@ -7,7 +7,7 @@ from typing import Any
 
 from shoal.cli.doctor.agent_api import ask_agent
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem
-from shoal.model.routes import RouteConflicts, specific_routes
+from shoal.model.subnet_conflicts import RouteConflicts, specific_routes
 
 
 def addresses(host: CheckedHost) -> Iterable[Finding]:

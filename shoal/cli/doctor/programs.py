@@ -11,7 +11,7 @@ from shoal.common.host.etcd_programs import choose_etcd
 from shoal.common.host.release_files import load_member_format
 from shoal.common.linux.mountinfo import mounts
 from shoal.common.outbound.credential_helpers import helper_for
-from shoal.model.registry_auth import registry_of
+from shoal.model.formats.registry_auth import registry_of
 
 
 class Program(NamedTuple):

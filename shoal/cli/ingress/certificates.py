@@ -12,6 +12,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.tables import print_table
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.text_encoding import decode_text
 from shoal.model.ingress.certificates import (
     CA_ROUTE,
     CERTIFICATES_ROUTE,
@@ -21,7 +22,6 @@ from shoal.model.ingress.certificates import (
     IngressRoot,
     OwnCertificate,
 )
-from shoal.model.text_encoding import decode_text
 
 
 def add_commands(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:

@@ -16,7 +16,7 @@ from shoal.cli.client.endpoint import SshEndpoint, UnixEndpoint, find_endpoint
 from shoal.cli.migrate.inventory import Node, read
 from shoal.cli.migrate.survey import Clusters
 from shoal.model.errors import Conflict, FailedPrecondition, Unavailable
-from shoal.model.json_names import SwarmJSON
+from shoal.model.formats.json_names import SwarmJSON
 
 
 class _Swarm(SwarmJSON, frozen=True, kw_only=True):

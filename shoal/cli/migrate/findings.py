@@ -17,9 +17,9 @@ from shoal.cli.migrate.translation import (
 )
 from shoal.model.defaults import ingress_ports, is_host_port, is_job, protocol_of
 from shoal.model.errors import ClusterError
-from shoal.model.local_volumes import volume_warnings
 from shoal.model.validate.network import check_network
 from shoal.model.validate.service import check_service
+from shoal.model.volumes.local_volumes import volume_warnings
 
 
 def title_of(survey: Survey, copy: VolumeCopy) -> str:

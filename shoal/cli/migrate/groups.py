@@ -8,7 +8,7 @@ from shoal.cli.migrate.inventory import Service, container_of, placement_of
 from shoal.cli.migrate.progress import NOWHERE, Phase, Progress, VolumeCopy, progress_of
 from shoal.cli.migrate.survey import Survey
 from shoal.cli.migrate.translation import first_progress, named_volumes, new_spec
-from shoal.model.apps import app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_job, replicas_of
 from shoal.model.errors import NotFound
 from shoal.model.spec.network import PREDEFINED_IDS

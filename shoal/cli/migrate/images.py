@@ -14,9 +14,9 @@ from shoal.cli.migrate.inventory import Service, read
 from shoal.cli.migrate.survey import Clusters, Survey
 from shoal.model.defaults import image_of, is_job
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
-from shoal.model.json_names import SwarmJSON
-from shoal.model.reference import Reference, parse_reference
-from shoal.model.registry_auth import encode_auth
+from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.formats.registry_auth import encode_auth
 
 
 class _Image(SwarmJSON, frozen=True, kw_only=True):

@@ -21,7 +21,7 @@ from shoal.cli.migrate.survey import Clusters, Survey
 from shoal.cli.migrate.way_back import go_back, plan_return
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition, InvalidArgument
-from shoal.model.units import parse_duration
+from shoal.model.formats.units import parse_duration
 
 _DOCKER = "unix:///var/run/docker.sock"
 _SWITCHES = {

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from shoal.cli.client.api import Client, Query
 from shoal.model.errors import Internal
-from shoal.model.json_names import SwarmJSON, fold_keys
+from shoal.model.formats.json_names import SwarmJSON, fold_keys
 from shoal.model.objects import EPOCH
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec

@@ -19,7 +19,7 @@ from shoal.cli.migrate.translation import new_labels, new_network
 from shoal.cli.migrate.way_back import go_back, plan_return
 from shoal.model.defaults import is_job
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, Unavailable
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 from shoal.model.spec.network import IPAM
 
 

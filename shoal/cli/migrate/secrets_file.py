@@ -10,7 +10,7 @@ from pathlib import Path
 
 from shoal.common.compose.dotenv import parse_raw
 from shoal.model.errors import InvalidArgument
-from shoal.model.text_encoding import decode_text
+from shoal.model.formats.text_encoding import decode_text
 
 _FROM_FILE = ":file"
 _AMBIGUOUS = re.compile(r"""\s.*|.*\s|".*"|'.*'""")

@@ -8,7 +8,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.migrate.inventory import Inventory, Labelled, Node, read, read_inventory
 from shoal.cli.migrate.progress import with_job_labels
 from shoal.model.errors import InvalidArgument
-from shoal.model.json_names import SwarmJSON
+from shoal.model.formats.json_names import SwarmJSON
 
 
 class Volume(Labelled, frozen=True, kw_only=True):

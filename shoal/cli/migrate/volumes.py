@@ -20,8 +20,8 @@ from shoal.cli.migrate.groups import Group
 from shoal.cli.migrate.images import check_progress
 from shoal.cli.migrate.progress import VolumeCopy
 from shoal.cli.migrate.survey import Clusters, Survey, Volume, read_engine
+from shoal.model.api.volume_transfer import ARCHIVE_PATH
 from shoal.model.errors import ClusterError, NotFound
-from shoal.model.volume_transfer import ARCHIVE_PATH
 
 _HELPER = "shoal-import"
 _DIRECTORY = "volume"

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Sequence
 
 from shoal.common.deploy_checks.interfaces import Cluster, Display
-from shoal.model.app_api import Progress, ServiceStatus
-from shoal.model.probe_api import Probe, ProbeOutcome
+from shoal.model.api.apps import Progress, ServiceStatus
+from shoal.model.api.probes import Probe, ProbeOutcome
 
 DEFAULT_SECONDS = 120
 _DOUBT_SECONDS = 10

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from shoal.common.deploy_checks.ingress_switch import switch_on
 from shoal.common.deploy_checks.interfaces import Cluster, Display
-from shoal.model.app_api import Progress
+from shoal.model.api.apps import Progress
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import (

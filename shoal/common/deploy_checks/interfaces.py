@@ -2,10 +2,10 @@
 
 from typing import Protocol
 
-from shoal.model.app_api import AppStatus, Progress, ServiceStatus
+from shoal.model.api.apps import AppStatus, Progress, ServiceStatus
+from shoal.model.api.probes import Probe
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus
-from shoal.model.probe_api import Probe
 from shoal.model.spec.service import ServiceSpec
 
 

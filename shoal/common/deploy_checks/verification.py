@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, await_answer
 from shoal.common.deploy_checks.https import await_certificates, ensure_ingress
 from shoal.common.deploy_checks.interfaces import Cluster, Display
-from shoal.model.app_api import ServiceFailure, ServiceStatus, Verdict
+from shoal.model.api.apps import ServiceFailure, ServiceStatus, Verdict
 
 _ADVICE = "Does it listen on 0.0.0.0, at the port that the project or the image names?"
 

@@ -13,7 +13,7 @@ import msgspec
 from shoal.common.aio.pacing import in_thread_if_large
 from shoal.common.engine_http.base64_text import decode_base64
 from shoal.model.errors import InvalidArgument
-from shoal.model.json_names import fold_keys
+from shoal.model.formats.json_names import fold_keys
 from shoal.model.validate.limits import first_fault
 
 T = TypeVar("T", bound=msgspec.Struct)

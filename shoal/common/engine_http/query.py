@@ -8,8 +8,8 @@ import json
 from collections.abc import Collection, Mapping
 
 from shoal.model.errors import InvalidArgument
-from shoal.model.numbers import parse_integer
-from shoal.model.user_patterns import TooCostly, patterns_of
+from shoal.model.formats.numbers import parse_integer
+from shoal.model.formats.user_patterns import TooCostly, patterns_of
 
 _FALSE_VALUES = frozenset({"", "0", "no", "false", "none"})
 

@@ -5,7 +5,7 @@ import re
 from datetime import UTC, datetime, timedelta
 
 from shoal.model.errors import InvalidArgument
-from shoal.model.units import parse_long_duration
+from shoal.model.formats.units import parse_long_duration
 
 _UNIX_SECONDS = re.compile(r"(-?)(\d{1,11})(?:\.(\d{1,9})\d*)?")
 _BELOW_MICROSECONDS = re.compile(r"\.[0-9]{6}([0-9]{1,3})")

@@ -19,10 +19,10 @@ from shoal.common.host import oci_runtimes
 from shoal.common.host.tcp_hosts import check_hosts, parse_host, parse_metrics_address
 from shoal.common.outbound.credential_helpers import check_helpers
 from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.formats.text_encoding import decode_text, no_break_space_hint
+from shoal.model.formats.units import parse_size
 from shoal.model.releases import series
 from shoal.model.resources import parse_generic_resources
-from shoal.model.text_encoding import decode_text, no_break_space_hint
-from shoal.model.units import parse_size
 
 DEFAULT_FILE = Path("/etc/shoal/host.toml")
 

@@ -5,7 +5,7 @@ A host that first ran a version without the limit keeps whole logs until `log_ma
 
 from shoal.common.host.config import HostConfig
 from shoal.common.host.new_host import is_new_host
-from shoal.model.units import parse_size
+from shoal.model.formats.units import parse_size
 
 DEFAULT_SIZE = "100m"
 

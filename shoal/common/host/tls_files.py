@@ -21,7 +21,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.pki.certificates import to_pem
 from shoal.common.pki.tls import server_context_of
 from shoal.model.errors import Internal, InvalidArgument
-from shoal.model.text_encoding import decode_text
+from shoal.model.formats.text_encoding import decode_text
 
 _Key = RSAPrivateKey | EllipticCurvePrivateKey | Ed25519PrivateKey
 

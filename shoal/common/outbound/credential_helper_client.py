@@ -14,9 +14,9 @@ import msgspec
 
 from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import FailedPrecondition
-from shoal.model.json_names import fold_keys
-from shoal.model.reference import DEFAULT_DOMAIN
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import DEFAULT_DOMAIN
+from shoal.model.formats.json_names import fold_keys
+from shoal.model.formats.registry_auth import RegistryAuth
 
 HELPER_SECONDS = 30.0
 _DOCKER_HUB = "https://index.docker.io/v1/"

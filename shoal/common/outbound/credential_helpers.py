@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping
 
 from shoal.model.errors import InvalidArgument
-from shoal.model.registry_auth import registry_of
+from shoal.model.formats.registry_auth import registry_of
 
 PREFIX = "docker-credential-"
 _DEFAULT = "default"

@@ -7,10 +7,11 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from shoal.model.app_names import KEY_LABEL
-from shoal.model.apps import has_shortened_name
+from shoal.model.apps.names import KEY_LABEL
+from shoal.model.apps.versions import has_shortened_name
 from shoal.model.container import HealthConfig
 from shoal.model.defaults import Mode, job_size, mode_of, replicas_of
+from shoal.model.formats.units import go_duration
 from shoal.model.spec.service import ServiceSpec, UpdateConfig
 from shoal.model.spec.task import (
     ContainerSpec,
@@ -23,7 +24,6 @@ from shoal.model.spec.task import (
     RestartPolicy,
 )
 from shoal.model.stack_labels import APP_LABEL, IMAGE_LABEL
-from shoal.model.units import go_duration
 
 _PINNED = re.compile(r"(:[^/@:]+)@.*")
 

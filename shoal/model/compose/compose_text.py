@@ -12,7 +12,7 @@ import yaml
 from typing_extensions import override
 
 from shoal.model import endpoint_options
-from shoal.model.apps import app_of, short_name
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.compose.compose_settings import container_settings, deploy_settings, own_labels
 from shoal.model.compose.yaml_documents import is_plain_text
 from shoal.model.container import BindOptions, DriverConfig, Mount, TmpfsOptions, VolumeOptions

@@ -9,7 +9,7 @@ from typing import Any
 
 from shoal.model.compose import values
 from shoal.model.compose.key_paths import Convert, WithWarning
-from shoal.model.numbers import parse_integer_in_range
+from shoal.model.formats.numbers import parse_integer_in_range
 
 _PORT_FORM = "write [[ADDRESS:]PUBLISHED:]TARGET[/tcp|udp|sctp], with ports up to 65535"
 _MAX_PORTS = 1 << 16

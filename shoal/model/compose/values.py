@@ -9,7 +9,12 @@ import re
 from decimal import Decimal
 from typing import Any
 
-from shoal.model.units import go_duration, parse_duration, parse_long_duration, parse_size
+from shoal.model.formats.units import (
+    go_duration,
+    parse_duration,
+    parse_long_duration,
+    parse_size,
+)
 
 _BOOLEANS = {
     **dict.fromkeys(("true", "yes", "y", "on"), True),

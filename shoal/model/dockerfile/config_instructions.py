@@ -12,14 +12,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from shoal.model import signals
 from shoal.model.container import ContainerConfig, HealthConfig
 from shoal.model.dockerfile.expansion_limit import Expander
 from shoal.model.dockerfile.heredocs import Heredoc
 from shoal.model.dockerfile.instructions import Instruction, Pair
 from shoal.model.errors import InvalidArgument
-from shoal.model.numbers import parse_integer
-from shoal.model.units import parse_duration
+from shoal.model.formats import signals
+from shoal.model.formats.numbers import parse_integer
+from shoal.model.formats.units import parse_duration
 
 DEFAULT_SHELL = ("/bin/sh", "-c")
 DEFAULT_PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

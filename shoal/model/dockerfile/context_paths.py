@@ -10,7 +10,7 @@ from shoal.model.dockerfile.instructions import Instruction
 from shoal.model.dockerfile.run_options import mount_fields
 from shoal.model.dockerfile.stage_references import references
 from shoal.model.dockerfile.stages import Stage
-from shoal.model.numbers import parse_integer
+from shoal.model.formats.numbers import parse_integer
 
 _MAX_PATHS = 100
 _URLS = ("http://", "https://", "git://", "git@", "ssh://")

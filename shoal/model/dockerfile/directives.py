@@ -12,7 +12,7 @@ import msgspec
 from shoal.model.dockerfile import checks, lines
 from shoal.model.dockerfile.stages import MAX_INSTRUCTIONS, Dockerfile, parse_dockerfile
 from shoal.model.errors import InvalidArgument, Unimplemented
-from shoal.model.numbers import parse_bool
+from shoal.model.formats.numbers import parse_bool
 
 _SYNTAX_ARGUMENT = "BUILDKIT_SYNTAX"
 _CHECK_ARGUMENT = "BUILDKIT_DOCKERFILE_CHECK"

@@ -16,8 +16,8 @@ import msgspec
 from shoal.model.dockerfile.instructions import Instruction
 from shoal.model.dockerfile.stages import WrongInstruction
 from shoal.model.errors import InvalidArgument, Unimplemented
-from shoal.model.numbers import parse_bool, parse_integer_in_range
-from shoal.model.units import parse_size
+from shoal.model.formats.numbers import parse_bool, parse_integer_in_range
+from shoal.model.formats.units import parse_size
 
 MountType = Literal["bind", "cache", "secret", "ssh", "tmpfs"]
 Sharing = Literal["shared", "private", "locked"]

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from shoal.model.dockerfile.instructions import Instruction
 from shoal.model.dockerfile.run_options import mount_fields
 from shoal.model.dockerfile.stages import Stage
-from shoal.model.numbers import parse_integer
+from shoal.model.formats.numbers import parse_integer
 
 _CHANGES_FILES = frozenset({"RUN", "COPY", "ADD", "WORKDIR"})
 

@@ -8,7 +8,7 @@ from shoal.model.dockerfile import lines
 from shoal.model.dockerfile.instructions import Instruction, label_instruction, parse
 from shoal.model.dockerfile.lines import Line
 from shoal.model.errors import InvalidArgument
-from shoal.model.numbers import parse_integer
+from shoal.model.formats.numbers import parse_integer
 
 MAX_INSTRUCTIONS = 10_000
 """Of a Dockerfile that is built."""

@@ -6,8 +6,8 @@ turns it off. `POST` with `?keep=1` ignores its body and uses the stored setting
 
 import msgspec
 
+from shoal.model.formats.json_names import docker_name
 from shoal.model.ingress.traefik_source import AUTO
-from shoal.model.json_names import docker_name
 
 INGRESS_PATH = "/shoal/v1/ingress"
 

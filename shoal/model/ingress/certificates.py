@@ -11,7 +11,7 @@ from enum import StrEnum
 
 from msgspec import Struct, field
 
-from shoal.model.json_names import docker_name
+from shoal.model.formats.json_names import docker_name
 from shoal.model.objects import EPOCH, KeyedObject
 
 CHALLENGE_PATH = "/.well-known/acme-challenge/"

@@ -9,9 +9,9 @@ from collections.abc import Callable, Mapping, Sequence
 from ipaddress import ip_network
 from typing import Any
 
+from shoal.model.formats.numbers import parse_bool
+from shoal.model.formats.units import parse_duration
 from shoal.model.ingress.host_label import host_name, port_number
-from shoal.model.numbers import parse_bool
-from shoal.model.units import parse_duration
 
 Options = dict[str, Any]
 """Part of Traefik's dynamic configuration, as in its files."""

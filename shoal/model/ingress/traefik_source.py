@@ -1,7 +1,7 @@
 """Where an ingress host gets Traefik, and how its agent recognises Traefik's task. Pure."""
 
 from shoal.model.errors import InvalidArgument
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 from shoal.model.spec.task import ContainerSpec
 
 AUTO, IMAGE, HOST, PYPI = "auto", "image", "host", "pypi"

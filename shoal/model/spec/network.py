@@ -6,7 +6,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import field
 
-from shoal.model.json_names import SwarmJSON, always
+from shoal.model.formats.json_names import SwarmJSON, always
 
 ENCRYPTED = "encrypted"
 MTU = "com.docker.network.driver.mtu"

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from shoal.model.json_names import SwarmJSON, always
+from shoal.model.formats.json_names import SwarmJSON, always
 
 
 class NodeSpec(SwarmJSON, frozen=True, kw_only=True):

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from shoal.model.json_names import SwarmJSON, always
+from shoal.model.formats.json_names import SwarmJSON, always
 
 
 class Driver(SwarmJSON, frozen=True, kw_only=True):

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from msgspec import field
 
-from shoal.model.json_names import SwarmJSON, always
+from shoal.model.formats.json_names import SwarmJSON, always
 from shoal.model.spec.task import NetworkAttachmentConfig, TaskSpec
 
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from msgspec import field
 
 from shoal.model.container import HealthConfig, Mount
-from shoal.model.json_names import SwarmJSON, always
+from shoal.model.formats.json_names import SwarmJSON, always
 
 
 class Privileges(SwarmJSON, frozen=True, kw_only=True):

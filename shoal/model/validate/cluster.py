@@ -8,8 +8,8 @@ from ipaddress import IPv4Network
 
 import msgspec
 
-from shoal.model.addresses import network_of
 from shoal.model.defaults import with_cluster_defaults
+from shoal.model.formats.addresses import network_of
 from shoal.model.ids import ClusterID
 from shoal.model.objects import Cluster
 from shoal.model.spec.cluster import CAConfig, ClusterSpec, InitRequest, RaftConfig

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 import msgspec
 
 from shoal.model.errors import InvalidArgument
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 from shoal.model.spec.task import ContainerSpec, Privileges
 from shoal.model.template import Context, expand_container
 from shoal.model.validate import container_settings

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Mapping
 from ipaddress import ip_address
 from typing import Protocol
 
-from shoal.model import signals
 from shoal.model.container import HealthConfig
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats import signals
 from shoal.model.linux import RLIMITS, capability
-from shoal.model.log_options import logging_fault
+from shoal.model.logs.options import logging_fault
 from shoal.model.shoal_labels import PREFIX, Check, label_correction
 from shoal.model.validate.spec_errors import Wording, invalid
 

@@ -7,8 +7,8 @@ when the container is created.
 import posixpath
 from collections.abc import Iterator, Sequence
 
+from shoal.model.apps.project_binds import PATH_LABEL, bind_path, is_uploaded, seed_images
 from shoal.model.container import Mount
-from shoal.model.project_binds import PATH_LABEL, bind_path, is_uploaded, seed_images
 from shoal.model.validate.spec_errors import Wording
 
 PROPAGATIONS = ("private", "rprivate", "shared", "rshared", "slave", "rslave")

@@ -6,9 +6,9 @@
 import re
 from ipaddress import IPv6Network, ip_address
 
-from shoal.model.addresses import AnyNetwork, network_of
 from shoal.model.errors import NotFound, PermissionDenied
-from shoal.model.numbers import parse_integer_in_range
+from shoal.model.formats.addresses import AnyNetwork, network_of
+from shoal.model.formats.numbers import parse_integer_in_range
 from shoal.model.spec.network import (
     ENABLE_IPV6,
     ENCRYPTED,

@@ -5,7 +5,7 @@ Called by `container`. `manager.control.references` checks that they exist.
 
 from collections.abc import Sequence
 
-from shoal.model.numbers import parse_integer_in_range
+from shoal.model.formats.numbers import parse_integer_in_range
 from shoal.model.spec.task import (
     ConfigReference,
     ContainerSpec,

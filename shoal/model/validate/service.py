@@ -8,7 +8,7 @@ import re
 from collections import Counter
 
 from shoal.model import shoal_labels
-from shoal.model.app_names import SERVICE_NAME_LENGTH
+from shoal.model.apps.names import SERVICE_NAME_LENGTH
 from shoal.model.defaults import Mode, is_job, mode_of
 from shoal.model.spec.service import (
     EndpointSpec,

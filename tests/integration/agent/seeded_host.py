@@ -19,7 +19,7 @@ from agent.volumes.seeding.record import Seed
 from agent.volumes.seeding.seeder import Seeder
 from agent.volumes.seeding.volume_seeding import SeedRequest, VolumeSeeding
 from shoal.common.clock import SystemClock
-from shoal.model.project_binds import SeedState
+from shoal.model.apps.project_binds import SeedState
 
 Files = Mapping[str, str]
 

@@ -10,7 +10,7 @@ import msgspec
 from agent.api.host_paths import add_host_paths_route
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.host_path_api import HOST_PATHS_PATH, PathKind, PathState
+from shoal.model.api.host_paths import HOST_PATHS_PATH, PathKind, PathState
 from tests.containers import make_plugins
 
 

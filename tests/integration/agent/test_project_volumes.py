@@ -9,8 +9,8 @@ import pytest
 
 from agent.engine.mounts import project_volumes
 from agent.engine.records import MountPoint, Record
+from shoal.model.apps.project_binds import CONTAINER_USER, PATH_LABEL
 from shoal.model.container import ContainerConfig, HostConfig, Mount, VolumeOptions
-from shoal.model.project_binds import CONTAINER_USER, PATH_LABEL
 from tests.integration.agent.seeded_host import write_files
 
 pytestmark = pytest.mark.root

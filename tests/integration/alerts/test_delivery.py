@@ -21,11 +21,11 @@ from manager.monitoring.alerts.messages import PartlyDelivered, message_of
 from manager.monitoring.alerts.rules import alert_of
 from manager.store.codec import encode
 from manager.store.encryption import Sealer
-from shoal.model.alert_api import ChannelSpec
 from shoal.model.alerts import AlertChannel, AlertSettings
+from shoal.model.api.alerts import ChannelSpec
+from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
-from shoal.model.problems import Problem, ProblemKind, Severity
 from tests.builders import START, make_node, tables
 from tests.http_receiver import http_receiver
 from tests.loopback import free_port

@@ -21,7 +21,7 @@ from proto.buildkit.filesync_pb2 import Packet, Stat
 from shoal.common.clock import SystemClock
 from shoal.model.build_protocol import CHANGE_ID
 from shoal.model.errors import ClusterError
-from shoal.model.go_file_mode import DEVICE, DIRECTORY, FIFO, SOCKET, SYMLINK
+from shoal.model.formats.go_file_mode import DEVICE, DIRECTORY, FIFO, SOCKET, SYMLINK
 
 pytestmark = pytest.mark.root
 

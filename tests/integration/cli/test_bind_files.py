@@ -29,9 +29,9 @@ from shoal.cli.client.api import Client
 from shoal.cli.compose.relative_binds import hidden_paths
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.app_api import DeployRequest
+from shoal.model.api.apps import DeployRequest
+from shoal.model.apps.project_binds import CONTAINER_USER, MAX_CONTENT_BYTES, BindRoot, PathKind
 from shoal.model.errors import FailedPrecondition, InvalidArgument
-from shoal.model.project_binds import CONTAINER_USER, MAX_CONTENT_BYTES, BindRoot, PathKind
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES
 from tests.project_files import commit_files, git, project_of, write_files
 

@@ -14,7 +14,7 @@ from shoal.common.deploy_checks.https import ensure_ingress
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.app_api import APPS_PATH, AppStatus, DeployEvent, DeployRequest, Verdict
+from shoal.model.api.apps import APPS_PATH, AppStatus, DeployEvent, DeployRequest, Verdict
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.ingress.api import INGRESS_PATH, IngressStatus
 from shoal.model.ingress.host_label import HOST_LABEL

@@ -6,8 +6,8 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from manager.apps.kept_files import KeptFiles
-from shoal.model.app_records import ProjectOrigin
-from shoal.model.compose_files import app_owner
+from shoal.model.apps.compose_files import app_owner
+from shoal.model.apps.records import ProjectOrigin
 from shoal.model.errors import InvalidArgument
 from tests.integration.compose.test_kept_files import Shop
 from tests.project_files import project_of

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from manager.apps.editing.editor import Edit, Editor
 from manager.apps.kept_files import KeptFiles
 from shoal.cli.compose.project import Project
+from shoal.model.apps.compose_files import ComposeFiles, app_owner
 from shoal.model.changes import Delete, Group
-from shoal.model.compose_files import ComposeFiles, app_owner
 from shoal.model.errors import InvalidArgument
 from shoal.model.spec.task import ContainerSpec
 from tests.project_files import project_of

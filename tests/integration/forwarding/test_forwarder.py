@@ -13,7 +13,7 @@ from agent.logs.forwarding.connection import Connection, Message
 from agent.logs.forwarding.forwarder import POSITION_FILE, Forwarder
 from agent.logs.reader import LogReader
 from shoal.common.linux.inotify import Inotify
-from shoal.model.log_forwarding import Address
+from shoal.model.logs.forwarding import Address
 
 
 class Log:

@@ -16,7 +16,7 @@ from agent.images.trust.policy import SigstoreSigned
 from agent.images.trust.signatures import BUNDLE, Signature
 from shoal.common.clock import SystemClock
 from shoal.model.errors import InvalidArgument, PermissionDenied
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 from tests.integration.agent.cluster import Lab
 from tests.integration.images import test_push
 from tests.integration.images.signing import Signer, write_policy

@@ -13,8 +13,8 @@ from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.common.outbound.credential_helper_client import ask_helper
 from shoal.model.errors import FailedPrecondition, NotFound, Unauthenticated
-from shoal.model.reference import parse_reference
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.registry_auth import RegistryAuth
 from tests.integration.images import small_registry, test_push
 from tests.integration.images.small_registry import Registry
 from tests.unit.agent.images.crafting import docker_archive, entry, oci_image, pieces, tar

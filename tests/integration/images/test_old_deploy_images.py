@@ -8,7 +8,7 @@ import pytest
 from typing_extensions import override
 
 from agent.image_cleanup.old_deploy_images import OldDeployImages
-from shoal.model.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL
+from shoal.model.apps.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL
 from shoal.model.errors import Unavailable
 from tests.integration.images.test_image_garbage_collection import Host
 from tests.integration.images.test_last_copies import Cluster

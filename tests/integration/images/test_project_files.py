@@ -13,8 +13,8 @@ from agent.images.project_files import holds_project_files, store_files, unpacke
 from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
+from shoal.model.apps.project_binds import MAX_CONTENT_BYTES, is_uploaded
 from shoal.model.errors import Conflict, InvalidArgument, PermissionDenied, ResourceExhausted
-from shoal.model.project_binds import MAX_CONTENT_BYTES, is_uploaded
 from tests.integration.images.signing import REJECT, write_policy
 from tests.integration.images.test_trust import opened
 from tests.unit.agent.images.crafting import docker_archive, entry, folder, pieces, tar

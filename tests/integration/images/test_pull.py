@@ -12,7 +12,7 @@ from agent.images.sharing import is_part_of, offered_digest
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.model.errors import InvalidArgument, NotFound, Unavailable
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.registry_auth import RegistryAuth
 from tests.integration.images.small_registry import KIND, Registry
 from tests.unit.agent.images.crafting import entry, oci_image, sha, tar
 

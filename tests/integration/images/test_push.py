@@ -18,8 +18,8 @@ from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.model.errors import NotFound, Unauthenticated, Unavailable
-from shoal.model.reference import parse_reference
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.registry_auth import RegistryAuth
 from tests.integration.images.moody_gateway import Gateway
 from tests.loopback import free_port
 from tests.unit.agent.images.crafting import docker_archive, entry, pieces, sha, tar

@@ -23,8 +23,8 @@ from agent.images.registry.repository import Repository, open_repository
 from manager.ca.authority import EtcdAuthority, Subject
 from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
 from shoal.model.errors import FailedPrecondition, Unauthenticated, Unavailable
-from shoal.model.reference import parse_reference
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.registry_auth import RegistryAuth
 from tests.integration.images.small_registry import Registry, encoded
 from tests.unit.agent.images.crafting import oci_image, sha
 from tests.unit.shoal.common.trusted import FixedClock

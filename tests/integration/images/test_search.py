@@ -7,7 +7,7 @@ from aiohttp.test_utils import TestServer
 from agent.images.registry.endpoints import RegistrySettings
 from agent.images.search import search, split_term
 from shoal.model.errors import InvalidArgument, NotFound, Unavailable
-from shoal.model.registry_auth import RegistryAuth
+from shoal.model.formats.registry_auth import RegistryAuth
 
 FOUND = {"name": "web", "description": "serves", "star_count": 7, "is_official": True}
 

@@ -13,7 +13,7 @@ from agent.images.store import ImageStore
 from agent.images.trust.lookaside import find_base
 from shoal.common.clock import SystemClock
 from shoal.model.errors import InvalidArgument, PermissionDenied
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 from tests.integration.images.signing import GpgSigner, write_policy
 from tests.integration.images.small_registry import Registry
 from tests.unit.agent.images.crafting import entry, oci_image, sha, tar

@@ -27,10 +27,10 @@ from agent.runtime.runtime import Exit, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from agent.task.manager import TaskManager
 from shoal.common.clock import SystemClock
-from shoal.model import signals
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerConfig, RestartPolicy
 from shoal.model.errors import Conflict
+from shoal.model.formats import signals
 from shoal.model.ids import ServiceID, TaskID
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState

@@ -18,8 +18,8 @@ from agent.runtime.task_controller import FilesMissing, RuntimeFailure
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, HostConfig, Mount
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied
+from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.ids import ServiceID, TaskID
-from shoal.model.registry_auth import RegistryAuth
 
 TASK = AssignedTask(id=TaskID("t"), service_id=ServiceID("s"), service_name="web", name="web.1")
 FILES = f"shoal.invalid/files:{'a' * 64}@sha256:{'b' * 64}"

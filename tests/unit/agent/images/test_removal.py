@@ -5,7 +5,7 @@ import pytest
 from agent.images.catalog import ImageRecord
 from agent.images.removal import ImageUser, decide_removal
 from shoal.model.errors import Conflict
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 _ID = "sha256:" + "1" * 64
 _DIGEST = "docker.io/library/a@sha256:" + "2" * 64

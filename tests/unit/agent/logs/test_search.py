@@ -18,7 +18,7 @@ from agent.logs.search.line_filter import MAX_TEXT_LENGTH, LineFilter
 from agent.logs.search.messages import ContainerLog, SearchRequest
 from agent.logs.search.pages import HostLogs
 from agent.logs.search.task_log import MAX_LAG_BYTES
-from shoal.model.log_search import LogPage, LogSearch, merge_pages
+from shoal.model.logs.search import LogPage, LogSearch, merge_pages
 from tests.unit.agent.logs.writing import BEGINNING, Record, out, part, plainly, write
 from tests.unit.shoal.common.trusted import FixedClock
 

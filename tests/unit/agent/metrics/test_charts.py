@@ -11,7 +11,7 @@ from agent.metrics.ingress_requests import IngressRequests, parse_requests
 from agent.metrics.readings import HOST, ContainerReading, HostReading, Reading, usage_between
 from agent.metrics.recorder import ChartRecorder
 from agent.runtime.runtime import Stats
-from shoal.model.charts import KEPT_MINUTES, ChartQuery, Usage
+from shoal.model.api.charts import KEPT_MINUTES, ChartQuery, Usage
 from tests.unit.shoal.common.trusted import FixedClock
 
 WEB = frozenset({"web"})

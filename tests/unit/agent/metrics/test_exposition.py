@@ -4,8 +4,8 @@ import pytest
 
 from agent.metrics.exposition import OPEN_METRICS, TEXT, content_type_for, exposition
 from shoal.common.host.tcp_hosts import TcpHost, parse_metrics_address
+from shoal.model.api.metrics import sample
 from shoal.model.errors import InvalidArgument
-from shoal.model.metrics import sample
 
 
 @pytest.mark.parametrize(

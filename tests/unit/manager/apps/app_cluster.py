@@ -22,20 +22,20 @@ from manager.store import keys
 from manager.store.codec import RoutesRecord, encode
 from manager.store.kv import Put
 from shoal import __version__
-from shoal.model.app_api import (
+from shoal.model.api.apps import (
     DeployEvent,
     DeployRequest,
     PlannedChange,
     RollbackRequest,
     Verdict,
 )
+from shoal.model.api.host_paths import HOST_PATHS_PATH
+from shoal.model.apps.risks import RiskyChange
 from shoal.model.changes import Event
 from shoal.model.defaults import image_of
-from shoal.model.host_path_api import HOST_PATHS_PATH
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.ingress.port_readiness import ClosedPort, closed_port_message
 from shoal.model.objects import Service, Task, TaskStatus
-from shoal.model.risks import RiskyChange
 from shoal.model.states import TaskState
 from tests.simulation.virtual_time import VirtualClock, run_virtually
 from tests.unit.manager.api.control_loop import control_loop

@@ -7,13 +7,9 @@ from urllib.parse import parse_qs, urlsplit
 
 from manager.apps.deployer import Deployer
 from manager.store.codec import encode
-from shoal.model.app_api import DeployRequest, Plan, Verdict
-from shoal.model.container import Mount
-from shoal.model.defaults import mounts_in
-from shoal.model.errors import Unavailable
-from shoal.model.host_path_api import HOST_PATHS_PATH
-from shoal.model.ids import NodeID
-from shoal.model.project_binds import (
+from shoal.model.api.apps import DeployRequest, Plan, Verdict
+from shoal.model.api.host_paths import HOST_PATHS_PATH
+from shoal.model.apps.project_binds import (
     SEED_PATH,
     BindRoot,
     Content,
@@ -24,6 +20,10 @@ from shoal.model.project_binds import (
     image_name,
     seed_images,
 )
+from shoal.model.container import Mount
+from shoal.model.defaults import mounts_in
+from shoal.model.errors import Unavailable
+from shoal.model.ids import NodeID
 from tests.unit.manager.apps.app_cluster import APP, AppCluster
 
 

@@ -6,9 +6,9 @@ from urllib.parse import parse_qs, urlsplit
 from manager.dispatcher.host_binds import with_host_binds
 from manager.store.codec import encode
 from manager.view import View
+from shoal.model.api.host_paths import PathKind, PathState
 from shoal.model.assignment import AssignedTask
 from shoal.model.errors import Unavailable
-from shoal.model.host_path_api import PathKind, PathState
 from shoal.model.host_paths import API_SOCKETS, bind_source
 from shoal.model.ids import NodeID
 from shoal.model.objects import Task

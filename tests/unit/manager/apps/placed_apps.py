@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.control.services import ServiceUpdate
 from manager.orchestration.scheduler.app_nodes import live_tasks
-from shoal.model.app_placement import AppPlacement
+from shoal.model.apps.placement import AppPlacement
 from shoal.model.changes import Delete, Update
 from shoal.model.objects import Node, Service
 from shoal.model.spec.service import Replicated, ServiceSpec

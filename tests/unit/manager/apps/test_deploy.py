@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from manager.control.credentials import registry_auth_of
 from shoal.model.errors import InvalidArgument, ResourceExhausted
+from shoal.model.formats.registry_auth import RegistryAuth, encode_auth
 from shoal.model.ingress.host_label import HOST_LABEL
-from shoal.model.registry_auth import RegistryAuth, encode_auth
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from tests.builders import make_spec
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated

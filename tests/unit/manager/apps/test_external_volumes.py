@@ -9,7 +9,7 @@ from manager.store.codec import encode
 from manager.store.keys import volumes_key
 from manager.store.kv import Put
 from shoal.model.errors import InvalidArgument
-from shoal.model.volume_locations import NodeVolumes, VolumeReport
+from shoal.model.volumes.locations import NodeVolumes, VolumeReport
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 
 ON_M1 = {"constraints": ["node.hostname==m1"]}

@@ -10,12 +10,12 @@ from manager.apps.compose.conversion import convert
 from manager.apps.editing.edits import converted, edit_target
 from manager.apps.service_specs import with_network_names
 from manager.dispatcher.networks import NetworkAssignments, task_networks
-from shoal.model.address_plan import AddressPlan
-from shoal.model.addresses import without_prefix
+from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.assignment import AssignedTask
 from shoal.model.changes import Event
 from shoal.model.compose.compose_text import compose_document
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.addresses import without_prefix
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Task
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated

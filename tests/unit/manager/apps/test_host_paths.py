@@ -8,11 +8,11 @@ import pytest
 from manager.backup.volume_moves import new_hold
 from manager.orchestration.scheduler.path_pins import leave_command, pins_of
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.app_placement import AppPlacement
+from shoal.model.api.host_paths import PathKind, PathState
+from shoal.model.api.volume_transfer import HoldRequest
+from shoal.model.apps.placement import AppPlacement
 from shoal.model.audit import Caller, CallerKind
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
-from shoal.model.host_path_api import PathKind, PathState
-from shoal.model.volume_transfer import HoldRequest
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 from tests.unit.manager.apps.placed_apps import (
     ALL,

@@ -5,7 +5,7 @@ import pytest
 from manager.control.credentials import registry_auth_of
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
-from shoal.model.registry_auth import RegistryAuth, decode_auth
+from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 
 LOGINS = {name: RegistryAuth(username=name, password="p") for name in ("a.test", "docker.io")}

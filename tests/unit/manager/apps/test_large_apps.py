@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.errors import InvalidArgument
-from shoal.model.network_demand import NetworkDemand
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 
 

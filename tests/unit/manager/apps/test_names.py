@@ -6,11 +6,11 @@ import pytest
 
 from manager.apps.compose.conversion import convert
 from manager.dispatcher.networks import NetworkAssignments
-from shoal.model.app_names import built_image_name, service_name
-from shoal.model.apps import short_name
+from shoal.model.apps.names import built_image_name, service_name
+from shoal.model.apps.versions import short_name
 from shoal.model.compose.compose_text import compose_document
+from shoal.model.formats.image_reference import parse_reference
 from shoal.model.ids import NetworkID
-from shoal.model.reference import parse_reference
 from shoal.model.validate.service import check_service_name
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
 

@@ -6,16 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.bind_mounts import Images
-from shoal.model.app_api import DeployRequest, Plan
-from shoal.model.app_records import ProjectOrigin
-from shoal.model.bind_records import AppBinds
+from shoal.model.api.apps import DeployRequest, Plan
+from shoal.model.apps.bind_records import AppBinds
+from shoal.model.apps.project_binds import MAX_KEPT_UNTRACKED_BYTES, PathKind, SeedState
+from shoal.model.apps.records import ProjectOrigin
 from shoal.model.errors import InvalidArgument
-from shoal.model.project_binds import (
-    MAX_KEPT_UNTRACKED_BYTES,
-    PathKind,
-    SeedState,
-)
-from shoal.model.volume_locations import NodeVolumes, VolumeReport
+from shoal.model.volumes.locations import NodeVolumes, VolumeReport
 from tests.unit.manager.api.manager_api import WORKER
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.bind_project import BindProject, Local, binding

@@ -6,8 +6,8 @@ import pytest
 
 from manager.apps.recorder import VersionRecorder
 from manager.orchestration.orchestrator.reaper import KEPT_STACKS
-from shoal.model.app_records import AppOrigin, ProjectOrigin
-from shoal.model.apps import AppVersion
+from shoal.model.apps.records import AppOrigin, ProjectOrigin
+from shoal.model.apps.versions import AppVersion
 from shoal.model.errors import NotFound
 from shoal.model.stack_labels import APP_LABEL
 from tests.builders import make_spec

@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
-from shoal.model.app_records import ProjectOrigin
+from shoal.model.apps.records import ProjectOrigin
 from shoal.model.errors import InvalidArgument
-from shoal.model.volume_locations import AnonymousVolumes
+from shoal.model.volumes.locations import AnonymousVolumes
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 
 

@@ -7,9 +7,9 @@ import msgspec
 
 from manager.apps.compose.conversion import convert
 from manager.apps.start_checks import StartChecks
+from shoal.model.api.start_check import NodeNeeds
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
-from shoal.model.start_check import NodeNeeds
 from tests.unit.manager.api.manager_api import WORKER
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
 

@@ -10,7 +10,7 @@ from manager.apps.versions import history
 from manager.control.services import ServiceUpdate
 from manager.images.hosts import ImageHosts
 from manager.store.codec import encode
-from shoal.model.apps import AppVersion
+from shoal.model.apps.versions import AppVersion
 from shoal.model.errors import InvalidArgument, NotFound
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
 

@@ -12,7 +12,7 @@ from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
-from shoal.model.volume_locations import NodeVolumes, VolumeReport
+from shoal.model.volumes.locations import NodeVolumes, VolumeReport
 from tests.builders import make_node, make_service, tables
 
 OLD = {"type": "cifs", "device": "//nas/old", "o": "password=hunter2"}

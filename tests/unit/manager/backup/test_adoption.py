@@ -11,6 +11,7 @@ from manager.orchestration.orchestrator import job_modes, replicated_mode, updat
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.store.tables import Tables
 from manager.view import is_returning
+from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.assignment import (
     AssignedVolumes,
     Assignments,
@@ -38,8 +39,7 @@ from shoal.model.objects import (
 from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement
 from shoal.model.states import NodeRole, NodeState, TaskState
-from shoal.model.volume_locations import NodeVolumes, VolumeClaim, VolumeReport
-from shoal.model.volume_transfer import VolumeHold
+from shoal.model.volumes.locations import NodeVolumes, VolumeClaim, VolumeReport
 from tests.builders import (
     Ids,
     at,

@@ -5,13 +5,13 @@ import pytest
 from manager.backup.volume_moves import finish, new_hold, places_of, status_of, stopped_hold
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.tables import Tables
+from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.changes import Decision
 from shoal.model.container import Mount
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement
 from shoal.model.states import NodeState, TaskState
-from shoal.model.volume_transfer import HoldRequest
 from tests.builders import (
     Ids,
     at,

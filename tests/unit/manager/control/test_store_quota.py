@@ -7,6 +7,7 @@ from manager.control.store_quota import growth_of
 from manager.store import kv
 from manager.store.memory import Memory
 from shoal.model.access.records import EndedSession
+from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Create, Group
 from shoal.model.errors import ResourceExhausted
@@ -15,7 +16,6 @@ from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import Replicated, ServiceMode, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, TaskSpec
 from shoal.model.store_usage import MIB, within_disk
-from shoal.model.volume_transfer import VolumeHold
 from tests.unit.manager.api.manager_api import MANAGER2, Manager, running_manager
 
 pytestmark = pytest.mark.looptime

@@ -10,8 +10,8 @@ from urllib.parse import parse_qs, urlsplit
 import msgspec
 
 from manager.agents.connector import AgentConnection
+from shoal.model.apps.project_binds import SEED_PATH, SeedState
 from shoal.model.ids import NodeID
-from shoal.model.project_binds import SEED_PATH, SeedState
 
 
 class Agents:

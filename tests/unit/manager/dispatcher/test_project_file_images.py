@@ -9,16 +9,16 @@ from manager.images.copies import ImageCopies
 from manager.images.hosts import ImageHosts
 from manager.store.memory import Memory
 from shoal.model.access.image_names import images_of
+from shoal.model.apps.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, SeedState
 from shoal.model.container import Mount, VolumeOptions
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID
-from shoal.model.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, SeedState
 from shoal.model.service_images import image_names
 from shoal.model.spec.service import Global, ServiceMode, ServiceSpec
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import NodeRole, NodeState, TaskState
 from shoal.model.validate.container import check_container
-from shoal.model.volume_locations import NodeVolumes, OutdatedCopy, VolumeReport, copy_name
+from shoal.model.volumes.locations import NodeVolumes, OutdatedCopy, VolumeReport, copy_name
 from tests.builders import make_node, make_service, make_spec, make_task
 from tests.unit.manager.dispatcher.image_agents import Agents, nodes_with
 

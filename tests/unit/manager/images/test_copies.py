@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from manager.images.copies import ImageCopies
 from manager.images.hosts import ImageHosts
 from manager.store.memory import Memory
+from shoal.model.formats.image_reference import parse_reference
 from shoal.model.objects import ContainerStatus, StoredObject, TaskStatus
-from shoal.model.reference import parse_reference
 from shoal.model.states import NodeRole, NodeState, TaskState
 from tests.builders import make_node, make_service, make_spec, make_task
 from tests.unit.manager.dispatcher.image_agents import Agents, nodes_with

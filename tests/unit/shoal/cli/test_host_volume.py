@@ -8,8 +8,8 @@ import pytest
 
 from shoal.cli.backup.host_volume import HostVolume, services_stopped
 from shoal.cli.client.api import Client
+from shoal.model.api.volume_transfer import HoldRequest, HoldStatus, VolumePlace
 from shoal.model.errors import Unavailable
-from shoal.model.volume_transfer import HoldRequest, HoldStatus, VolumePlace
 from tests.simulation.virtual_time import run_virtually
 
 

@@ -15,6 +15,7 @@ from shoal.model.defaults import (
     update_rule,
 )
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.units import go_duration, parse_duration, parse_size
 from shoal.model.spec.service import (
     Global,
     GlobalJob,
@@ -25,7 +26,6 @@ from shoal.model.spec.service import (
 from shoal.model.spec.task import ContainerSpec, RestartPolicy, TaskSpec
 from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
 from shoal.model.template import Context, expand, expand_container
-from shoal.model.units import go_duration, parse_duration, parse_size
 from tests.builders import SECOND, make_spec
 
 CONTEXT = Context(

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from agent.build.builder.selected_sources import find_sources, find_with_parents
-from shoal.model.dockerignore import IgnorePatterns
 from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.formats.dockerignore import IgnorePatterns
 
 FILES = ("a.txt", "x/b.txt", "x/c.md", "x/y/d.txt", "x2/y/d.txt", "!z")
 

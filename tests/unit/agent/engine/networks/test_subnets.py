@@ -8,7 +8,7 @@ import pytest
 from agent.engine.networks.subnets import choose_pools
 from agent.network.local_networks import Pool
 from shoal.model.errors import PermissionDenied, ResourceExhausted
-from shoal.model.json_names import fold_keys
+from shoal.model.formats.json_names import fold_keys
 from shoal.model.spec.network import NetworkSpec
 
 

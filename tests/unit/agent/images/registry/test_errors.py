@@ -12,7 +12,7 @@ from shoal.model.errors import (
     Unauthenticated,
     Unavailable,
 )
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 _X = parse_reference("r.example/x:1")
 

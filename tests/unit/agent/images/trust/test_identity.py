@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from agent.images.trust.identity import Identity, is_signed_for
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 DIGEST = "sha256:" + "0" * 64
 BY_DEFAULT = {"type": "matchRepoDigestOrExact"}

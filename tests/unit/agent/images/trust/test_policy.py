@@ -7,7 +7,7 @@ import pytest
 
 from agent.images.trust.policy import AcceptAnything, Reject, find_rule, parse_policy, scopes_of
 from shoal.model.errors import InvalidArgument
-from shoal.model.reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference
 
 REJECT = [{"type": "reject"}]
 ACCEPT = [{"type": "insecureAcceptAnything"}]

@@ -13,8 +13,8 @@ import pytest
 from agent.logs.forwarding.formats import ForwardingSource, format_for
 from agent.logs.forwarding.line_parts import LinePart, LineParts
 from agent.logs.lines import LogLine
-from shoal.model.log_forwarding import FORWARDING_DRIVERS
-from shoal.model.log_options import LogSource
+from shoal.model.logs.forwarding import FORWARDING_DRIVERS
+from shoal.model.logs.options import LogSource
 
 OUT = LogLine(b"2026-03-04T05:06:07.123456789+00:00", "stdout", b"hello\n")
 TCP = "tcp://logs:12201"

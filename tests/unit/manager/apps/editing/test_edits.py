@@ -9,9 +9,9 @@ from hypothesis import given, strategies
 
 from manager.apps.editing.editor import Editor
 from manager.store.tables import tables_of
+from shoal.model.api.services import Source
 from shoal.model.compose.compose_text import compose_text
 from shoal.model.container import BindOptions, Mount, TmpfsOptions
-from shoal.model.service_api import Source
 from shoal.model.spec.service import ReplicatedJob, ServiceMode, ServiceSpec
 from shoal.model.spec.task import ReferenceFile, SecretReference
 from tests.badinput.routes import SERVICE

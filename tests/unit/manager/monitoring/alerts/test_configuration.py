@@ -5,8 +5,8 @@ import pytest
 
 from manager.monitoring.alerts.channel_specs import checked
 from manager.store.kv import Prefix
-from shoal.model.alert_api import ChannelSpec
 from shoal.model.alerts import ALERTS_PATH, CHANNELS_PATH, SETTINGS_PATH, SILENCES_PATH
+from shoal.model.api.alerts import ChannelSpec
 from shoal.model.errors import InvalidArgument
 from tests.unit.manager.api.manager_api import manager_api
 

@@ -19,11 +19,11 @@ from manager.store import keys
 from manager.store.codec import encode
 from manager.store.election import Candidate
 from manager.store.kv import DeleteRange, Put
-from shoal.model.alert_api import AlertsStatus, ChannelSpec, SettingsSpec, SilenceSpec
 from shoal.model.alerts import AlertChannel, AlertSilence
+from shoal.model.api.alerts import AlertsStatus, ChannelSpec, SettingsSpec, SilenceSpec
+from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.audit import Selection
 from shoal.model.errors import Unavailable
-from shoal.model.problems import Problem, ProblemKind, Severity
 from tests.builders import make_service
 from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.api.manager_api import MANAGER2, ME, Manager, running_manager

@@ -8,13 +8,13 @@ from msgspec.structs import replace
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts, TaskOutput
 from manager.monitoring.problems.standing import standing_of
+from shoal.model.api.host_usage import HostUsage
+from shoal.model.api.problems import Problem
 from shoal.model.backup import LastBackup
 from shoal.model.container import Mount
-from shoal.model.host_usage import HostUsage
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
 from shoal.model.objects import ManagerInfo, Node, StoredObject, Task, UpdateStatus
-from shoal.model.problems import Problem
 from shoal.model.spec.task import Placement, ReferenceFile, SecretReference
 from shoal.model.states import (
     ENDED_BY_SHUTDOWN,
@@ -24,7 +24,7 @@ from shoal.model.states import (
     UpdateState,
 )
 from shoal.model.store_usage import StoreUsage
-from shoal.model.volume_locations import VolumeClaim
+from shoal.model.volumes.locations import VolumeClaim
 from tests.builders import (
     at,
     make_cluster,

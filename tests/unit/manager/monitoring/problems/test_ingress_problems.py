@@ -3,11 +3,11 @@
 from msgspec.structs import replace
 
 from manager.ingress.proxy_service import proxy_spec
-from shoal.model.host_usage import FailingRoute, HostUsage
+from shoal.model.api.host_usage import FailingRoute, HostUsage
+from shoal.model.api.problems import Problem
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import StoredObject, UpdateStatus
-from shoal.model.problems import Problem
 from shoal.model.states import UpdateState
 from tests.builders import at, make_service, make_task
 from tests.unit.manager.ingress.apps import labelled

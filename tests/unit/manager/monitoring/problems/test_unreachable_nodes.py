@@ -2,9 +2,9 @@
 
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
-from shoal.model.host_usage import HostUsage
+from shoal.model.api.host_usage import HostUsage
+from shoal.model.api.problems import Problem, ProblemKind
 from shoal.model.ids import NodeID
-from shoal.model.problems import Problem, ProblemKind
 from shoal.model.states import NodeState
 from tests.builders import at, make_node, tables
 

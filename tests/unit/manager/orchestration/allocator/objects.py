@@ -11,8 +11,8 @@ from manager.store.draft import Draft
 from manager.store.tables import Tables
 from manager.view import NetworkUse
 from shoal.common.random_values import SeededIds
-from shoal.model.addresses import address_to_int
 from shoal.model.changes import Decision
+from shoal.model.formats.addresses import address_to_int
 from shoal.model.ids import ClusterID, NetworkID, ServiceID, TaskID
 from shoal.model.objects import Cluster, Network, Service, Task, TaskStatus
 from shoal.model.spec.network import IPAM, IPAMConfig, NetworkSpec

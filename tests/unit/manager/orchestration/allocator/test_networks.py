@@ -4,7 +4,7 @@ import pytest
 from manager.orchestration.allocator import networks, vni
 from manager.orchestration.allocator.pools import first_free, pool_of_nodes, span_of
 from manager.store.tables import Tables
-from shoal.model.addresses import network_of
+from shoal.model.formats.addresses import network_of
 from shoal.model.ids import NetworkID, NodeID, TaskID
 from shoal.model.objects import Network, NetworkPool, Node, NodeDescription
 from shoal.model.spec.network import VXLAN_IDS, IPAMConfig

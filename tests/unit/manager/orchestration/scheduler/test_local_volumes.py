@@ -8,14 +8,14 @@ from msgspec.structs import replace
 from manager.serving import awaits_successor
 from shoal.model.container import DriverConfig, Mount, VolumeOptions
 from shoal.model.ids import NodeID
-from shoal.model.local_volumes import local_volumes, volume_warnings
 from shoal.model.objects import Task
 from shoal.model.plugins import SHARED, VOLUME, Entry
 from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES, REBALANCE, SHARE_VOLUMES
 from shoal.model.spec.service import Global, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement
 from shoal.model.states import NodeState, TaskState
-from shoal.model.volume_locations import NodeVolumes, VolumeClaim, VolumeReport
+from shoal.model.volumes.local_volumes import local_volumes, volume_warnings
+from shoal.model.volumes.locations import NodeVolumes, VolumeClaim, VolumeReport
 from tests.builders import (
     make_cluster,
     make_node,

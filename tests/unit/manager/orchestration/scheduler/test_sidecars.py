@@ -11,6 +11,7 @@ from manager.monitoring.problems.facts import TaskOutput
 from manager.orchestration.scheduler import schedule
 from manager.serving import gets_requests
 from manager.sidecars import joined_tasks
+from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.port_readiness import ClosedPort, closed_port_message
 from shoal.model.objects import Task, TaskStatus
@@ -19,7 +20,6 @@ from shoal.model.sidecars import NamespaceOwners
 from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode
 from shoal.model.spec.task import RestartPolicy
 from shoal.model.states import NodeState, TaskState
-from shoal.model.volume_transfer import HoldRequest
 from tests.builders import GIB, SECOND, make_resources
 from tests.unit.manager.orchestration.scheduler.test_local_volumes import START_FIRST, Hosts, on
 

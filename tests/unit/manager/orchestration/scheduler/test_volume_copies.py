@@ -11,7 +11,8 @@ from manager.dispatcher.volumes import assigned_volumes
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.volumes import left_behind
 from manager.orchestration.scheduler.host_mounts import known_host_mounts
-from shoal.model.apps import ENGINE_API, AppVersion
+from shoal.model.api.volume_transfer import HoldRequest
+from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.changes import Delete
 from shoal.model.ids import NodeID
 from shoal.model.objects import NodeDescription
@@ -19,8 +20,7 @@ from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES
 from shoal.model.spec.service import Global, ServiceMode
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import NodeState, TaskState
-from shoal.model.volume_locations import NodeVolumeDetails, TaskVolumes, VolumeDetails
-from shoal.model.volume_transfer import HoldRequest
+from shoal.model.volumes.locations import NodeVolumeDetails, TaskVolumes, VolumeDetails
 from tests.unit.manager.orchestration.scheduler.test_local_volumes import START_FIRST, Hosts, on
 
 APP = {APP_LABEL: "shop"}

@@ -8,7 +8,7 @@ from rich.console import Console
 
 from shoal.cli.apps.display import TerminalDisplay, open_display
 from shoal.common.clock import SystemClock
-from shoal.model.app_api import Progress
+from shoal.model.api.apps import Progress
 
 
 def test_without_a_terminal_each_change_is_a_line(capsys: pytest.CaptureFixture[str]) -> None:

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from shoal.model.errors import ClusterError, InvalidArgument, Unimplemented
-from shoal.model.json_names import fold_keys
+from shoal.model.formats.json_names import fold_keys
 from shoal.model.spec.network import ENABLE_IPV6, NetworkSpec, with_ipv6_option
 from shoal.model.validate.local_network import (
     ICC,

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied, Unimplemented
-from shoal.model.json_names import fold_keys
+from shoal.model.formats.json_names import fold_keys
 from shoal.model.spec.network import NetworkSpec, is_encrypted, mtu_of
 from shoal.model.validate.network import check_network, network_warnings
 

@@ -1,0 +1,1 @@
+"""The requests and responses of Shoal's own routes, below `/shoal`."""

@@ -1,0 +1,113 @@
+"""Requests and responses below `/shoal/v1/alerts`. Durations are texts such as `1h30m`."""
+
+from datetime import datetime
+from enum import StrEnum
+
+from shoal.model.formats.json_names import FullJSON
+
+
+class ChannelKind(StrEnum):
+    """How a channel is told. A heartbeat gets no alerts, only a sign of life."""
+
+    WEBHOOK = "webhook"
+    NTFY = "ntfy"
+    MAIL = "mail"
+    HEARTBEAT = "heartbeat"
+    SLACK = "slack"
+    DISCORD = "discord"
+    TEAMS = "teams"
+    GOOGLE_CHAT = "google-chat"
+    TELEGRAM = "telegram"
+
+
+def channel_kind(text: str) -> str:
+    """Return a kind in its usual spelling; `Google Chat` and `googlechat` are the same."""
+    kind = text.strip().lower()
+    is_google_chat = kind in ("google chat", "google_chat", "googlechat")
+    return ChannelKind.GOOGLE_CHAT.value if is_google_chat else kind
+
+
+class ChannelSpec(FullJSON, frozen=True, kw_only=True):
+    """A channel; it replaces the one with its name, which is its kind by default.
+
+    Attributes:
+        severity: the least that it gets.
+        secret: the password of `user`; without a user, a bearer token or a Telegram bot's.
+        to: the recipients of a mail, or the id of a Telegram chat.
+        ca: PEM of authorities to trust besides the system's.
+        no_tls: talk to a mail server in plain text, even to log in.
+    """
+
+    kind: str
+    url: str
+    name: str = ""
+    severity: str = "warning"
+    user: str = ""
+    secret: str = ""
+    ca: str = ""
+    sender: str = ""
+    to: tuple[str, ...] = ()
+    no_tls: bool = False
+
+
+class SettingsSpec(FullJSON, frozen=True, kw_only=True):
+    """See `AlertSettings`. What a request leaves out stays as it is."""
+
+    delay: str | None = None
+    repeat: str | None = None
+    heartbeat: str | None = None
+    link: str | None = None
+
+
+class SilenceSpec(FullJSON, frozen=True, kw_only=True):
+    """`match` is an alert's id, a service, a host, a kind of problem, or `all`."""
+
+    match: str
+    duration: str = "1h"
+    comment: str = ""
+
+
+class SilenceStatus(FullJSON, frozen=True, kw_only=True):
+    """A silence that has not ended."""
+
+    match: str
+    until: datetime
+    by: str
+    comment: str
+
+
+class ChannelStatus(FullJSON, frozen=True, kw_only=True):
+    """A channel without its credentials."""
+
+    name: str
+    kind: str
+    severity: str
+    destination: str
+    error: str
+
+
+class AlertStatus(FullJSON, frozen=True, kw_only=True):
+    """An alert. `state` is `firing`, `silenced` or `resolved`."""
+
+    id: str
+    state: str
+    cause: str
+    kind: str
+    severity: str
+    title: str
+    reason: str
+    services: tuple[str, ...]
+    hosts: tuple[str, ...]
+    since: datetime
+    resolved_at: datetime | None
+    sent_to: tuple[str, ...]
+
+
+class AlertsStatus(FullJSON, frozen=True, kw_only=True):
+    """The open alerts come first. Without a quorum it is not `current`, but the last known."""
+
+    alerts: tuple[AlertStatus, ...]
+    channels: tuple[ChannelStatus, ...]
+    silences: tuple[SilenceStatus, ...]
+    settings: SettingsSpec
+    current: bool = True

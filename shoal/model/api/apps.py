@@ -1,0 +1,255 @@
+"""The requests and answers of `/shoal/v1/apps`, shared by managers and the `shoal` command.
+
+    GET  /shoal/versions                ApiVersions
+    GET  /shoal/v1/apps                 a list of AppStatus; `?all=1` adds apps without services
+    GET  /shoal/v1/apps/APP             AppStatus
+    GET  /shoal/v1/apps/APP/history     a list of HistoryEntry, the oldest first
+    POST /shoal/v1/apps/APP/plan        DeployRequest -> Plan; changes nothing
+    POST /shoal/v1/apps/APP/deploy      DeployRequest -> lines of DeployEvent
+    POST /shoal/v1/apps/APP/rollback    RollbackRequest -> lines of DeployEvent
+    POST /shoal/v1/apps/APP/versions/N/fail    marks a version that runs but does not answer
+    GET  /shoal/v1/apps/APP/removal     AppRemoval; changes nothing
+    DELETE /shoal/v1/apps/APP           AppRemoval
+
+A request that is refused gets an error status, and nothing was changed. Within `v1` fields and
+words are only added, so states and actions are strings that a client can show without knowing
+them. Services have their names in the project, without the app's prefix.
+"""
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
+
+from msgspec import field
+
+from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.project_binds import LocalBind
+from shoal.model.apps.records import ProjectOrigin
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.formats.registry_auth import RegistryAuth
+
+API_VERSION = "v1"
+VERSIONS_PATH = "/shoal/versions"
+APPS_PATH = f"/shoal/{API_VERSION}/apps"
+
+KEEP_ALIVE_SECONDS = 10.0
+"""A deploy sends an event at least this often, if need be an empty one."""
+
+
+class ApiVersions(SwarmJSON, frozen=True, kw_only=True):
+    """The versions of `/shoal/` that a manager serves, and its release of Shoal."""
+
+    versions: tuple[str, ...]
+    release: str
+
+
+class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
+    """A project to deploy.
+
+    Attributes:
+        document: the Compose document in its long form.
+        files: the contents of the files that it names.
+        written: the Compose files themselves, which are kept for the editor.
+        images: by service, the name of the image that was built for it on the manager's host.
+        unbuilt: for a plan, services whose images are yet to be built.
+        credentials: by registry.
+        services: deploy only these and what they depend on; all if empty.
+        no_deps: leave out what `services` depend on.
+        inactive_services: left out of the document by profiles; they are no orphans.
+        remove_orphans: remove the app's services that the document does not have.
+        force_recreate: replace the tasks of the chosen services even if nothing has changed.
+        timeout: seconds that a service may go without progress; 0 for the default.
+        origin: where the project is, to tell it from another one with the same name.
+        confirmed: the messages of the risky changes that the user has accepted. Any other one
+            stops the deploy before it begins. Without this field, they are only warnings.
+        binds: what the project's folder has at each `BindRoot`, by its path.
+    """
+
+    document: Mapping[str, Any]
+    files: Mapping[str, bytes] = field(default_factory=dict)
+    written: WrittenProject | None = None
+    images: Mapping[str, str] = field(default_factory=dict)
+    unbuilt: tuple[str, ...] = ()
+    credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)
+    services: tuple[str, ...] = ()
+    no_deps: bool = False
+    inactive_services: tuple[str, ...] = ()
+    remove_orphans: bool = False
+    force_recreate: bool = False
+    timeout: int = 0
+    origin: ProjectOrigin | None = None
+    confirmed: tuple[str, ...] | None = None
+    binds: Mapping[str, LocalBind] = field(default_factory=dict)
+
+
+class RollbackRequest(SwarmJSON, frozen=True, kw_only=True):
+    """Return to `version`; 0 is the last one that worked before the newest.
+
+    `confirmed` is as in `DeployRequest`.
+    """
+
+    version: int = 0
+    timeout: int = 0
+    credentials: Mapping[str, RegistryAuth] = field(default_factory=dict)
+    confirmed: tuple[str, ...] | None = None
+
+
+class PlannedChange(SwarmJSON, frozen=True, kw_only=True):
+    """What a deploy would do to one object.
+
+    Attributes:
+        kind: `network`, `secret`, `config` or `service`.
+        action: `create`, `update`, `recreate`, `remove` or `keep`.
+        fields: what differs, such as `image` or `env`; never the values.
+        restarts: how many tasks would be replaced.
+        unplaced: how many tasks would find no node, for the scheduler's `reason`.
+        obstacles: why tasks would not start on the nodes that they find.
+    """
+
+    kind: str
+    name: str
+    action: str
+    fields: tuple[str, ...] = ()
+    restarts: int = 0
+    unplaced: int = 0
+    reason: str = ""
+    obstacles: tuple[str, ...] = ()
+
+
+class Plan(SwarmJSON, frozen=True, kw_only=True):
+    """What a deploy would do."""
+
+    changes: tuple[PlannedChange, ...] = ()
+    notices: tuple[str, ...] = ()
+    risks: tuple[RiskyChange, ...] = ()
+
+
+class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
+    """How a service of an app stands.
+
+    Attributes:
+        state: `running`, `completed`, `scheduled`, `starting`, `updating`, `rolling back`,
+            `paused`, `failing` or `waiting`; `message` says why.
+        running: tasks that run and are healthy; of a job, those that have completed.
+        urls: where the ingress serves it; none while the ingress is off.
+        ports: where its published ports answer, as `ADDRESS:PORT/PROTOCOL`; ` on HOST` follows
+            for a port that is published on one address.
+    """
+
+    name: str
+    id: str
+    image: str
+    state: str
+    message: str = ""
+    running: int = 0
+    desired: int = 0
+    urls: tuple[str, ...] = ()
+    ports: tuple[str, ...] = ()
+
+
+class AppStatus(SwarmJSON, frozen=True, kw_only=True):
+    """How an app stands."""
+
+    name: str
+    version: int = 0
+    services: tuple[ServiceStatus, ...] = ()
+
+
+class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
+    """What the removal of an app removes, and what it keeps.
+
+    Attributes:
+        objects: networks, secrets and configs, such as `network shop_default`.
+        versions: the length of its history.
+        kept_objects: those that are in use outside the app.
+        is_stopping: some tasks had not ended when the answer was sent.
+    """
+
+    services: tuple[str, ...] = ()
+    objects: tuple[str, ...] = ()
+    versions: int = 0
+    kept_objects: tuple[str, ...] = ()
+    kept_volumes: tuple[str, ...] = ()
+    is_stopping: bool = False
+
+
+class Progress(SwarmJSON, frozen=True, kw_only=True):
+    """The new state of one line of the display, which `kind` and `name` identify.
+
+    Attributes:
+        state: a word such as `Created`, `Waiting`, `Starting`, `Healthy` or `Error`.
+        done: the object has reached its last state.
+    """
+
+    kind: str
+    name: str
+    state: str
+    detail: str = ""
+    done: bool = False
+    failed: bool = False
+
+
+class ServiceFailure(SwarmJSON, frozen=True, kw_only=True):
+    """Why a service does not run as asked.
+
+    Attributes:
+        task_id: the task that shows it, if there is one; its logs may say more.
+        node: the host name of that task's node; empty if it has none.
+        outcome: a sentence on what stands now.
+    """
+
+    service: str
+    message: str
+    task_id: str = ""
+    task_name: str = ""
+    node: str = ""
+    rolled_back: bool = False
+    outcome: str = ""
+
+
+class Verdict(SwarmJSON, frozen=True, kw_only=True):
+    """The end of a deploy or rollback; `summary` says it in a sentence."""
+
+    succeeded: bool
+    changed: bool
+    summary: str
+    status: AppStatus
+    failures: tuple[ServiceFailure, ...] = ()
+
+
+class DeployEvent(SwarmJSON, frozen=True, kw_only=True):
+    """One line of the answer, with at most one field. The last line has the verdict.
+
+    If the answer ends without one, the manager was lost, and the same request continues.
+    A request with `confirmed` may instead get one line with the `unconfirmed` risky changes;
+    then nothing was changed.
+    """
+
+    progress: Progress | None = None
+    notice: str = ""
+    verdict: Verdict | None = None
+    unconfirmed: tuple[RiskyChange, ...] = ()
+
+
+class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
+    """A version of an app.
+
+    Attributes:
+        source: `shoal deploy`, `edit`, `rollback to N`, or `docker` for the Engine API.
+        state: `deployed`, `unfinished`, `failed` or `superseded`.
+        current: it is what the app's services are now.
+        changes: how it differs from what ran before, such as `web: image, env`.
+        images: by service.
+        flag_hosts: by service, the domains that `shoal deploy --host` has set.
+    """
+
+    version: int
+    created_at: datetime
+    source: str
+    state: str = ""
+    failed: bool = False
+    current: bool = False
+    changes: tuple[str, ...] = ()
+    images: Mapping[str, str] = field(default_factory=dict)
+    flag_hosts: Mapping[str, str] = field(default_factory=dict)

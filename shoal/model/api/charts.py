@@ -1,0 +1,73 @@
+"""`GET /shoal/v1/charts`: what services and hosts have used in the last day. Pure."""
+
+from typing import Annotated
+
+import msgspec
+
+from shoal.model.formats.json_names import docker_name
+
+STEP_SECONDS = 60
+KEPT_MINUTES = 24 * 60
+
+
+class ChartQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """What a manager asks each host for.
+
+    Attributes:
+        first: the first minute, counted from 1970.
+        services: those to add up, by name; none means the whole host.
+    """
+
+    first: int
+    minutes: Annotated[int, msgspec.Meta(ge=1, le=KEPT_MINUTES)]
+    services: frozenset[str] = frozenset()
+
+
+class Usage(msgspec.Struct, array_like=True, gc=False):
+    """One minute of a service or a host.
+
+    Attributes:
+        cpu: cores, on average.
+        memory: bytes at the minute's end.
+        received: bytes a second; `sent` likewise.
+        requests: to the ingress, a second; `errors` are those with a status from 500.
+        restarts: how many there were.
+    """
+
+    cpu: float = 0
+    memory: float = 0
+    received: float = 0
+    sent: float = 0
+    requests: float = 0
+    errors: float = 0
+    restarts: float = 0
+
+    def __add__(self, other: "Usage") -> "Usage":
+        pairs = zip(msgspec.structs.astuple(self), msgspec.structs.astuple(other), strict=True)
+        return Usage(*map(sum, pairs))
+
+
+Minutes = list[Usage | None]
+"""None stands for a minute in which nothing was measured."""
+
+
+class Charts(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
+    """The response: for each field of `Usage`, one value a step from `start` (Unix time) on."""
+
+    start: int
+    step: int
+    series: dict[str, list[float | None]]
+    warnings: tuple[str, ...]
+
+
+def add_minutes(one: Minutes, other: Minutes) -> Minutes:
+    return [a + b if a and b else a or b for a, b in zip(one, other, strict=True)]
+
+
+def charts_of(query: ChartQuery, minutes: Minutes, warnings: tuple[str, ...]) -> Charts:
+    series = {
+        name: [None if each is None else round(getattr(each, name), 5) for each in minutes]
+        for name in Usage.__struct_fields__
+    }
+    start = query.first * STEP_SECONDS
+    return Charts(start=start, step=STEP_SECONDS, series=series, warnings=warnings)

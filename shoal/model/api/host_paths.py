@@ -1,0 +1,50 @@
+"""Agents answer `GET /shoal/host-paths?path=...` with a `PathState` for each absolute path."""
+
+from collections.abc import Mapping
+from enum import StrEnum
+
+from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.ids import NodeID
+
+HOST_PATHS_PATH = "/shoal/host-paths"
+MAX_PATHS = 20
+"""In one request."""
+OLD_VERSION = "it runs a version before 0.3"
+"""The `error` that a manager notes for a node without this route."""
+
+
+class PathKind(StrEnum):
+    """What a host has at a path, after following symbolic links."""
+
+    MISSING = "missing"
+    EMPTY_DIRECTORY = "empty directory"
+    DIRECTORY = "directory"
+    FILE = "file"
+    SOCKET = "socket"
+    DEVICE = "device"
+    UNKNOWN = "unknown"
+
+
+class PathState(SwarmJSON, frozen=True, kw_only=True):
+    """One path on one host.
+
+    Attributes:
+        is_on_network: the path is, or would be created, on a network file system.
+        error: why a missing path cannot be created, or why its kind is unknown.
+    """
+
+    kind: PathKind
+    is_on_network: bool = False
+    error: str = ""
+
+    @property
+    def exists(self) -> bool:
+        return self.kind not in (PathKind.MISSING, PathKind.UNKNOWN)
+
+    @property
+    def has_content(self) -> bool:
+        return self.exists and self.kind is not PathKind.EMPTY_DIRECTORY
+
+
+PathSurvey = Mapping[str, Mapping[NodeID, PathState]]
+"""By path, its state on each node."""

@@ -1,0 +1,86 @@
+"""Hosts as a manager shows them: how full they are, what they have, and life without one.
+
+GET    /shoal/v1/nodes/ID/forecast?event=drain|loss    HostForecast; changes nothing
+POST   /shoal/v1/nodes/ID/availability                 AvailabilityChange
+POST   /shoal/v1/nodes/ID/remove       demotes and removes a host that is not connected
+POST   /shoal/v1/nodes/ID/prune        removes unused images and build caches -> Pruned
+DELETE /shoal/v1/nodes/ID/KIND/NAME    removes one of its images, volumes or networks
+GET    /shoal/v1/inventory/KIND        Inventory of those, or of secrets or configs
+"""
+
+from collections.abc import Mapping
+from datetime import datetime
+
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.formats.json_names import FullJSON
+
+NODES_PATH = "/shoal/v1/nodes"
+INVENTORY_PATH = "/shoal/v1/inventory"
+
+
+class AvailabilityChange(FullJSON, frozen=True, kw_only=True):
+    """`active`, `pause` or `drain`."""
+
+    availability: str
+
+
+class Pruned(FullJSON, frozen=True, kw_only=True):
+    """How many bytes were freed."""
+
+    space_reclaimed: int = 0
+
+
+class ServiceForecast(FullJSON, frozen=True, kw_only=True):
+    """What happens to the `tasks` that a service has on the host.
+
+    Attributes:
+        moves: how many go to which host, by its name.
+        unplaced: how many find no host, for the scheduler's `reason`.
+        left: how many tasks the service has afterwards.
+        gap: for a while none of its tasks runs.
+    """
+
+    name: str
+    tasks: int
+    moves: Mapping[str, int]
+    unplaced: int
+    reason: str
+    left: int
+    gap: bool
+
+
+class HostForecast(FullJSON, frozen=True, kw_only=True):
+    """The services that suffer most come first; `notices` are about the cluster."""
+
+    services: tuple[ServiceForecast, ...]
+    loses_quorum: bool
+    notices: tuple[str, ...]
+    risks: tuple[RiskyChange, ...] = ()
+
+
+class InventoryItem(FullJSON, frozen=True, kw_only=True):
+    """An image, volume, network, secret or config, and who uses it.
+
+    Attributes:
+        nodes: ids of the hosts that have it; none if it belongs to the cluster.
+        detail: such as driver and subnets.
+        containers: those that belong to no service.
+    """
+
+    id: str
+    name: str
+    nodes: tuple[str, ...] = ()
+    tags: tuple[str, ...] = ()
+    detail: str = ""
+    size: int | None = None
+    created_at: datetime | None = None
+    built_in: bool = False
+    services: tuple[str, ...] = ()
+    containers: tuple[str, ...] = ()
+
+
+class Inventory(FullJSON, frozen=True, kw_only=True):
+    """`notices` name the hosts that have not answered."""
+
+    items: tuple[InventoryItem, ...]
+    notices: tuple[str, ...] = ()

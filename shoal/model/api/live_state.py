@@ -1,0 +1,145 @@
+"""The lines of `GET /shoal/v1/state`: the cluster as it is, then its changes.
+
+The first line has `Reset`, the cluster, the problems, and all nodes and services. Tasks follow
+in lines of their own, up to the first line with `Complete`, where `?follow=0` ends. No line has
+environment variables, commands or the labels of services.
+"""
+
+from collections.abc import Mapping
+from datetime import datetime
+
+from shoal.model.api.problems import Problem
+from shoal.model.formats.json_names import FullJSON, SwarmJSON
+
+STATE_PATH = "/shoal/v1/state"
+KEEP_ALIVE_SECONDS = 5.0
+"""A line comes about this often at least, if need be an empty object."""
+
+
+class ClusterRow(FullJSON, frozen=True, kw_only=True):
+    """`manager` is the node that answers. Without a `quorum` the state is as of `known_at`."""
+
+    id: str
+    manager: str
+    leader: str
+    quorum: bool
+    known_at: datetime | None
+    release: str
+
+
+class NodeRow(FullJSON, frozen=True, kw_only=True):
+    """A host. `state` is `ready`, `disconnected`, `down` or `unknown`; unknown sizes are 0."""
+
+    id: str
+    name: str
+    address: str
+    role: str
+    state: str
+    availability: str
+    message: str
+    platform: str
+    release: str
+    labels: Mapping[str, str]
+    tasks: int
+    nano_cpus: int
+    reserved_nano_cpus: int
+    used_cpu_percent: int | None = None
+    memory_bytes: int
+    reserved_memory_bytes: int
+    used_memory_bytes: int
+    disk_bytes: int
+    used_disk_bytes: int
+
+
+class RolloutRow(FullJSON, frozen=True, kw_only=True):
+    """A service's last update; `state` is that of Docker's `UpdateStatus`.
+
+    Attributes:
+        old: running tasks of an earlier spec.
+        new: running tasks of the present spec; `starting` ones do not run yet.
+        deadline: when the next of the starting tasks counts as failed.
+        failure_action: what happens then: `pause`, `continue` or `rollback`.
+    """
+
+    state: str
+    message: str
+    started_at: datetime
+    completed_at: datetime | None
+    old: int
+    new: int
+    starting: int
+    failed: int
+    deadline: datetime | None
+    failure_action: str
+
+
+class ServiceRow(FullJSON, frozen=True, kw_only=True):
+    """A service, as in `app_api.ServiceStatus`; `version` is Docker's `Version.Index`."""
+
+    id: str
+    name: str
+    app: str
+    image: str
+    mode: str
+    state: str
+    message: str
+    running: int
+    desired: int
+    urls: tuple[str, ...]
+    ports: tuple[str, ...]
+    version: int
+    updated_at: datetime
+    can_roll_back: bool
+    rollout: RolloutRow | None
+
+
+class TaskRow(FullJSON, frozen=True, kw_only=True):
+    """A task, in its state `since` then. An `old` one has an earlier spec than its service."""
+
+    id: str
+    service_id: str
+    slot: int
+    node_id: str
+    state: str
+    desired_state: str
+    error: str
+    exit_code: int | None
+    container_id: str
+    since: datetime
+    old: bool
+
+
+class Revisions(FullJSON, frozen=True, kw_only=True):
+    """For what is not in the stream: a page reads it again when its number changes.
+
+    Attributes:
+        objects: specs, Compose files, networks, secrets, configs, volumes and users.
+        audit: the cluster's audit log and those of the hosts.
+        inventory: the hosts' images, networks and volumes, and the containers that use them.
+    """
+
+    timeline: int
+    alerts: int
+    objects: int
+    audit: int
+    inventory: int
+
+
+class StateChange(SwarmJSON, frozen=True, kw_only=True):
+    """One line; what has not changed is left out.
+
+    Attributes:
+        reset: forget all earlier lines.
+        problems: all of them, the worst first.
+        removed: ids of nodes, services and tasks. Other rows replace those with their ids.
+    """
+
+    reset: bool = False
+    cluster: ClusterRow | None = None
+    revisions: Revisions | None = None
+    problems: tuple[Problem, ...] | None = None
+    nodes: tuple[NodeRow, ...] = ()
+    services: tuple[ServiceRow, ...] = ()
+    tasks: tuple[TaskRow, ...] = ()
+    removed: tuple[str, ...] = ()
+    complete: bool = False

@@ -1,0 +1,110 @@
+"""What is broken or at risk: `GET /shoal/v1/problems` lists `Problem`s, the worst first."""
+
+from collections.abc import Mapping
+from datetime import datetime
+from enum import StrEnum
+from typing import Any
+
+from msgspec import field
+
+from shoal.model.formats.json_names import FullJSON
+
+PROBLEMS_PATH = "/shoal/v1/problems"
+
+
+class Severity(StrEnum):
+    """Something is out of service, works only in part, or works but is at risk."""
+
+    CRITICAL = "critical"
+    ERROR = "error"
+    WARNING = "warning"
+
+
+class ProblemKind(StrEnum):
+    """The cause. Among problems of one severity, this is their order."""
+
+    QUORUM_LOST = "quorum-lost"
+    HOST_LOST = "host-lost"
+    NODE_UNREACHABLE = "node-unreachable"
+    STORE_FILLING = "store-filling"
+    DISK_FILLING = "disk-filling"
+    REGISTRY_LOGIN = "registry-login"
+    IMAGE_MISSING = "image-missing"
+    PORT_TAKEN = "port-taken"
+    NO_ROOM = "no-room"
+    NO_HOST = "no-host"
+    WRONG_SECRET = "wrong-secret"  # noqa: S105 - no password
+    OUT_OF_MEMORY = "out-of-memory"
+    UNHEALTHY = "unhealthy"
+    CRASH_LOOP = "crash-loop"
+    CANNOT_START = "cannot-start"
+    TASK_FAILED = "task-failed"
+    ROLLOUT_STUCK = "rollout-stuck"
+    BELOW_REPLICAS = "below-replicas"
+    ROLLED_BACK = "rolled-back"
+    VOLUME_LEFT = "volume-left"
+    ROUTE = "route"
+    CERTIFICATE = "certificate"
+    QUORUM_AT_RISK = "quorum-at-risk"
+    BACKUP_OVERDUE = "backup-overdue"
+
+
+class Request(FullJSON, frozen=True, kw_only=True):
+    """A request to a manager's Docker socket; `path` includes the query."""
+
+    method: str = "POST"
+    path: str
+    body: Mapping[str, Any] = field(default_factory=dict)
+
+
+class Input(FullJSON, frozen=True, kw_only=True):
+    """A text to ask the user for, which goes into the request's body under `name`."""
+
+    name: str
+    label: str
+    value: str = ""
+    secret: bool = False
+
+
+class Action(FullJSON, frozen=True, kw_only=True):
+    """Something that helps: a request, a view of the dashboard, or only a command.
+
+    Attributes:
+        command: does the same in a shell.
+        link: a view, such as `/services/web/logs`.
+        confirm: what the user has to agree to first, if the request cannot be undone.
+    """
+
+    label: str
+    command: str
+    request: Request | None = None
+    inputs: tuple[Input, ...] = ()
+    link: str = ""
+    confirm: str = ""
+
+
+class Problem(FullJSON, frozen=True, kw_only=True):
+    """One cause, and all that follows from it.
+
+    Attributes:
+        id: stays while the trouble lasts, also between restarts, and is the same on all
+            managers: `service/web`, `image/app:2`, `host/<node id>`, `quorum`.
+        title: what is affected, and how.
+        reason: why, in sentences.
+        services: names of the services that suffer from it.
+        hosts: names of the hosts where it shows.
+        task_id: the task that shows it best; `exit_code` and `logs` are that task's.
+    """
+
+    id: str
+    kind: ProblemKind
+    severity: Severity
+    title: str
+    reason: str
+    since: datetime | None = None
+    services: tuple[str, ...] = ()
+    hosts: tuple[str, ...] = ()
+    task_id: str = ""
+    exit_code: int | None = None
+    logs: tuple[str, ...] = ()
+    actions: tuple[Action, ...] = ()

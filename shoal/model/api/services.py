@@ -1,0 +1,113 @@
+"""Single changes of a service, and editing services and apps as Compose files.
+
+POST /shoal/v1/services/ID/pause       stops a rollout where it is
+POST /shoal/v1/services/ID/resume
+POST /shoal/v1/services/ID/rollback
+POST /shoal/v1/services/ID/restart
+POST /shoal/v1/services/ID/change      ServiceChange
+POST /shoal/v1/services/ID/secret      SecretChange
+GET  /shoal/v1/services/ID/risks?replicas=N    a list of RiskyChange for scaling it
+GET  /shoal/v1/services/ID/source      Source; `?version=previous` for the spec before
+POST /shoal/v1/services/ID/preview     Source -> Preview; changes nothing
+POST /shoal/v1/services/ID/source      Source; keeps the text, and changes no spec
+POST /shoal/v1/services/ID/verify      lines of DeployEvent: waits until it runs and answers
+GET  /shoal/v1/services/ID/versions    a list of SpecVersion, the oldest first
+GET  /shoal/v1/services/ID/versions/N/preview    the Preview of going back to it
+GET  /shoal/v1/apps/APP/source         Source; `?version=N` for a kept version
+POST /shoal/v1/apps/APP/preview        Source -> Preview; changes nothing
+POST /shoal/v1/apps/APP/edit           Source -> lines of DeployEvent
+POST /shoal/v1/apps/APP/verify         lines of DeployEvent: waits until the app answers
+GET  /shoal/v1/apps/APP/versions/N/preview    the Preview of a rollback
+
+The first six need no version, and do the same to each service that `?also=` names. A source
+is the kept files, for a service those of its app; with `?generated=1` it is made from specs.
+`edit` includes `verify`; both take `?timeout=SECONDS`, as `shoal deploy` does.
+"""
+
+import re
+from collections.abc import Container, Mapping
+from itertools import count
+
+from msgspec import field
+
+from shoal.model.api.apps import PlannedChange
+from shoal.model.api.problems import Request
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.formats.json_names import FullJSON, SwarmJSON
+
+SERVICES_PATH = "/shoal/v1/services"
+
+
+class ServiceChange(SwarmJSON, frozen=True, kw_only=True):
+    """What to set; the rest of the spec stays.
+
+    Amounts are written as in the flags of `docker service update`. The login is for the image's
+    registry, and `new_port` replaces the published `port`.
+    """
+
+    replicas: int | None = None
+    image: str | None = None
+    username: str | None = None
+    password: str | None = None
+    reserve_memory: str | None = None
+    reserve_cpu: str | None = None
+    limit_memory: str | None = None
+    port: int | None = None
+    new_port: str | None = None
+
+
+class SecretChange(SwarmJSON, frozen=True, kw_only=True):
+    """Gives the service a new secret with `value`, in the place of its secret `name`."""
+
+    name: str
+    value: str
+
+
+def successor_name(secret: str, taken: Container[str]) -> str:
+    """Return the name of the secret that a `SecretChange` creates: `key-v2` for `key`."""
+    stem = re.sub(r"-v\d+$", "", secret)[:56]
+    return next(name for number in count(2) if (name := f"{stem}-v{number}") not in taken)
+
+
+class Source(FullJSON, frozen=True, kw_only=True):
+    """A Compose file. An edit is refused if the specs have changed since `base` was read.
+
+    Attributes:
+        name: of the file as people wrote it; empty if `text` is generated from the specs.
+        others: the project's further Compose files, by name.
+        variables: the values that the files' variables had at the deploy. Not editable.
+        notices: how the services have changed since the files were written.
+    """
+
+    text: str
+    base: str = ""
+    name: str = ""
+    others: Mapping[str, str] = field(default_factory=dict)
+    variables: Mapping[str, str] = field(default_factory=dict)
+    notices: tuple[str, ...] = ()
+
+
+class SpecVersion(FullJSON, frozen=True, kw_only=True):
+    """A kept spec of a service; `changes` names the fields that differ from the one before."""
+
+    version: int
+    current: bool
+    image: str
+    changes: tuple[str, ...]
+
+
+class Preview(FullJSON, frozen=True, kw_only=True):
+    """What an edit or a rollback would do.
+
+    Attributes:
+        difference: lines of a unified diff, which begin with ` `, `-`, `+` or `@`.
+        requests: carry it out, in this order; none if nothing would change.
+        verify: to send after them, for the verdict that they do not give themselves.
+    """
+
+    difference: tuple[str, ...]
+    changes: tuple[PlannedChange, ...]
+    notices: tuple[str, ...]
+    requests: tuple[Request, ...]
+    verify: Request | None = None
+    risks: tuple[RiskyChange, ...] = ()

@@ -1,0 +1,35 @@
+"""`GET /shoal/start-check?needs=JSON`: an agent lists why a task could not start there."""
+
+from typing import Literal
+
+import msgspec
+
+from shoal.model.container import DeviceRequest
+from shoal.model.formats.json_names import SwarmJSON
+
+START_CHECK_PATH = "/shoal/start-check"
+MAX_PORTS = 64
+"""In one request."""
+
+
+class NodePort(msgspec.Struct, frozen=True, array_like=True):
+    """A port to publish. An empty `address` stands for all of them."""
+
+    number: int
+    protocol: Literal["tcp", "udp", "sctp"]
+    address: str = ""
+
+
+class NodeNeeds(SwarmJSON, frozen=True, kw_only=True):
+    """What a task needs of its node, and the scheduler does not know.
+
+    Attributes:
+        interfaces: the parents of its macvlan and ipvlan networks.
+        directories: those that its volumes bind with `driver_opts`.
+    """
+
+    ports: tuple[NodePort, ...] = ()
+    nano_cpus: int = 0
+    device_requests: tuple[DeviceRequest, ...] = ()
+    interfaces: tuple[str, ...] = ()
+    directories: tuple[str, ...] = ()

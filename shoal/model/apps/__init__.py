@@ -1,0 +1,1 @@
+"""Apps: their names, versions, placement and other stored records."""

@@ -1,0 +1,182 @@
+"""Bind mounts of the project's folder: requests, and how service specs carry them. Pure.
+
+Hosts do not have the folder. A read-only bind becomes the mount of an image that holds the
+files. A writable bind becomes a volume, which the agent seeds from such images before a task
+starts.
+
+    POST /shoal/v1/apps/APP/binds      DeployRequest -> a list of BindRoot; changes nothing
+    POST /shoal/v1/files?name=NAME     a tar stream -> UploadedFiles; stores it as an image
+    GET  /shoal/v1/volume/seed?name=   SeedState of a volume on one host
+"""
+
+import posixpath
+import re
+from collections.abc import Iterator
+from enum import StrEnum
+
+from shoal.model.container import Mount
+from shoal.model.formats.json_names import FullJSON, SwarmJSON
+from shoal.model.spec.service import ServiceSpec
+
+FILES_PATH = "/shoal/v1/files"
+SEED_PATH = "/shoal/v1/volume/seed"
+
+MAX_CONTENT_BYTES = 100 << 30
+"""The limit for the files of one bind."""
+MAX_KEPT_UNTRACKED_BYTES = 32 << 20
+"""Untracked files above this size count as data: their image is deleted once it is applied."""
+
+CONTENT_ROOT = "files"
+"""The only top-level entry of an image: the file or directory to mount, or a volume's root."""
+
+CONTAINER_USER = 0x7FFF_FFFE
+"""As uid and gid in a volume's seed: the container's user. Docker Desktop ignores owners."""
+
+PATH_LABEL = "io.shoal.bind.path"
+TRACKED_LABEL = "io.shoal.bind.tracked"
+UNTRACKED_LABEL = "io.shoal.bind.untracked"
+"""Labels in a mount's volume options: the path in the project, and the images of its seed."""
+
+_FILES_REPOSITORY = "shoal.invalid/files"
+_DATA_REPOSITORY = "shoal.invalid/data"
+_UPLOAD_NAME = re.compile(r"shoal\.invalid/(files|data):[0-9a-f]{64}")
+_MANIFEST_DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
+
+
+class PathKind(StrEnum):
+    """What the project's folder has at the source of a bind."""
+
+    MISSING = "missing"
+    DIRECTORY = "directory"
+    FILE = "file"
+
+
+class Content(SwarmJSON, frozen=True, kw_only=True):
+    """Files that travel as one image.
+
+    Attributes:
+        digest: SHA-256, in hex, of names, modes and contents; not of modification times.
+        image: the answer to the upload. Empty in a plan, and if the digest is `known`.
+    """
+
+    digest: str
+    files: int = 0
+    size: int = 0
+    image: str = ""
+
+
+class LocalBind(SwarmJSON, frozen=True, kw_only=True):
+    """What the client found at a `BindRoot`.
+
+    Attributes:
+        kind: a `PathKind`.
+        tracked: of a read-only root, all of it. Of a volume, the root directory and the files
+            that Git tracks; None if the path is missing.
+        untracked: the other files of a volume. None if there are none, or if `is_written`.
+        is_written: as in the `BindRoot`, so the manager knows why `untracked` is None.
+    """
+
+    kind: str
+    tracked: Content | None = None
+    untracked: Content | None = None
+    is_written: bool = False
+
+
+class BindRoot(FullJSON, frozen=True, kw_only=True):
+    """A path of the project whose files the cluster needs.
+
+    Attributes:
+        path: relative to the project's folder and normalized: `.`, `./data` or `../shared`.
+        volume: the volume that stands for it; empty for a read-only bind.
+        excluded: paths below it, relative to it, that are volumes of their own. Only an empty
+            mount point is sent for each.
+        is_new: no node has the volume yet.
+        is_written: the app has written to the volume, so untracked files are left out.
+        known: digests of contents that need no upload.
+    """
+
+    path: str
+    volume: str = ""
+    excluded: tuple[str, ...] = ()
+    is_new: bool = False
+    is_written: bool = False
+    known: tuple[str, ...] = ()
+
+
+class UploadedFiles(FullJSON, frozen=True, kw_only=True):
+    """`image` is the requested name with the manifest's digest."""
+
+    image: str
+
+
+class SeedState(FullJSON, frozen=True, kw_only=True):
+    """How a volume on one host relates to the files that deploys have put there.
+
+    Attributes:
+        is_written: it has, or had, anything else.
+        applied: the content digests of the seed that it got last.
+        changed: the first seeded files that the app has changed or deleted.
+        left_out: the first files that the last seeding did not write, to keep the app's.
+    """
+
+    exists: bool = False
+    is_written: bool = False
+    applied: tuple[str, ...] = ()
+    changed: tuple[str, ...] = ()
+    changed_count: int = 0
+    left_out: tuple[str, ...] = ()
+    left_out_count: int = 0
+
+
+def image_name(content: Content, *, untracked: bool = False) -> str:
+    """Return the name to upload under. No registry can have the domain `invalid`."""
+    is_data = untracked and content.size > MAX_KEPT_UNTRACKED_BYTES
+    return f"{_DATA_REPOSITORY if is_data else _FILES_REPOSITORY}:{content.digest}"
+
+
+def content_digest(image: str) -> str:
+    """Return the `Content.digest` in the name of an uploaded image; empty for other images."""
+    repository, _, tag = image.partition("@")[0].partition(":")
+    return tag if repository in (_FILES_REPOSITORY, _DATA_REPOSITORY) else ""
+
+
+def is_upload_name(name: str) -> bool:
+    """Whether `image_name` can have returned this name."""
+    return _UPLOAD_NAME.fullmatch(name) is not None
+
+
+def is_uploaded(image: str) -> bool:
+    """Whether this has the form of `UploadedFiles.image`: its digest alone identifies it."""
+    name, _, digest = image.partition("@")
+    return is_upload_name(name) and _MANIFEST_DIGEST.fullmatch(digest) is not None
+
+
+def folder_path(source: str, directory: str) -> str:
+    """Return an absolute path relative to the project's `directory`; empty if it is outside."""
+    path, top = posixpath.normpath(source), directory.rstrip("/")
+    return f".{path.removeprefix(top)}" if top and f"{path}/".startswith(f"{top}/") else ""
+
+
+def is_data_image(image: str) -> bool:
+    """Whether hosts keep the image only until a volume has been seeded from it."""
+    return image.startswith(f"{_DATA_REPOSITORY}:")
+
+
+def seed_images(mount: Mount) -> Iterator[str]:
+    """Yield the images from which a mount's volume is seeded, the tracked files first."""
+    labels = mount.volume_options.labels if mount.volume_options is not None else {}
+    yield from (labels[name] for name in (TRACKED_LABEL, UNTRACKED_LABEL) if labels.get(name))
+
+
+def file_images(spec: ServiceSpec) -> Iterator[str]:
+    """Yield the uploaded images that a service mounts, or seeds its volumes from."""
+    container = spec.task_template.container_spec
+    for mount in container.mounts if container is not None else ():
+        if mount.type == "image" and content_digest(mount.source):
+            yield mount.source
+        yield from seed_images(mount)
+
+
+def bind_path(mount: Mount) -> str:
+    """Return the path in the project that a volume stands for; empty for other mounts."""
+    return mount.volume_options.labels.get(PATH_LABEL, "") if mount.volume_options else ""

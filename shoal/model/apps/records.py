@@ -1,0 +1,65 @@
+"""What managers store about an app beside its versions: its origin and manual edits. Pure."""
+
+from datetime import datetime
+
+import msgspec
+
+from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.objects import KeyedObject
+
+
+class ProjectOrigin(SwarmJSON, frozen=True, kw_only=True):
+    """Where a project is on the client's machine.
+
+    Attributes:
+        repository: its Git remote without scheme and login, and its path in the checkout. It is
+            the same in every clone, and empty outside of one.
+    """
+
+    directory: str
+    repository: str = ""
+
+    def is_same_project(self, other: "ProjectOrigin") -> bool:
+        if self.repository and other.repository:
+            return self.repository == other.repository
+        return self.directory == other.directory
+
+    @property
+    def description(self) -> str:
+        return f"{self.directory} ({self.repository})" if self.repository else self.directory
+
+
+class AppOrigin(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The project of an app's last `shoal deploy`; its name is the app's."""
+
+    table = "app-origin"
+
+    origin: ProjectOrigin
+
+
+class ManualEdit(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """A setting of a service that was changed outside the project's files.
+
+    Attributes:
+        service: its full name.
+        setting: such as `variable DEBUG` or `replicas`.
+        value: a digest of the new value; the edit is in effect while the setting has it.
+        original: a digest of the value before the first edit.
+        via: `dashboard`, `socket` or `tcp`.
+    """
+
+    service: str
+    setting: str
+    value: str
+    original: str
+    author: str
+    via: str
+    time: datetime
+
+
+class AppEdits(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The manual edits of an app, the oldest first; its name is the app's."""
+
+    table = "app-edits"
+
+    edits: tuple[ManualEdit, ...] = ()

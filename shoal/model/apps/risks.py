@@ -1,0 +1,149 @@
+"""Risky changes: accepted changes that may lose, share or swap data, or undo an edit. Pure.
+
+Managers compute them. Plans, previews and forecasts list them, and clients ask their users.
+"""
+
+import posixpath
+from collections.abc import Collection, Iterator
+from enum import StrEnum
+
+from msgspec.structs import replace
+
+from shoal.model.apps.project_binds import bind_path
+from shoal.model.apps.versions import short_name
+from shoal.model.defaults import Mode, mode_of, replicas_of
+from shoal.model.formats.json_names import FullJSON
+from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.local_volumes import volume_mounts
+
+
+class RiskKind(StrEnum):
+    """The kinds of risky changes. Clients must accept further ones."""
+
+    OTHER_PROJECT = "other-project"
+    IMAGE_CHANGED = "image-changed"
+    EDIT_UNDONE = "edit-undone"
+    VOLUME_SHARED = "volume-shared"
+    VOLUME_DETACHED = "volume-detached"
+    UNTRACKED_FILES = "untracked-files"
+    DRAIN = "drain"
+
+
+class RiskyChange(FullJSON, frozen=True, kw_only=True):
+    """One risky change.
+
+    Attributes:
+        kind: a `RiskKind`.
+        service: its name in the project; empty if the risk concerns the whole app.
+        message: what would happen, and how to avoid it. It has no value that may be secret.
+    """
+
+    kind: str
+    service: str
+    message: str
+
+    @property
+    def warning(self) -> str:
+        return f"warning: {self.message}"
+
+
+def service_risk(kind: RiskKind, spec: ServiceSpec, text: str) -> RiskyChange:
+    name = short_name(spec)
+    return RiskyChange(kind=kind, service=name, message=f"service {name}: {text}")
+
+
+def update_risks(
+    before: ServiceSpec, after: ServiceSpec, adopted: Collection[str] = ()
+) -> list[RiskyChange]:
+    """Return the risks of an update; the service keeps anonymous volumes at `adopted` paths."""
+    detached = (*_mounts(before, after, adopted), *_lost_adoption(before, after, adopted))
+    return [
+        *(
+            service_risk(RiskKind.VOLUME_SHARED, after, text)
+            for text in _scaling(before, after)
+        ),
+        *(service_risk(RiskKind.VOLUME_DETACHED, after, text) for text in detached),
+    ]
+
+
+def _scales_out(before: ServiceSpec, after: ServiceSpec) -> bool:
+    is_replicated = mode_of(before) is mode_of(after) is Mode.REPLICATED
+    return is_replicated and replicas_of(before) <= 1 < replicas_of(after)
+
+
+def _scaling(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
+    shared = [
+        storage for storage in data_mounts(after).values() if storage.is_shared_by_replicas
+    ]
+    if not shared or not _scales_out(before, after):
+        return
+    effect = "they share the same files, which corrupts a database"
+    if not is_on(after.labels, SHARE_VOLUMES) or any(
+        storage.type == "bind" for storage in shared
+    ):
+        effect = (
+            "replicas on one node share the same files, which corrupts a database, and other"
+            " nodes may have different data"
+        )
+    names = " and ".join(dict.fromkeys(storage.description for storage in shared))
+    yield (
+        f"{replicas_of(after)} replicas will write to {names}: {effect}. Keep 1 replica unless"
+        " the program supports shared files"
+    )
+
+
+def _lost_adoption(
+    before: ServiceSpec, after: ServiceSpec, adopted: Collection[str]
+) -> Iterator[str]:
+    if adopted and (_scales_out(before, after) or mode_of(before) is not mode_of(after)):
+        yield (
+            f"only a service with 1 replica keeps its anonymous volume at {', '.join(adopted)},"
+            " so new tasks start without that data"
+        )
+
+
+def _mounts(before: ServiceSpec, after: ServiceSpec, adopted: Collection[str]) -> Iterator[str]:
+    # A path that the spec does not list is a VOLUME of the image, which stays.
+    staying = [path for path in adopted if path in _paths(after) or path not in _paths(before)]
+    # The label that declares data expendable counts only in the spec that wrote the data.
+    mounted = data_mounts(replace(after, labels={}), staying, read_only=True)
+    for path, storage in data_mounts(before, adopted).items():
+        if mounted.get(path) == storage:
+            continue
+        old = storage.description
+        moved = [
+            target for target, other in mounted.items() if other == storage and other.source
+        ]
+        if moved:
+            yield (
+                f"{old} moves from {path} to {moved[0]}. A program that looks in {path} starts"
+                " without its data"
+            )
+        elif path in mounted and storage.type == "bind" and _is_seeded(after, path):
+            yield (
+                f"{path} changes from {old} to {mounted[path].description}. That gets its files"
+                " from the project's folder, so the service no longer sees those on the node"
+            )
+        elif path in mounted:
+            yield (
+                f"{path} changes from {old} to {mounted[path].description}. The data is not"
+                " copied, so the service starts without it"
+            )
+        else:
+            yield f"{old} is no longer mounted at {path}, so the service runs without it"
+
+
+def _is_seeded(spec: ServiceSpec, path: str) -> bool:
+    return any(
+        bind_path(mount) and posixpath.normpath(mount.target) == path
+        for mount in volume_mounts(spec)
+    )
+
+
+def _paths(spec: ServiceSpec) -> set[str]:
+    container = spec.task_template.container_spec
+    return {
+        posixpath.normpath(mount.target) for mount in (container.mounts if container else ())
+    }

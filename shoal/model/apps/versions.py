@@ -1,0 +1,69 @@
+"""Apps and their stored versions. An app is what Docker calls a stack. Pure."""
+
+from collections.abc import Mapping
+from enum import StrEnum
+
+from msgspec import field
+
+from shoal.model.apps.names import KEY_LABEL, service_key, service_name
+from shoal.model.objects import KeyedObject
+from shoal.model.spec.network import NetworkSpec
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.stack_labels import APP_LABEL
+
+ENGINE_API = "docker"
+"""The source of the versions that clients of the Engine API make."""
+SHOAL_DEPLOY = "shoal deploy"
+"""The source of the versions that a deploy of a project makes."""
+
+
+class VersionState(StrEnum):
+    """How the deploy of a version ended. It stays unfinished if its client or manager died."""
+
+    DEPLOYED = "deployed"
+    UNFINISHED = "unfinished"
+    FAILED = "failed"
+    SUPERSEDED = "superseded"
+
+
+class AppVersion(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """All services of an app, as a deploy wanted them; its name is `<app>/<number>`.
+
+    Attributes:
+        source: what made it, in words for users.
+        restores: the version that a rollback made it from; else 0.
+        changes: how it differs from what ran before it, in words for users.
+        services: by their full names; with images by digest, secrets and configs by id.
+        networks: the networks of the services by id, to create them again for a rollback.
+        depends_on: by service, those that it waits for, each with Compose's condition.
+    """
+
+    table = "app-version"
+
+    app: str
+    number: int
+    source: str
+    restores: int = 0
+    state: VersionState = VersionState.DEPLOYED
+    changes: tuple[str, ...] = ()
+    services: Mapping[str, ServiceSpec] = field(default_factory=dict)
+    networks: Mapping[str, NetworkSpec] = field(default_factory=dict)
+    depends_on: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+
+
+def app_of(labels: Mapping[str, str]) -> str:
+    """Return the app that an object with these labels belongs to; empty if there is none."""
+    return labels.get(APP_LABEL, "")
+
+
+def short_name(spec: ServiceSpec) -> str:
+    """Return the name that a service has in its project: `web` for `shop_web`."""
+    app, key = app_of(spec.labels), spec.labels.get(KEY_LABEL)
+    if key and service_name(app, key) == spec.name:
+        return service_key(key)
+    return spec.name.removeprefix(f"{app}_")
+
+
+def has_shortened_name(spec: ServiceSpec) -> bool:
+    """Whether the service is not named `APP_KEY`, because that is no valid name."""
+    return KEY_LABEL in spec.labels and not spec.name.endswith(short_name(spec))

@@ -1,0 +1,1 @@
+"""Parsers of small text formats: units, image references, patterns and numbers."""

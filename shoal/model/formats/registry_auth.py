@@ -1,0 +1,126 @@
+"""Decode and encode registry credentials as Docker's clients send them. Pure.
+
+`X-Registry-Auth` is a JSON object in base64; `X-Registry-Config` has one such object for each
+registry. Clients differ: docker-py sends `"email": null` after a plain login and `Username`
+with a credential helper, others omit the padding or use the alphabet with `+` and `/`.
+"""
+
+import base64
+import binascii
+from collections.abc import Mapping
+from typing import TypeVar
+
+import msgspec
+from typing_extensions import override
+
+from shoal.model.errors import InvalidArgument
+from shoal.model.formats.image_reference import DEFAULT_DOMAIN
+from shoal.model.formats.json_names import fold_keys
+
+T = TypeVar("T")
+_DOCKER_HUB = frozenset({"index.docker.io", "registry-1.docker.io", DEFAULT_DOMAIN})
+_TO_URL_SAFE = str.maketrans("+/", "-_")
+_BOUND_TO = "boundto"
+"""A field that versions up to 0.2.0 neither write nor read."""
+
+
+class RegistryAuth(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Credentials for one registry.
+
+    Attributes:
+        identity_token: from a login that returned a token, so that the client need not store
+            the password.
+        registry_token: sent to the registry unchanged.
+    """
+
+    username: str = ""
+    password: str = ""
+    identity_token: str = msgspec.field(name="identitytoken", default="")
+    registry_token: str = msgspec.field(name="registrytoken", default="")
+
+    @property
+    def has_credentials(self) -> bool:
+        """Whether there are any credentials.
+
+        Clients that are logged out send an empty object.
+        """
+        return bool(self.username or self.identity_token or self.registry_token)
+
+    @override
+    def __repr__(self) -> str:
+        return f"RegistryAuth(username={self.username!r})"
+
+
+def bind_auth(header: str, registry: str) -> str:
+    """Return a stored header with the registry that its credentials are for."""
+    return _encode(_stored_fields(header) | {_BOUND_TO: registry})
+
+
+def unbind_auth(header: str, registry: str) -> str:
+    """Return a stored header as it was given; empty if it is for another registry."""
+    fields = _stored_fields(header)
+    return _encode(fields) if fields.pop(_BOUND_TO, registry) == registry else ""
+
+
+def _stored_fields(header: str) -> dict[str, object]:
+    """Read any JSON object: version 0.1 stored what the client had sent."""
+    return msgspec.json.decode(base64.urlsafe_b64decode(f"{header}==="), type=dict[str, object])
+
+
+def _encode(value: object) -> str:
+    return base64.urlsafe_b64encode(msgspec.json.encode(value)).decode()
+
+
+def decode_auth(header: str) -> RegistryAuth | None:
+    """Return the credentials of `X-Registry-Auth`; None if the client is logged out.
+
+    Raises:
+        InvalidArgument: the header cannot be decoded.
+    """
+    auth = _decode(header, RegistryAuth, "X-Registry-Auth")
+    return auth if auth is not None and auth.has_credentials else None
+
+
+def encode_auth(auth: RegistryAuth) -> str:
+    """Return credentials as a header that every version of Shoal can read."""
+    return _encode(auth)
+
+
+def decode_auths(header: str) -> Mapping[str, RegistryAuth]:
+    """Return the credentials of `X-Registry-Config`, by the client's name of each registry.
+
+    Raises:
+        InvalidArgument: the header cannot be decoded.
+    """
+    found = _decode(header, dict[str, RegistryAuth], "X-Registry-Config") or {}
+    return {registry: auth for registry, auth in found.items() if auth.has_credentials}
+
+
+def auth_for(domain: str, auths: Mapping[str, RegistryAuth]) -> RegistryAuth | None:
+    """Return the credentials for a registry, whether stored by its name or by its URL."""
+    if domain in auths:
+        return auths[domain]
+    return next((auth for key, auth in auths.items() if registry_of(key) == domain), None)
+
+
+def registry_of(address: str) -> str:
+    """Return the registry that an address of `docker login` means; `docker.io` for Docker Hub.
+
+    >>> registry_of("https://index.docker.io/v1/"), registry_of("r.example:5000")
+    ('docker.io', 'r.example:5000')
+    """
+    scheme, separator, rest = address.strip().partition("://")
+    host = (rest if separator else scheme).partition("/")[0]
+    return DEFAULT_DOMAIN if not host or host.lower() in _DOCKER_HUB else host
+
+
+def _decode(header: str, kind: type[T], name: str) -> T | None:
+    text = header.strip().rstrip("=").translate(_TO_URL_SAFE)
+    if not text:
+        return None
+    try:
+        padded = text + "=" * (-len(text) % 4)
+        value = msgspec.json.decode(base64.b64decode(padded, altchars=b"-_", validate=True))
+        return msgspec.convert(fold_keys(value, kind), kind | None)
+    except (binascii.Error, ValueError, msgspec.MsgspecError, RecursionError) as error:
+        raise InvalidArgument(f"invalid {name} header: {error}", field=name) from error

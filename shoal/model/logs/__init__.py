@@ -1,0 +1,1 @@
+"""Log drivers, their options, and log search."""

@@ -1,0 +1,116 @@
+"""`GET /shoal/v1/logs`: the lines of many tasks, ordered by time, a page at a time. Pure.
+
+Times are UTC with nine decimals, so they compare as text. A page never ends between lines of
+the same time. So a time is all that a client needs to ask for the next page.
+"""
+
+from typing import Annotated, Literal, get_args
+
+import msgspec
+
+from shoal.model.formats.json_names import docker_name
+
+CONTENT_TYPE = "application/x-ndjson"
+DEFAULT_LIMIT, MAX_LIMIT = 200, 2000
+MAX_PATTERN_LENGTH = 1000
+MAX_PAGE_CHARACTERS = 256 << 10
+
+Level = Literal["", "trace", "debug", "info", "warn", "error", "fatal"]
+LEVELS: tuple[Level, ...] = get_args(Level)
+"""By rising severity; lines without a level come first."""
+
+
+class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a manager asks each host for.
+
+    Attributes:
+        services: by name; none means all.
+        task: an id; empty means all.
+        also_as_text: lines also match if they contain `pattern` itself.
+        level: the least severity.
+        after: the page has the first lines after this time; without it, the last ones.
+        before: all lines are before this time.
+        ended: leave out the tasks that run.
+    """
+
+    services: frozenset[str] = frozenset()
+    task: str = ""
+    pattern: Annotated[str, msgspec.Meta(max_length=MAX_PATTERN_LENGTH)] = ""
+    ignore_case: bool = False
+    also_as_text: bool = False
+    level: Level = ""
+    after: str = ""
+    before: str = ""
+    limit: Annotated[int, msgspec.Meta(ge=1, le=MAX_LIMIT)] = DEFAULT_LIMIT
+    follow: bool = False
+    ended: bool = False
+
+    def includes_task(self, name: str) -> bool:
+        service, task = name.partition(".")[0], name.rpartition(".")[2]
+        return (not self.services or service in self.services) and self.task in ("", task)
+
+    def includes_time(self, time: str) -> bool:
+        return time > self.after and (not self.before or time < self.before)
+
+
+class LogEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=docker_name):
+    """One line, without its line break; `task` and `host` are names."""
+
+    time: str
+    task: str
+    host: str
+    stream: str
+    level: Level
+    text: str
+
+
+class LogPage(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
+    """One line of the response. With `follow`, pages of new lines come after the first.
+
+    Attributes:
+        lines: oldest first.
+        next: the search has stopped at this time; empty if it has seen all lines.
+        warnings: what is missing, and why.
+    """
+
+    lines: tuple[LogEntry, ...] = ()
+    next: str = ""
+    warnings: tuple[str, ...] = ()
+
+
+class PageWriter:
+    """Fills a page with lines that come in the direction of the search."""
+
+    def __init__(self, search: LogSearch) -> None:
+        self._search = search
+        self._lines: list[LogEntry] = []
+        self._characters = 0
+
+    @property
+    def is_full(self) -> bool:
+        return len(self._lines) >= self._search.limit or self._characters >= MAX_PAGE_CHARACTERS
+
+    def add(self, line: LogEntry) -> None:
+        self._lines.append(line)
+        self._characters += len(line.text)
+
+    def page(self, stopped_at: str = "", warnings: tuple[str, ...] = ()) -> LogPage:
+        lines = self._lines if self._search.after else reversed(self._lines)
+        return LogPage(lines=tuple(lines), next=stopped_at, warnings=warnings)
+
+
+def merge_pages(search: LogSearch, one: LogPage, other: LogPage) -> LogPage:
+    """Merge two hosts' pages, as far as both have searched: no line in between is missing."""
+    nearer = min if search.after else max
+    stop = nearer(filter(None, (one.next, other.next)), default="")
+    lines = sorted(one.lines + other.lines, key=lambda line: line.time)
+    writer, reached = PageWriter(search), ""
+    for line in lines if search.after else reversed(lines):
+        if stop and nearer(line.time, stop) != line.time:
+            break
+        if writer.is_full and line.time != reached:
+            stop = reached
+            break
+        writer.add(line)
+        reached = line.time
+    return writer.page(stop, one.warnings + other.warnings)

@@ -1,0 +1,1 @@
+"""Which volumes hold a service's data, and which nodes have them."""

@@ -1,0 +1,19 @@
+import pytest
+
+from shoal.model.formats.numbers import parse_integer, parse_integer_in_range
+
+
+@pytest.mark.parametrize(
+    "text", ["", "-1", "+1", " 1", "1_0", "0x1", "²", "٣", "1.0", "1" * 19, "9" * 5000]
+)
+def test_what_is_no_plain_number(text: str) -> None:
+    assert parse_integer(text) is None
+
+
+def test_plain_numbers() -> None:
+    assert (parse_integer("0"), parse_integer("080"), parse_integer("9" * 18)) == (
+        0,
+        80,
+        10**18 - 1,
+    )
+    assert (parse_integer_in_range("5", 1, 5), parse_integer_in_range("6", 1, 5)) == (5, None)
