@@ -13,14 +13,14 @@ from msgspec import Struct, inspect
 WIRE = Path(__file__).resolve().parents[1] / "manager/dashboard/web/src/api/wire"
 ROOTS = {
     "access.api": ("AccessStatus",),
-    "alert_api": ("AlertsStatus",),
+    "api.alerts": ("AlertsStatus",),
     "audit": ("Entries",),
-    "app_api": ("DeployEvent", "HistoryEntry"),
-    "charts": ("Charts",),
-    "host_api": ("HostForecast", "Inventory", "Pruned"),
-    "live_state": ("StateChange",),
-    "log_search": ("LogPage",),
-    "service_api": ("Preview", "Source", "SpecVersion"),
+    "api.apps": ("DeployEvent", "HistoryEntry"),
+    "api.charts": ("Charts",),
+    "api.hosts": ("HostForecast", "Inventory", "Pruned"),
+    "api.live_state": ("StateChange",),
+    "logs.search": ("LogPage",),
+    "api.services": ("Preview", "Source", "SpecVersion"),
 }
 """By module of `shoal.model`, the structs that the page reads; those inside them follow."""
 
@@ -43,7 +43,7 @@ def files() -> Iterator[tuple[Path, str]]:
         interfaces: dict[type[Struct], str] = {}
         for root in roots:
             _type(inspect.type_info(getattr(module, root)), interfaces)
-        heading = f"// Generated from shoal/model/{name}.py by `make dashboard`.\n"
+        heading = f"// Generated from shoal.model.{name} by `make dashboard`.\n"
         yield WIRE / f"{name}.ts", "\n".join([heading, *interfaces.values()])
 
 

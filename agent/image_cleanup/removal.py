@@ -1,7 +1,7 @@
 """Removes images and publishes the `untag` and `delete` events that `docker events` shows.
 
-Called by the API, and by `agent.image_cleanup.garbage_collection` when a disk fills up. The last copy
-of an image that a service needs and no registry has is only removed by force.
+Called by the API, and by `agent.image_cleanup.garbage_collection` when a disk fills up. The
+last copy of an image that a service needs and no registry has is only removed by force.
 """
 
 import contextlib

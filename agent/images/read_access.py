@@ -1,7 +1,7 @@
 """Decides which manifests another node may read from this host, and for whom this one relays.
 
-A node shows a ticket (`shoal.common.pki.image_tickets`). Version 0.2.0 has none: if it is among the
-hosts of a transfer, the manager has this host remember a grant instead, in memory.
+A node shows a ticket (`shoal.common.pki.image_tickets`). Version 0.2.0 has none: if it is among
+the hosts of a transfer, the manager has this host remember a grant instead, in memory.
 """
 
 from collections.abc import Callable

@@ -1,6 +1,7 @@
 """Resolves the binds of the project's folder for a plan or a deploy.
 
-See `shoal.model.apps.project_binds`, and "Binds of the project's folder" in docs/design/apps.md.
+See `shoal.model.apps.project_binds`, and "Binds of the project's folder" in
+docs/design/apps.md.
 """
 
 import asyncio

@@ -1,1 +1,1 @@
-"""The dashboard, and the port that serves it and the API (docs/design/access.md)."""
+"""The dashboard page: `web` has its sources, `static` its bundle. The gateway serves it."""

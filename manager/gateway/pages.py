@@ -6,11 +6,12 @@ from pathlib import Path
 
 from aiohttp import web
 
+from manager import dashboard
 from manager.gateway.browser_rules import PAGE_POLICY
 from shoal.common.engine_http.call import Call
 from shoal.model.errors import NotFound
 
-STATIC = Path(__file__).parent / "static"
+STATIC = Path(dashboard.__file__).with_name("static")
 CONTENT_TYPES = {
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",

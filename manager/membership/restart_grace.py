@@ -4,9 +4,9 @@ When a host's daemons are killed or upgraded, its agent's session ends, and a ne
 once they are running again: after half a second, or 10 s on a heavily overloaded machine. The
 containers keep running. So before a node's grace period ends, the agent's port on its host is
 probed. If the host's kernel answers, by accepting or refusing the connection, the host is up,
-and `manager.orchestration.orchestrator.node_health` waits longer, up to a limit. A host without power or
-network does not answer, and gets no extra time. Hosts that do not answer are probed twice,
-because a busy leader may miss an answer.
+and `manager.orchestration.orchestrator.node_health` waits longer, up to a limit. A host without
+power or network does not answer, and gets no extra time. Hosts that do not answer are probed
+twice, because a busy leader may miss an answer.
 """
 
 import asyncio

@@ -1,8 +1,8 @@
 """The secret files of a manager: etcd's certificate and the data key.
 
 Each file is replaced atomically and readable only by root. The data key is stored either plain
-or encrypted with the cluster's unlock key (`shoal.common.host.data_key_files`). The node's identity
-is in `shoal.common.pki.identity`.
+or encrypted with the cluster's unlock key (`shoal.common.host.data_key_files`). The node's
+identity is in `shoal.common.pki.identity`.
 """
 
 import threading
@@ -63,7 +63,7 @@ class ManagerFiles:
         _save(self._unfinished, b"")
 
     def alert_copy(self) -> bytes:
-        """Return the content of `manager.monitoring.alerts.local_copy`; empty without a channel."""
+        """Return the local copy of the alert settings; empty without a channel."""
         return self._alerts.read_bytes() if self._alerts.exists() else b""
 
     def save_alert_copy(self, content: bytes) -> None:

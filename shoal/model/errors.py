@@ -16,8 +16,8 @@
       Internal                   a fault of Shoal; logged with its trace, users see one sentence
 
 Adapters convert foreign errors (etcd, gRPC, OSError) to one of these where they occur. Only the
-two edges convert them further: `shoal.common.engine_http` to HTTP statuses, `shoal.common.cluster.rpc`
-to gRPC codes. Both tables cover every class.
+two edges convert them further: `shoal.common.engine_http` to HTTP statuses,
+`shoal.common.cluster.rpc` to gRPC codes. Both tables cover every class.
 """
 
 from collections.abc import Sequence

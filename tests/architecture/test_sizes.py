@@ -1,4 +1,4 @@
-"""No module over 500 lines, no function over 60 lines of code; docstrings are free."""
+"""Limits on lines of code. Docstrings, comments and blank lines do not count."""
 
 import ast
 import io
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-MOST_LINES_OF_MODULE = 500
+MOST_LINES_OF_MODULE = 450
 MOST_LINES_OF_FUNCTION = 60
 _NOT_CODE = {
     *(tokenize.COMMENT, tokenize.NL, tokenize.NEWLINE, tokenize.INDENT, tokenize.DEDENT),
@@ -41,8 +41,8 @@ def code_lines(text: str) -> set[int]:
 def test_sizes(path: Path) -> None:
     text = path.read_text()
     name = path.relative_to(ROOT)
-    length = len(text.splitlines())
-    assert length <= MOST_LINES_OF_MODULE, f"{name} has {length} lines; give it two duties"
+    length = len(code_lines(text))
+    assert length <= MOST_LINES_OF_MODULE, f"{name} has {length} lines of code; split it"
     for node in ast.walk(ast.parse(text)):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             lines = range(node.lineno, (node.end_lineno or 0) + 1)
@@ -56,7 +56,7 @@ def test_sizes(path: Path) -> None:
 
 def test_tests_and_scripts_keep_to_the_length_of_modules() -> None:
     files = [*(ROOT / "tests").rglob("*.py"), *(ROOT / "scripts").rglob("*.py")]
-    assert [p for p in files if p.read_text().count("\n") > MOST_LINES_OF_MODULE] == []
+    assert [p for p in files if len(code_lines(p.read_text())) > MOST_LINES_OF_MODULE] == []
 
 
 def test_the_counting_sees_code_only() -> None:

@@ -5,6 +5,7 @@ read from its source, and from that of the functions that it names and that take
 """
 
 import ast
+import importlib
 import inspect
 import json
 import re
@@ -17,6 +18,7 @@ from typing import Any
 import msgspec
 from msgspec import inspect as types
 
+import shoal
 from agent.api import app as of_host
 from manager.api import app as of_cluster
 
@@ -56,9 +58,8 @@ class _StandIn:
 
 def _stand_in(kind: Any) -> Any:
     if getattr(kind, "__name__", "") == "Builds":  # which loads its handlers at the first build
-        from agent.api.build.handlers import BuildHandlers
-
-        handlers: Any = BuildHandlers(_stand_in(None))
+        module = "agent.api.build" + ("" if shoal.__version__ == "0.2.0" else ".handlers")
+        handlers = importlib.import_module(module).BuildHandlers(_stand_in(None))
         handlers.cache_mounts = handlers.grpc = handlers.session = _StandIn()
         return handlers
     parts = typing.get_args(kind)

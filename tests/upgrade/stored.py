@@ -24,38 +24,51 @@ FILES = (
     "agent.engine.execs:ExecCreate",
     "agent.engine.local_networks:UserNetwork",
     "agent.engine.records:Record",
-    "agent.forwarding.forwarder:Position",
+    "agent.logs.forwarding.forwarder:Position",
     "agent.images.catalog:_File",
     "agent.images.layers:Unpacked",
     "agent.cluster.journal:Entry",
     "agent.runtime.oci.runtime:_State",
-    "agent.volumes:Volume",
+    "agent.volumes.local_driver:Volume",
     "manager.ca.cluster_secrets:ClusterSecrets",
     "manager.store.election:Candidate",
-    "shoal.common.advertise:Advertised",
+    "shoal.common.cluster.advertise:Advertised",
     "shoal.supervisor.desired_processes:DesiredProcesses",
 )
 """What lies on a host's disk, is sealed, or names the leader: the structs it is read as."""
 
 SINCE_SECOND = (
-    "agent.building.cache_mounts:_Record",
+    "agent.build.builder.cache_mounts:_Record",
     "agent.engine.lifecycle_hooks:_Progress",
     "agent.images.trust.image_trust:Evidence",
     "agent.plugins.managed.lifecycle:PluginRecord",
     "agent.plugins.volume_records:PluginVolume",
-    "agent.state_files:_PendingRecord",
-    "manager.alerts.delivery:ChannelSpec",
-    "manager.alerts.local_copy:LastKnown",
+    "agent.disk.state_files:_PendingRecord",
+    "manager.monitoring.alerts.delivery:ChannelSpec",
+    "manager.monitoring.alerts.local_copy:LastKnown",
     "manager.apps.kept_files:WrittenProject",
     "manager.audit.stored_log:Entry",
     "manager.backup.files:Credentials",
     "manager.backup.snapshot:Header",
     "manager.backup.snapshot:Record",
-    "shoal.common.release_files:LastStart",
-    "shoal.common.release_files:MemberFormat",
-    "shoal.common.restore_request:HostState",
+    "shoal.common.host.release_files:LastStart",
+    "shoal.common.host.release_files:MemberFormat",
+    "shoal.common.host.restore_request:HostState",
 )
 """The same for the files, sealed values and log entries that version 0.2.0 added."""
+
+FORMER_MODULES = {
+    "agent.build.builder.cache_mounts": "agent.building.cache_mounts",
+    "agent.disk.state_files": "agent.state_files",
+    "agent.logs.forwarding.forwarder": "agent.forwarding.forwarder",
+    "agent.volumes.local_driver": "agent.volumes",
+    "manager.monitoring.alerts.delivery": "manager.alerts.delivery",
+    "manager.monitoring.alerts.local_copy": "manager.alerts.local_copy",
+    "shoal.common.cluster.advertise": "shoal.common.advertise",
+    "shoal.common.host.release_files": "shoal.common.release_files",
+    "shoal.common.host.restore_request": "shoal.common.restore_request",
+}
+"""Where version 0.2.0 has these modules."""
 
 FORMER_NAMES = {
     "agent.cluster.journal:Entry": "agent.journal:Entry",
@@ -83,7 +96,7 @@ def _struct(name: str) -> Any:
     try:
         return getattr(importlib.import_module(module), struct)
     except (ModuleNotFoundError, AttributeError):
-        return _struct(FORMER_NAMES[name])
+        return _struct(FORMER_NAMES.get(name) or f"{FORMER_MODULES[module]}:{struct}")
 
 
 def write() -> Iterator[tuple[str, bytes]]:

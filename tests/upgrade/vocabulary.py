@@ -18,24 +18,29 @@ from typing import Any
 
 import msgspec
 from google.protobuf.descriptor import FieldDescriptor
-from shoal.common.config import HostConfig
 
 import proto
 import shoal
 from shoal.cli.__main__ import VERBS
-from shoal.common import join_wire
 from shoal.model import run_options
 
 ROOT = Path(shoal.__file__).parents[1]
 Words = dict[str, Any]
 
 
-def _labels() -> Any:
-    """The module of Shoal's own labels, by its name in either version."""
+def _module(*names: str) -> Any:
+    """Import the module that this version has under one of these names."""
     try:
-        return importlib.import_module("shoal.model.shoal_labels")
+        return importlib.import_module(names[0])
     except ModuleNotFoundError:
-        return importlib.import_module("shoal.model.own_labels")
+        if len(names) == 1:
+            raise
+        return _module(*names[1:])
+
+
+config = _module("shoal.common.host.config", "shoal.common.config")
+join_wire = _module("shoal.common.cluster.join_wire", "shoal.common.join_wire")
+labels = _module("shoal.model.shoal_labels", "shoal.model.own_labels")
 
 
 def flags() -> Words:
@@ -125,9 +130,9 @@ def joining() -> Words:
 
 def vocabulary() -> Iterator[tuple[str, Words]]:
     yield "shoal", flags()
-    yield "host.toml", dict.fromkeys(HostConfig.__struct_fields__)
-    yield "labels of services", dict.fromkeys(_labels().OF_SERVICES)
-    yield "labels of secrets and configs", dict.fromkeys(_labels().OF_PAYLOADS)
+    yield "host.toml", dict.fromkeys(config.HostConfig.__struct_fields__)
+    yield "labels of services", dict.fromkeys(labels.OF_SERVICES)
+    yield "labels of secrets and configs", dict.fromkeys(labels.OF_PAYLOADS)
     yield "labels shoal.run.", dict.fromkeys(run_options._FLAGS)
     yield "scripts", scripts()
     yield "messages", messages()

@@ -90,7 +90,8 @@ class BuildStep(msgspec.Struct, frozen=True, kw_only=True):
 class BuildOutput(Protocol):
     """Receives the output of a build.
 
-    `agent.api.build.handlers` sends it to clients of the classic builder, `agent.build.buildkit` to others.
+    `agent.api.build.handlers` sends it to clients of the classic builder,
+    `agent.build.buildkit` to others.
     """
 
     def for_stage(self) -> "BuildOutput":

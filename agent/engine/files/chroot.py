@@ -1,7 +1,7 @@
 """Run helper programs that work on untrusted files, each confined to one root directory.
 
-The programs are `copy_program` here and the one of `agent.build.builder`. Files in containers and
-images come from users, and their links may lead anywhere, so a program enters the root by
+The programs are `copy_program` here and the one of `agent.build.builder`. Files in containers
+and images come from users, and their links may lead anywhere, so a program enters the root by
 chroot before it follows a path.
 
 The last line that a program writes to stderr is a JSON object: its result, or the class name of

@@ -1,7 +1,7 @@
 """Parse `-v`, `--mount`, `--tmpfs` and an image's volumes into mount points. Pure.
 
-Formats and error messages are Docker's. `agent.volumes.local_driver` decides which directory a named volume
-has. Whether a source exists on the host is checked by `mount_points`.
+Formats and error messages are Docker's. `agent.volumes.local_driver` decides which directory a
+named volume has. Whether a source exists on the host is checked by `mount_points`.
 """
 
 import posixpath

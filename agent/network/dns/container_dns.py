@@ -52,7 +52,7 @@ _ChangedVips = Mapping[str, Mapping[str, Backends | None]]
 
 
 class DescriptorKeeper(Protocol):
-    """Keeps descriptors open while the agent restarts; see `shoal.common.host.supervisor_client`."""
+    """Keeps descriptors open while the agent restarts, as `supervisor_client` does."""
 
     async def keep_descriptor(self, name: str, descriptor: int) -> None:
         """Keep a copy under a name."""

@@ -1,4 +1,4 @@
-"""`/shoal/v1/alerts`: HTTP handlers over `manager.monitoring.alerts`. Changes answer with the status."""
+"""The handlers of `/shoal/v1/alerts`. Changes return the new status."""
 
 from aiohttp import web
 from msgspec.structs import replace

@@ -1,1 +1,1 @@
-"""Tells people of the problems that `manager.monitoring.problems` finds (docs/design/alerts.md)."""
+"""Alerts: sends notifications about problems. See docs/design/alerts.md."""

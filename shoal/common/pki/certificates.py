@@ -2,8 +2,8 @@
 
 The form is Swarm's: CN is the node ID, OU the role, O the cluster ID. DNS names in the
 certificate let the ordinary TLS host name check answer "is this a manager of my cluster?",
-whatever address was dialled. `manager.ca.authority` signs certificates, `shoal.common.pki.identity`
-stores them.
+whatever address was dialled. `manager.ca.authority` signs certificates,
+`shoal.common.pki.identity` stores them.
 """
 
 from collections.abc import Sequence

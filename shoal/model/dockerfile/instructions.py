@@ -189,7 +189,7 @@ def _flags(given: Sequence[str], known: Sequence[str]) -> dict[str, str]:
 
 
 def _unchecked_flags(given: Sequence[str]) -> dict[str, str]:
-    """Return the flags of a RUN. They all need BuildKit, so `agent.build.builder` refuses them."""
+    """Return the flags of a RUN. They all need BuildKit; the classic builder refuses them."""
     return {name: value for name, _, value in (flag[2:].partition("=") for flag in given)}
 
 

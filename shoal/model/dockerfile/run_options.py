@@ -1,7 +1,7 @@
 """The options of RUN that BuildKit has: `--mount`, `--network` and `--security`. Pure.
 
-`agent.build.builder.run_mounts` makes the mounts. Clients of the classic protocol cannot use any of
-these options, so `agent.build.builder.stage_builder` refuses them there.
+`agent.build.builder.run_mounts` makes the mounts. Clients of the classic protocol cannot use
+any of these options, so `agent.build.builder.stage_builder` refuses them there.
 """
 
 import contextlib

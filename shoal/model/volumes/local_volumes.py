@@ -1,7 +1,8 @@
 """The volumes of a service whose data is on one host's disk. Pure.
 
-Tasks with such a volume stay on the host that has it (`manager.orchestration.scheduler.volume_hosts`), and
-update stop-first, so that two versions use the same files at once only if the user allows it.
+Tasks with such a volume stay on the host that has it
+(`manager.orchestration.scheduler.volume_hosts`), and update stop-first, so that two versions
+use the same files at once only if the user allows it.
 """
 
 import re

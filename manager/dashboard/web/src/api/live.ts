@@ -9,7 +9,7 @@ import type {
   ServiceRow,
   StateChange,
   TaskRow,
-} from "@/api/wire/live_state";
+} from "@/api/wire/api.live_state";
 import { compareNames, messageOf } from "@/format";
 import { Store, useStore } from "@/store";
 

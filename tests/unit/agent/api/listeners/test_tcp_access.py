@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from tests.unit.agent.api.test_read_only_socket import Follower
 
 from agent.api.listeners.tcp_access import TcpAccess
 from shoal.common.clock import SystemClock
@@ -16,6 +15,7 @@ from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig
 from tests.loopback import free_port
 from tests.tls_authority import TlsAuthority
+from tests.unit.agent.api.listeners.test_read_only_socket import Follower
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 

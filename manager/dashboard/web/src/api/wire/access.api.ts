@@ -1,4 +1,4 @@
-// Generated from shoal/model/access.api.py by `make dashboard`.
+// Generated from shoal.model.access.api by `make dashboard`.
 
 export interface AccessStatus {
   dashboard: boolean;

@@ -2,7 +2,7 @@ import { useEffect } from "preact/hooks";
 import { path, post, remove } from "@/api/client";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
-import type { AlertStatus, AlertsStatus, SilenceStatus } from "@/api/wire/alert_api";
+import type { AlertStatus, AlertsStatus, SilenceStatus } from "@/api/wire/api.alerts";
 import { plural } from "@/format";
 import { link, useQuery } from "@/router";
 import { ActionButton, Ago, Badge, Card, Facts, Field, Loaded, Notice, Page, Table } from "@/ui";

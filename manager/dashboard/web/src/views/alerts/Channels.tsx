@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
 import { path, post, remove } from "@/api/client";
-import type { AlertsStatus, ChannelStatus, SettingsSpec } from "@/api/wire/alert_api";
+import type { AlertsStatus, ChannelStatus, SettingsSpec } from "@/api/wire/api.alerts";
 import { ActionButton, Card, Field, Notice, Table } from "@/ui";
 
 const CHANNELS = "/shoal/v1/alerts/channels";

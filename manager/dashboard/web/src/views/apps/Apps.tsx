@@ -2,7 +2,7 @@
 import { useMemo } from "preact/hooks";
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
-import type { ServiceRow } from "@/api/wire/live_state";
+import type { ServiceRow } from "@/api/wire/api.live_state";
 import { sum } from "@/format";
 import { link, type ViewProps } from "@/router";
 import { Ago, type Column, Page, Search, Table, Tabs, useSearch } from "@/ui";

@@ -1,4 +1,4 @@
-import type { NodeRow } from "@/api/wire/live_state";
+import type { NodeRow } from "@/api/wire/api.live_state";
 import { Meter } from "@/ui";
 
 /** The CPU usage of all processes on the host, as a percentage of all cores. */

@@ -2,8 +2,8 @@
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
-import type { HostForecast, ServiceForecast } from "@/api/wire/host_api";
-import type { NodeRow } from "@/api/wire/live_state";
+import type { HostForecast, ServiceForecast } from "@/api/wire/api.hosts";
+import type { NodeRow } from "@/api/wire/api.live_state";
 import { plural } from "@/format";
 import { link } from "@/router";
 import { Badge, Loaded, Notice, type Tone } from "@/ui";

@@ -1,6 +1,6 @@
 // Admin actions on a node: change its availability, role or labels, or remove it.
 import { get, path, post } from "@/api/client";
-import type { NodeRow } from "@/api/wire/live_state";
+import type { NodeRow } from "@/api/wire/api.live_state";
 import { link, navigate } from "@/router";
 import { ActionButton, Field } from "@/ui";
 import { Forecast } from "./Forecast";

@@ -1,7 +1,7 @@
 // The details page of a node.
 import { useMemo } from "preact/hooks";
 import { useLive } from "@/api/live";
-import type { NodeRow } from "@/api/wire/live_state";
+import type { NodeRow } from "@/api/wire/api.live_state";
 import { bytes, cpus } from "@/format";
 import { link } from "@/router";
 import { Card, Facts, lazy, Meter, Page, Tabs } from "@/ui";

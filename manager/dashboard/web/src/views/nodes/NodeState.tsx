@@ -1,4 +1,4 @@
-import type { NodeRow } from "@/api/wire/live_state";
+import type { NodeRow } from "@/api/wire/api.live_state";
 import { Badge } from "@/ui";
 
 export function NodeState({ node: { State, Availability, Tasks } }: { node: NodeRow }) {

@@ -1,5 +1,5 @@
 import { useLive } from "@/api/live";
-import type { NodeRow } from "@/api/wire/live_state";
+import type { NodeRow } from "@/api/wire/api.live_state";
 import { bytes, cpus } from "@/format";
 import { link, type ViewProps } from "@/router";
 import { type Column, Empty, Meter, Page, Search, Table, useSearch } from "@/ui";

@@ -2,7 +2,7 @@
 import { useMemo } from "preact/hooks";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
-import type { Charts as Metrics } from "@/api/wire/charts";
+import type { Charts as Metrics } from "@/api/wire/api.charts";
 import { sum } from "@/format";
 import { useQuery } from "@/router";
 import { Loaded, Notice, useNow } from "@/ui";

@@ -1,7 +1,7 @@
 // The scrolling list of log lines.
 import { Component } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
-import type { LogEntry } from "@/api/wire/log_search";
+import type { LogEntry } from "@/api/wire/logs.search";
 import { useKey } from "@/keys";
 import { link } from "@/router";
 import { Empty } from "@/ui";

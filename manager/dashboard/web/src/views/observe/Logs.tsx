@@ -1,6 +1,6 @@
 // The merged logs of many tasks. The search, the level and the time are stored in the URL.
 import { useEffect, useMemo, useState } from "preact/hooks";
-import type { LogEntry } from "@/api/wire/log_search";
+import type { LogEntry } from "@/api/wire/logs.search";
 import { useKey } from "@/keys";
 import { useQuery } from "@/router";
 import { useStore } from "@/store";

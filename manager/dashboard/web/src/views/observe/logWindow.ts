@@ -1,7 +1,7 @@
 // The loaded lines of one log search: a contiguous window that can be extended at either end.
 import { ApiError, get, sleep } from "@/api/client";
 import { follow } from "@/api/socket";
-import type { LogEntry, LogPage } from "@/api/wire/log_search";
+import type { LogEntry, LogPage } from "@/api/wire/logs.search";
 import { messageOf } from "@/format";
 import { Store } from "@/store";
 

@@ -2,7 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import { type Live, useLive } from "@/api/live";
-import type { NodeRow, ServiceRow } from "@/api/wire/live_state";
+import type { NodeRow, ServiceRow } from "@/api/wire/api.live_state";
 import { bytes, plural, sum } from "@/format";
 import { link } from "@/router";
 import { Card, Copy, Icon, Meter } from "@/ui";

@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { call } from "@/api/client";
 import { useLive } from "@/api/live";
 import { hasRole, type Role } from "@/api/session";
-import type { Action, Problem, Request } from "@/api/wire/live_state";
+import type { Action, Problem, Request } from "@/api/wire/api.live_state";
 import { link } from "@/router";
 import { Ago, Badge, Copy, Field, FormDialog, Notice, toast } from "@/ui";
 import "./overview.css";

@@ -4,7 +4,7 @@ import { useEffect } from "preact/hooks";
 import { path, remove } from "@/api/client";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
-import type { Inventory, InventoryItem } from "@/api/wire/host_api";
+import type { Inventory, InventoryItem } from "@/api/wire/api.hosts";
 import { bytes, compareNames } from "@/format";
 import { link, useQuery } from "@/router";
 import { ActionButton, Ago, type Column, Loaded, Notice, Page, Search, Table, useSearch } from "@/ui";

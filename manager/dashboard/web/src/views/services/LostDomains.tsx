@@ -1,5 +1,5 @@
 import { useLive } from "@/api/live";
-import type { ServiceRow } from "@/api/wire/live_state";
+import type { ServiceRow } from "@/api/wire/api.live_state";
 import { Notice } from "@/ui";
 
 const INGRESS = "shoal-ingress";

@@ -1,5 +1,5 @@
 import { path, post } from "@/api/client";
-import type { ServiceRow } from "@/api/wire/live_state";
+import type { ServiceRow } from "@/api/wire/api.live_state";
 import { ActionButton, Ago, Card, Facts, type Tone } from "@/ui";
 
 const AT_DEADLINE: Record<string, string> = {

@@ -1,7 +1,7 @@
 import { useMemo } from "preact/hooks";
 import { path, post, remove } from "@/api/client";
 import { useLive } from "@/api/live";
-import type { ServiceRow } from "@/api/wire/live_state";
+import type { ServiceRow } from "@/api/wire/api.live_state";
 import { imageName, plural } from "@/format";
 import { link, navigate } from "@/router";
 import { ActionButton, Ago, Card, Facts, Notice, Page, Tabs } from "@/ui";

@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact";
-import type { ServiceRow } from "@/api/wire/live_state";
+import type { ServiceRow } from "@/api/wire/api.live_state";
 import { imageName } from "@/format";
 import { link } from "@/router";
 import { Ago, type Column, Table } from "@/ui";

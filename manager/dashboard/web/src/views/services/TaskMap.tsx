@@ -1,5 +1,5 @@
 import { useLive } from "@/api/live";
-import type { TaskRow } from "@/api/wire/live_state";
+import type { TaskRow } from "@/api/wire/api.live_state";
 import { plural } from "@/format";
 import { link } from "@/router";
 import { hasEnded, taskName, taskState, taskTone } from "./states";

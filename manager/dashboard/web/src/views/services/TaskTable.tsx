@@ -1,7 +1,7 @@
 import { useMemo } from "preact/hooks";
 import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
-import type { TaskRow } from "@/api/wire/live_state";
+import type { TaskRow } from "@/api/wire/api.live_state";
 import { compareNames } from "@/format";
 import { link, useQuery } from "@/router";
 import { Ago, Card, type Column, Search, Table, useSearch } from "@/ui";

@@ -1,5 +1,5 @@
 // Labels and colours for service and task states.
-import type { ServiceRow, TaskRow } from "@/api/wire/live_state";
+import type { ServiceRow, TaskRow } from "@/api/wire/api.live_state";
 import { Badge, type Tone } from "@/ui";
 
 const SERVICE_TONES: Record<string, Tone> = {

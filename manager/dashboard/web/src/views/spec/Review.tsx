@@ -1,8 +1,8 @@
 // A dialog that previews a change, applies it and shows its progress.
 import { useRef, useState } from "preact/hooks";
 import { call, readLines, request } from "@/api/client";
-import type { DeployEvent, Progress, Verdict } from "@/api/wire/app_api";
-import type { PlannedChange, Preview, Request } from "@/api/wire/service_api";
+import type { DeployEvent, Progress, Verdict } from "@/api/wire/api.apps";
+import type { PlannedChange, Preview, Request } from "@/api/wire/api.services";
 import { messageOf, plural } from "@/format";
 import { Badge, FormDialog, Notice, toast } from "@/ui";
 import { Risks } from "./Risks";

@@ -3,7 +3,7 @@ import { get, sleep } from "@/api/client";
 import { useLive } from "@/api/live";
 import { type Fetched, useReading } from "@/api/useGet";
 import type { Entries, Entry } from "@/api/wire/audit";
-import type { Revisions } from "@/api/wire/live_state";
+import type { Revisions } from "@/api/wire/api.live_state";
 import { messageOf } from "@/format";
 
 const TYPING_MS = 150;

@@ -1,4 +1,4 @@
-// Generated from shoal/model/api/alerts.py by `make dashboard`.
+// Generated from shoal.model.api.alerts by `make dashboard`.
 
 export interface AlertsStatus {
   Alerts: AlertStatus[];

@@ -1,4 +1,4 @@
-// Generated from shoal/model/api/live_state.py by `make dashboard`.
+// Generated from shoal.model.api.live_state by `make dashboard`.
 
 export interface StateChange {
   Reset?: boolean;

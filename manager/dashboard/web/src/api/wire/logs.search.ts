@@ -1,4 +1,4 @@
-// Generated from shoal/model/logs/search.py by `make dashboard`.
+// Generated from shoal.model.logs.search by `make dashboard`.
 
 export interface LogPage {
   Lines: LogEntry[];

@@ -1,4 +1,4 @@
-// Generated from shoal/model/api/charts.py by `make dashboard`.
+// Generated from shoal.model.api.charts by `make dashboard`.
 
 export interface Charts {
   Start: number;

@@ -1,4 +1,4 @@
-// Generated from shoal/model/api/hosts.py by `make dashboard`.
+// Generated from shoal.model.api.hosts by `make dashboard`.
 
 export interface HostForecast {
   Services: ServiceForecast[];

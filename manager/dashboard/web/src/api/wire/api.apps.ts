@@ -1,4 +1,4 @@
-// Generated from shoal/model/api/apps.py by `make dashboard`.
+// Generated from shoal.model.api.apps by `make dashboard`.
 
 export interface DeployEvent {
   Progress?: Progress | null;
