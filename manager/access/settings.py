@@ -15,7 +15,7 @@ from shoal.common.pki.certificates import load_chain, new_key_pem
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings, User
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import InvalidArgument
-from shoal.model.ingress.host_label import host_name
+from shoal.model.ingress.domain_label import parse_domain
 
 _LIFETIME = timedelta(days=820)  # Apple's systems refuse more than 825, whoever signed
 _RENEW_AFTER = timedelta(days=730)
@@ -116,7 +116,7 @@ def _with_name(settings: AccessSettings, address: str) -> AccessSettings:
     if not address:
         return settings
     try:
-        name = address if is_address(address) else host_name(address)
+        name = address if is_address(address) else parse_domain(address)
     except ValueError as error:
         raise InvalidArgument(
             f"the address {address!r} must be a host name or an IP address, without a port"

@@ -24,9 +24,9 @@ from manager.view import View
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import endpoint_of, is_host_port
 from shoal.model.errors import InvalidArgument
-from shoal.model.ingress.host_label import HOST_LABEL, TLS_PORT_LABEL
+from shoal.model.ingress.domain_label import DOMAIN_LABEL, TLS_PORT_LABEL
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
-from shoal.model.shoal_labels import HOST_FROM_FLAG, HOST_PORT_FROM_FILE
+from shoal.model.shoal_labels import DOMAIN_FROM_FLAG, DOMAIN_PORT_FROM_FILE
 from shoal.model.spec.service import PortConfig, ServiceSpec
 
 
@@ -73,7 +73,7 @@ def with_present_domains(view: View, target: Target) -> Target:
     for name, service in target.app.services.items():
         present, endpoint = view.service_named(name), endpoint_of(service.spec)
         taken = list(filter(is_web_port, endpoint.ports))
-        if not taken or present is None or HOST_LABEL not in present.spec.labels:
+        if not taken or present is None or DOMAIN_LABEL not in present.spec.labels:
             continue
         kept = _domain_labels(present.spec.labels, taken)
         ports = tuple(port for port in endpoint.ports if port not in taken)
@@ -84,7 +84,7 @@ def with_present_domains(view: View, target: Target) -> Target:
         )
         services[name] = replace(service, spec=spec)
         notices.append(
-            f"service {short_name(spec)} keeps its domain {kept[HOST_LABEL]} in place of"
+            f"service {short_name(spec)} keeps its domain {kept[DOMAIN_LABEL]} in place of"
             f" {ports_text(taken)}, which the ingress uses now"
         )
     return replace(target, app=replace(target.app, services=services, notices=tuple(notices)))
@@ -92,13 +92,13 @@ def with_present_domains(view: View, target: Target) -> Target:
 
 def _domain_labels(labels: Mapping[str, str], taken: list[PortConfig]) -> dict[str, str]:
     """Return a service's labels for its domain, with the target that port 80 had earlier."""
-    names = (HOST_LABEL, TLS_PORT_LABEL, HOST_FROM_FLAG, HOST_PORT_FROM_FILE)
+    names = (DOMAIN_LABEL, TLS_PORT_LABEL, DOMAIN_FROM_FLAG, DOMAIN_PORT_FROM_FILE)
     kept = {name: labels[name] for name in names if name in labels}
     targets = [str(port.target_port) for port in taken if _number(port) == ("tcp", 80)]
-    if targets and HOST_PORT_FROM_FILE in kept:
-        present = re.escape(kept[HOST_PORT_FROM_FILE])
-        kept[HOST_LABEL] = re.sub(rf":{present}\b", f":{targets[0]}", kept[HOST_LABEL])
-        kept[HOST_PORT_FROM_FILE] = targets[0]
+    if targets and DOMAIN_PORT_FROM_FILE in kept:
+        present = re.escape(kept[DOMAIN_PORT_FROM_FILE])
+        kept[DOMAIN_LABEL] = re.sub(rf":{present}\b", f":{targets[0]}", kept[DOMAIN_LABEL])
+        kept[DOMAIN_PORT_FROM_FILE] = targets[0]
     return kept
 
 
@@ -133,7 +133,7 @@ def _blocked_ingress(
     with_domain = [
         spec
         for spec in specs.values()
-        if HOST_LABEL in spec.labels and not (target.is_edit and _has_domain(view, spec.name))
+        if DOMAIN_LABEL in spec.labels and not (target.is_edit and _has_domain(view, spec.name))
     ]
     for first in with_domain[:1]:
         name = short_name(first)
@@ -151,7 +151,7 @@ def _blocked_ingress(
 
 def _has_domain(view: View, name: str) -> bool:
     present = view.service_named(name)
-    return present is not None and HOST_LABEL in present.spec.labels
+    return present is not None and DOMAIN_LABEL in present.spec.labels
 
 
 def _clashes_with_apps(spec: ServiceSpec, holders: list[ServiceSpec]) -> Iterator[str]:
@@ -180,6 +180,6 @@ def _number(port: PortConfig) -> tuple[str, int]:
 def _handed_over(view: View, spec: ServiceSpec) -> list[PortConfig]:
     """Return the ports that a running service gives up for a domain."""
     present = view.service_named(spec.name)
-    if present is None or HOST_LABEL not in spec.labels or web_ports(spec):
+    if present is None or DOMAIN_LABEL not in spec.labels or web_ports(spec):
         return []
     return web_ports(present.spec)

@@ -15,8 +15,8 @@ from manager.view import View
 from shoal.model.apps.records import AppEdits, ManualEdit
 from shoal.model.audit import Caller
 from shoal.model.defaults import Mode, mode_of, replicas_of
-from shoal.model.ingress.host_label import HOST_LABEL
-from shoal.model.shoal_labels import HOST_FROM_FLAG
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
+from shoal.model.shoal_labels import DOMAIN_FROM_FLAG
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.spec_differences import named_fields
@@ -99,7 +99,7 @@ def _subject(edit: ManualEdit, spec: ServiceSpec | None) -> str:
     if edit.setting == REPLICAS and mode_of(spec) is Mode.REPLICATED:
         return f"replicas, scaled to {replicas_of(spec)}"
     if edit.setting == _DOMAIN:
-        return f"domain {spec.labels[HOST_LABEL]}, set"
+        return f"domain {spec.labels[DOMAIN_LABEL]}, set"
     return f"{edit.setting}, set"
 
 
@@ -123,8 +123,8 @@ def _settings(spec: ServiceSpec) -> Iterator[tuple[str, object]]:
     if mode_of(spec) is Mode.REPLICATED:
         yield REPLICAS, replicas_of(spec)
     for name, text in spec.labels.items():
-        if name not in (IMAGE_LABEL, HOST_FROM_FLAG):
-            yield _DOMAIN if name == HOST_LABEL else f"label {name}", text
+        if name not in (IMAGE_LABEL, DOMAIN_FROM_FLAG):
+            yield _DOMAIN if name == DOMAIN_LABEL else f"label {name}", text
     yield from _container_items(spec.task_template.container_spec or ContainerSpec())
     for word, value in named_fields(replace(without_platforms(spec), networks=())):
         if word in (*_BY_ITEM, *_NO_SETTINGS):

@@ -13,7 +13,7 @@ from manager.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.endpoint_options import has_endpoint_options
 from shoal.model.errors import ClusterError, InvalidArgument
-from shoal.model.ingress.host_label import TLS_PORT_LABEL
+from shoal.model.ingress.domain_label import TLS_PORT_LABEL
 from shoal.model.objects import Node
 from shoal.model.shoal_labels import OVERLAP, is_on
 from shoal.model.sidecars import is_sidecar

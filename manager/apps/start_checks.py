@@ -23,7 +23,7 @@ from shoal.model.container import HostConfig
 from shoal.model.defaults import endpoint_of, host_ports, is_host_port, protocol_of
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NetworkID
-from shoal.model.ingress.host_label import HOST_LABEL, INGRESS_PORTS
+from shoal.model.ingress.domain_label import DOMAIN_LABEL, INGRESS_PORTS
 from shoal.model.objects import Node
 from shoal.model.run_options import address_ports, run_options, with_run_options
 from shoal.model.spec.service import ServiceSpec
@@ -60,7 +60,7 @@ class StartChecks:
             for port in endpoint_of(spec).ports
             if not is_host_port(port)
         ]
-        if any(HOST_LABEL in spec.labels for spec in specs):
+        if any(DOMAIN_LABEL in spec.labels for spec in specs):
             wanted += sorted((number, protocol) for protocol, number in INGRESS_PORTS)
         ports = self._unpublished(_node_port(*port) for port in wanted)
         found = await self._obstacles(self._view.nodes(), NodeNeeds(ports=ports))

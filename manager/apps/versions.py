@@ -19,7 +19,7 @@ from shoal.model.defaults import image_of, job_schedule
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Service
-from shoal.model.shoal_labels import hosts_of_flag
+from shoal.model.shoal_labels import flag_domains
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec_differences import differing_fields, differing_services
 from shoal.model.states import UpdateState
@@ -167,7 +167,7 @@ def history(view: View, app: str) -> list[HistoryEntry]:
             flag_hosts={
                 short_name(spec): hosts
                 for spec in version.services.values()
-                if (hosts := hosts_of_flag(spec.labels))
+                if (hosts := flag_domains(spec.labels))
             },
         )
         for version in versions

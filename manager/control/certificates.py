@@ -25,7 +25,7 @@ from shoal.model.ingress.certificates import (
     IngressCA,
     Source,
 )
-from shoal.model.ingress.host_label import host_name
+from shoal.model.ingress.domain_label import parse_domain
 from shoal.model.objects import EPOCH
 
 _CLOCK_SKEW = timedelta(minutes=5)
@@ -121,7 +121,7 @@ class Certificates:
 def _normalized(name: str) -> str:
     """Return a name as certificates spell it; a user's own may have one that is no host's."""
     try:
-        return host_name(name)
+        return parse_domain(name)
     except ValueError:
         return name.lower()
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from manager.ingress.proxy_service import proxy_service
 from manager.view import View
 from shoal.model.apps.versions import app_of
-from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.routes import NO_ROUTES, Routes, certificate_names, routes_of
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
@@ -60,7 +60,7 @@ def check_routes(view: View, spec: ServiceSpec) -> None:
     What the service has already is accepted, so that it can still be scaled. While the ingress
     is off, `traefik.*` labels are for the user's own Traefik and are not looked at.
     """
-    read = routes_of if proxy_service(view) is not None else _routes_of_host_label
+    read = routes_of if proxy_service(view) is not None else _routes_of_domain_label
     routes = read(spec)
     if routes == NO_ROUTES:
         return
@@ -77,7 +77,9 @@ def check_routes(view: View, spec: ServiceSpec) -> None:
         raise invalid("", f"service {spec.name}: {'; '.join(refusals)}")
 
 
-def _routes_of_host_label(spec: ServiceSpec) -> Routes:
-    if HOST_LABEL not in spec.labels:
+def _routes_of_domain_label(spec: ServiceSpec) -> Routes:
+    if DOMAIN_LABEL not in spec.labels:
         return NO_ROUTES
-    return routes_of(ServiceSpec(name=spec.name, labels={HOST_LABEL: spec.labels[HOST_LABEL]}))
+    return routes_of(
+        ServiceSpec(name=spec.name, labels={DOMAIN_LABEL: spec.labels[DOMAIN_LABEL]})
+    )

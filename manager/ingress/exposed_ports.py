@@ -22,7 +22,7 @@ from manager.store.memory import Memory
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError
-from shoal.model.ingress.host_label import port_number
+from shoal.model.ingress.domain_label import port_number
 from shoal.model.ingress.settings import ExposedPorts
 from shoal.model.objects import Service, Task
 

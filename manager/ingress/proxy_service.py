@@ -5,7 +5,7 @@ from manager.view import View
 from shoal.model.constraints import matches, parse
 from shoal.model.container import Mount
 from shoal.model.ingress.api import IngressSpec
-from shoal.model.ingress.host_label import INGRESS_PORTS
+from shoal.model.ingress.domain_label import INGRESS_PORTS
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.ingress.traefik_source import (
     CAPABLE_LABEL,

@@ -12,7 +12,7 @@ from manager.ingress.definitions import Definitions
 from manager.view import View
 from shoal.model.apps.names import service_name
 from shoal.model.apps.versions import app_of
-from shoal.model.ingress.host_label import wildcard_of
+from shoal.model.ingress.domain_label import wildcard_of
 from shoal.model.ingress.routes import NO_ROUTES, Routes, routes_of
 from shoal.model.ingress.rules import Rule
 from shoal.model.objects import Service

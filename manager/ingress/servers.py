@@ -11,7 +11,7 @@ from manager.sidecars import task_with_network
 from manager.view import View
 from shoal.model.assignment import RoutedPorts
 from shoal.model.defaults import endpoint_of, image_of, is_job, is_on_host_network
-from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.port_readiness import IMAGE_PORT, default_port
 from shoal.model.ingress.routes import routes_of
 from shoal.model.ingress.settings import ExposedPorts
@@ -125,7 +125,7 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
     service = view.service(task.service_id) if is_starting else None
     if service is None or is_job(service.spec):
         return None
-    if HOST_LABEL not in service.spec.labels and proxy_service(view) is None:
+    if DOMAIN_LABEL not in service.spec.labels and proxy_service(view) is None:
         return None
     routes, ports = routes_of(service.spec), set()
     for backend in {router.backend for router in routes.routers}:

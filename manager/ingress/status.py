@@ -10,7 +10,7 @@ from manager.serving import is_down, is_wanted_and_running
 from manager.view import View
 from shoal.model.constraints import first_unmet
 from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus
-from shoal.model.ingress.host_label import INGRESS_PORTS
+from shoal.model.ingress.domain_label import INGRESS_PORTS
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, TaskState

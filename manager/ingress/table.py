@@ -16,7 +16,7 @@ from shoal.model.apps.versions import app_of
 from shoal.model.ids import ServiceID
 from shoal.model.ingress.api import RouteProblem, RouteStatus
 from shoal.model.ingress.delivery import Routing
-from shoal.model.ingress.host_label import wildcard_of
+from shoal.model.ingress.domain_label import wildcard_of
 from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE, Router
 from shoal.model.ingress.rules import host_rule
 from shoal.model.ingress.traefik_options import Options

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import endpoint_of, host_ports
-from shoal.model.ingress.host_label import INGRESS_PORTS
+from shoal.model.ingress.domain_label import INGRESS_PORTS
 from shoal.model.spec.service import PortConfig, ServiceSpec
 
 EXAMPLE_DOMAIN = "app.example.com"

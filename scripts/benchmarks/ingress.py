@@ -21,7 +21,7 @@ from scripts.benchmarks.failover import leader_name
 from scripts.benchmarks.host import ROOT, TIMEOUT, Host, sandbox, wait_until
 from scripts.benchmarks.ingress_load import Chat, Load, ask, open_chat
 from shoal.common.outbound.http_client import public_tls_context
-from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 
 WEB, CHAT, DRAINED = "web.trial.test", "chat.trial.test", "w2"
@@ -125,7 +125,7 @@ class _Trial:
 
     def _set_hosts(self, hosts: str) -> None:
         service = self._at.ask("GET", "/services/trial_chat")
-        service["Spec"]["Labels"][HOST_LABEL] = hosts
+        service["Spec"]["Labels"][DOMAIN_LABEL] = hosts
         path = f"/services/trial_chat/update?version={service['Version']['Index']}"
         self._at.ask("POST", path, service["Spec"])
 

@@ -12,7 +12,12 @@ from shoal.model import run_options
 from shoal.model.container import HostConfig
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.units import parse_duration
-from shoal.model.ingress.host_label import HOST_LABEL, TLS_PORT_LABEL, parse_hosts, port_number
+from shoal.model.ingress.domain_label import (
+    DOMAIN_LABEL,
+    TLS_PORT_LABEL,
+    parse_routes,
+    port_number,
+)
 from shoal.model.spec.network import is_alias
 
 PREFIX = "shoal."
@@ -20,8 +25,8 @@ UPDATE_DEADLINE = "shoal.update.deadline"
 OVERLAP = "shoal.update.overlap"
 """An old and a new task may use the service's volumes at the same time."""
 LOCAL_ONLY = "shoal.ingress.local-only"
-HOST_FROM_FLAG = "shoal.deploy.keep-host"
-HOST_PORT_FROM_FILE = "shoal.deploy.host-port"
+DOMAIN_FROM_FLAG = "shoal.deploy.keep-host"
+DOMAIN_PORT_FROM_FILE = "shoal.deploy.host-port"
 JOB_SCHEDULE = "shoal.job.schedule"
 AT_UPDATES = "@update"
 """The schedule of a job that runs at each update, but not when it is created."""
@@ -55,15 +60,17 @@ def is_on(labels: Mapping[str, str], name: str, *, default: bool = False) -> boo
     return labels.get(name, str(default)).strip().lower() == "true"
 
 
-def hosts_of_flag(labels: Mapping[str, str]) -> str:
+def flag_domains(labels: Mapping[str, str]) -> str:
     """Return the domains that `--host` gave a service; empty if it gave none.
 
     They are without the port that the Compose file supplied, which the next deploy may change.
     """
-    if not is_on(labels, HOST_FROM_FLAG):
+    if not is_on(labels, DOMAIN_FROM_FLAG):
         return ""
-    suffix = f":{labels.get(HOST_PORT_FROM_FILE, '')}"
-    return ",".join(host.removesuffix(suffix) for host in labels.get(HOST_LABEL, "").split(","))
+    suffix = f":{labels.get(DOMAIN_PORT_FROM_FILE, '')}"
+    return ",".join(
+        host.removesuffix(suffix) for host in labels.get(DOMAIN_LABEL, "").split(",")
+    )
 
 
 def abandoned_hosts(labels: Mapping[str, str]) -> list[str]:
@@ -106,9 +113,9 @@ def _run_option_correction(name: str, value: str) -> str:
     return ""
 
 
-def _host_correction(_: str, text: str) -> str:
+def _domain_correction(_: str, text: str) -> str:
     try:
-        parse_hosts(text)
+        parse_routes(text)
     except ValueError as error:
         return str(error)
     return ""
@@ -126,13 +133,13 @@ Check = Callable[[str, str], str]
 """Takes a label's name and value; returns the correction to show, or "" if valid."""
 
 OF_SERVICES: Mapping[str, Check] = {
-    HOST_LABEL: _host_correction,
+    DOMAIN_LABEL: _domain_correction,
     TLS_PORT_LABEL: _port_correction,
     JOB_SCHEDULE: _schedule_correction,
     LOCAL_ONLY: _bool_correction,
     ALIASES: _aliases_correction,
-    HOST_FROM_FLAG: _bool_correction,
-    HOST_PORT_FROM_FILE: _port_correction,
+    DOMAIN_FROM_FLAG: _bool_correction,
+    DOMAIN_PORT_FROM_FILE: _port_correction,
     REBALANCE: _bool_correction,
     run_options.PREFIX: _run_option_correction,
     UPDATE_DEADLINE: _deadline_correction,

@@ -143,7 +143,7 @@ def test_data_of_a_stopped_container_comes_along(cluster: Cluster, folder: Folde
     assert folder.run("cat /data/db/rows").split() == ["row", "new"]
 
 
-def test_host_flag_survives_a_failed_first_deploy(folder: Folder) -> None:
+def test_domain_flag_survives_a_failed_first_deploy(folder: Folder) -> None:
     waiting = service(depends_on={"job": {"condition": "service_completed_successfully"}})
     folder.write(job=service(command=["false"]), web=waiting)
     folder.shoal("deploy", "--host", "lost.test:80", status=1)

@@ -12,15 +12,15 @@ from msgspec.structs import replace
 
 from manager.apps.compose.element import Element
 from shoal.model.formats.numbers import parse_integer_in_range
-from shoal.model.ingress.host_label import (
-    HOST_LABEL,
+from shoal.model.ingress.domain_label import (
+    DOMAIN_LABEL,
     INGRESS_PORTS,
     TLS_PORT_LABEL,
-    HostRoute,
-    parse_hosts,
+    DomainRoute,
+    parse_routes,
 )
 from shoal.model.run_options import AddressPort
-from shoal.model.shoal_labels import HOST_PORT_FROM_FILE
+from shoal.model.shoal_labels import DOMAIN_PORT_FROM_FILE
 from shoal.model.spec.service import PortConfig
 
 MAX_PORTS = 2000
@@ -121,13 +121,13 @@ def ingress_labels(service: Element, ports: Ports) -> dict[str, str]:
     if routes and ports.of_ingress:
         service["ports"].notice(_takeover_notice(ports, routes[0], tls))
     return {
-        HOST_LABEL: ",".join(map(_route_text, routes)),
+        DOMAIN_LABEL: ",".join(map(_route_text, routes)),
         TLS_PORT_LABEL: str(tls) if uses_tls else "",
-        HOST_PORT_FROM_FILE: str(taken) if taken and any(not r.port for r in given) else "",
+        DOMAIN_PORT_FROM_FILE: str(taken) if taken and any(not r.port for r in given) else "",
     }
 
 
-def _takeover_notice(ports: Ports, route: HostRoute, tls: int | None) -> str:
+def _takeover_notice(ports: Ports, route: DomainRoute, tls: int | None) -> str:
     names = [
         f"{number}/{protocol}".removesuffix("/tcp") for protocol, number in ports.of_ingress
     ]
@@ -141,21 +141,23 @@ def _takeover_notice(ports: Ports, route: HostRoute, tls: int | None) -> str:
     return f"{text}. If that only redirects to HTTPS, give the domain as {secure}"
 
 
-def _route_text(route: HostRoute) -> str:
+def _route_text(route: DomainRoute) -> str:
     return f"{route.host}{route.path}" + (f":{route.port}" if route.port else "")
 
 
-def _given_routes(service: Element) -> Sequence[HostRoute]:
+def _given_routes(service: Element) -> Sequence[DomainRoute]:
     given = service["x-shoal-host"]
     text = ",".join(given.texts())
     try:
-        return parse_hosts(text) if text else ()
+        return parse_routes(text) if text else ()
     except ValueError as error:
         given.refuse(str(error))
         return ()
 
 
-def _with_ports(service: Element, ports: Ports, routes: Sequence[HostRoute]) -> list[HostRoute]:
+def _with_ports(
+    service: Element, ports: Ports, routes: Sequence[DomainRoute]
+) -> list[DomainRoute]:
     """Return the routes, each with the port that the file names."""
     given = service["x-shoal-host"]
     candidates = _exposed(service)

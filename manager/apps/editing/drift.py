@@ -10,8 +10,8 @@ from manager.apps.editing.edits import Converted, as_deployed
 from manager.view import View
 from shoal.model.compose.compose_text import compose_document
 from shoal.model.compose.text_changes import ABSENT
-from shoal.model.ingress.host_label import HOST_LABEL
-from shoal.model.shoal_labels import HOST_FROM_FLAG, is_on
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
+from shoal.model.shoal_labels import DOMAIN_FROM_FLAG, is_on
 
 Place = tuple[str, ...]
 Drift = dict[Place, dict[Place, object]]
@@ -25,7 +25,9 @@ def drift_of(view: View, files: Converted) -> Drift:
         written = compose_document([as_deployed(view, stored, shown, shown)])
         running = compose_document([stored])
         (old,), (new,) = written["services"].values(), running["services"].values()
-        of_flag = (HOST_LABEL, HOST_FROM_FLAG) if is_on(stored.labels, HOST_FROM_FLAG) else ()
+        of_flag = (
+            (DOMAIN_LABEL, DOMAIN_FROM_FLAG) if is_on(stored.labels, DOMAIN_FROM_FLAG) else ()
+        )
         for place, value in _differences(old, new, ("services", key)):
             if place[-1] in of_flag:
                 continue

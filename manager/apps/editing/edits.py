@@ -33,8 +33,8 @@ from shoal.model.apps.project_binds import bind_path
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of, mounts_in
 from shoal.model.errors import InvalidArgument
-from shoal.model.ingress.host_label import HOST_LABEL
-from shoal.model.shoal_labels import SHARE_VOLUMES, hosts_of_flag
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
+from shoal.model.shoal_labels import SHARE_VOLUMES, flag_domains
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import IMAGE_LABEL
 from shoal.model.volumes.local_volumes import volume_warnings
@@ -78,11 +78,11 @@ def _with_flags(
     changed = dict(services)
     for key, service in services.items():
         spec = stored.get(str(key).replace(".", "-"))
-        hosts = hosts_of_flag(spec.labels) if spec is not None else ""
+        hosts = flag_domains(spec.labels) if spec is not None else ""
         if hosts and isinstance(service, Mapping) and service.get("ports"):
             deploy = service.get("deploy")
             labels = deploy.get("labels") if isinstance(deploy, Mapping) else None
-            if not isinstance(labels, Mapping) or HOST_LABEL not in labels:
+            if not isinstance(labels, Mapping) or DOMAIN_LABEL not in labels:
                 changed[key] = {"x-shoal-host": hosts, **service}
     return {**document, "services": changed}
 

@@ -22,7 +22,7 @@ from shoal.model.compose.compose_text import compose_text
 from shoal.model.defaults import image_registry
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import IdSource
-from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Service
 from shoal.model.spec.network import PREDEFINED_IDS
@@ -83,7 +83,9 @@ def preview(
 
 def ingress_notices(view: View, specs: Iterable[ServiceSpec]) -> Iterator[str]:
     """Say what the checks after an edit will do about a domain while the ingress is off."""
-    if proxy_service(view) is not None or all(HOST_LABEL not in spec.labels for spec in specs):
+    if proxy_service(view) is not None or all(
+        DOMAIN_LABEL not in spec.labels for spec in specs
+    ):
         return
     if view.keyed(IngressSettings, SETTINGS) is not None:
         yield "The ingress was turned off: no domain answers until an admin turns it on."

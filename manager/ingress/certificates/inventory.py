@@ -20,7 +20,7 @@ from shoal.model.ingress.certificates import (
     CertificateRenewal,
     Source,
 )
-from shoal.model.ingress.host_label import wildcard_of
+from shoal.model.ingress.domain_label import wildcard_of
 
 CA_NAME = "root"
 _PREFERENCE = list(Source)

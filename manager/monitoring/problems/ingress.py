@@ -16,7 +16,7 @@ from manager.view import View
 from shoal.model.api.host_usage import FailingRoute
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.ingress.api import INGRESS_PATH
-from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.routes import routes_of
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Service
@@ -45,7 +45,7 @@ def missing_ingress(view: View) -> Iterator[Problem]:
     domains = {
         service.spec.name: hosts
         for service in view.services()
-        if HOST_LABEL in service.spec.labels or (was_on and not holders)
+        if DOMAIN_LABEL in service.spec.labels or (was_on and not holders)
         if (hosts := routes_of(service.spec).hosts)
     }
     if not domains:
@@ -116,7 +116,7 @@ def _failing_service(
     status = max(routes, key=lambda route: route.errors).status
     addresses = sorted({url for route in routes for url in _addresses(service, route)})
     make = ServiceActions([name])
-    edit = make.edit("Edit the route", f"--label-add {HOST_LABEL}=DOMAIN:PORT")
+    edit = make.edit("Edit the route", f"--label-add {DOMAIN_LABEL}=DOMAIN:PORT")
     actions = (edit, make.logs()) if status == 502 else (make.logs(), make.edit())
     severity = Severity.CRITICAL if errors == requests else Severity.ERROR
     cause = _CAUSES.get(status, _PROGRAM_ERROR)

@@ -14,7 +14,12 @@ from shoal.cli.apps.bind_notices import code_notices
 from shoal.cli.apps.builds import build_images
 from shoal.cli.apps.deploy_request import deploy_request, last_exposed_ports, services_to_deploy
 from shoal.cli.apps.display import open_display, say
-from shoal.cli.apps.host_flag import HOST_KEY, parse_host_flags, remembered_hosts, with_hosts
+from shoal.cli.apps.domain_flag import (
+    HOST_KEY,
+    parse_domain_flags,
+    remembered_hosts,
+    with_hosts,
+)
 from shoal.cli.apps.listings import print_changes
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import Rollout, add_rollout_arguments
@@ -87,7 +92,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _main(project: Project, client: Client, arguments: argparse.Namespace) -> int:
-    hosts = parse_host_flags(project, arguments.host, arguments.services)
+    hosts = parse_domain_flags(project, arguments.host, arguments.services)
     for service, host in (await remembered_hosts(client, project)).items():
         if service not in hosts:
             say(f"{service} keeps --host {host} of an earlier deploy; --host none ends that.")

@@ -17,14 +17,14 @@ from shoal.model.api.apps import APPS_PATH, HistoryEntry
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import VersionState
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.ingress.host_label import HOST_LABEL, parse_hosts
-from shoal.model.shoal_labels import HOST_FROM_FLAG, hosts_of_flag
+from shoal.model.ingress.domain_label import DOMAIN_LABEL, parse_routes
+from shoal.model.shoal_labels import DOMAIN_FROM_FLAG, flag_domains
 
 HOST_KEY = "x-shoal-host"
 _NONE = "none"
 
 
-def parse_host_flags(
+def parse_domain_flags(
     project: Project, flags: Sequence[str], chosen: Sequence[str]
 ) -> dict[str, str]:
     """Return the host names by service for flags `[SERVICE=]NAME`; "" for `none`."""
@@ -41,7 +41,7 @@ def parse_host_flags(
             hosts |= {each: [] for each in candidates}
             continue
         try:
-            parse_hosts(name)
+            parse_routes(name)
         except ValueError as error:
             raise InvalidArgument(f"--host: {error}") from error
         hosts.setdefault(_web_service(project, candidates, name), []).append(name)
@@ -99,7 +99,7 @@ async def remembered_hosts(client: Client, project: Project) -> dict[str, str]:
             hosts[name] = last.flag_hosts[key]
         if service := deployed.get(key):
             labels = (await service_spec(client, service)).labels
-            if given := hosts_of_flag(labels):
+            if given := flag_domains(labels):
                 hosts[name] = given
     return hosts
 
@@ -115,6 +115,6 @@ def with_hosts(project: Project, hosts: Mapping[str, str]) -> Project:
 
 def _with_host(service: Mapping[str, Any], host: str) -> dict[str, Any]:
     deploy = service.get("deploy") or {}
-    labels = {**(deploy.get("labels") or {}), HOST_FROM_FLAG: "true"}
-    labels.pop(HOST_LABEL, None)
+    labels = {**(deploy.get("labels") or {}), DOMAIN_FROM_FLAG: "true"}
+    labels.pop(DOMAIN_LABEL, None)
     return {**service, HOST_KEY: host, "deploy": {**deploy, "labels": labels}}

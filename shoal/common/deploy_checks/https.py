@@ -16,7 +16,7 @@ from shoal.model.ingress.certificates import (
     CertificateStatus,
     Source,
 )
-from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.routes import certificate_names, urls_of
 from shoal.model.spec.service import ServiceSpec
 
@@ -44,7 +44,7 @@ async def ensure_ingress(
                 f" shoal ingress on --email {shlex.quote(email)}"
             )
         return status
-    if not email and not any(HOST_LABEL in spec.labels for spec in specs):
+    if not email and not any(DOMAIN_LABEL in spec.labels for spec in specs):
         display.note("To have Shoal serve the traefik.* labels: shoal ingress on")
         return None
     if status.configured:

@@ -4,11 +4,11 @@ import re
 
 import msgspec
 
-HOST_LABEL = "shoal.ingress.host"
+DOMAIN_LABEL = "shoal.ingress.host"
 TLS_PORT_LABEL = "shoal.ingress.tls-port"
 """The container's port that speaks TLS with a certificate of its own."""
 INGRESS_PORTS = (("tcp", 80), ("tcp", 443), ("udp", 443))
-MAX_HOSTS = 100
+MAX_DOMAINS = 100
 _MAX_NAME, _MAX_PORT = 253, 65535
 _WORD = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
 _NAME = re.compile(rf"(\*\.)?{_WORD}(\.{_WORD})*")
@@ -16,7 +16,7 @@ _PATH = re.compile(r"[A-Za-z0-9._~@+=/-]{0,500}")
 _FORM = "give HOST[/PATH][:CONTAINER_PORT], such as app.example.com or example.com/api:8080"
 
 
-class HostRoute(msgspec.Struct, frozen=True):
+class DomainRoute(msgspec.Struct, frozen=True):
     """A host name and path that lead to a container's port; 0 is the one that it exposes."""
 
     host: str
@@ -24,7 +24,7 @@ class HostRoute(msgspec.Struct, frozen=True):
     port: int = 0
 
 
-def parse_hosts(text: str) -> tuple[HostRoute, ...]:
+def parse_routes(text: str) -> tuple[DomainRoute, ...]:
     """Parse the value of the label.
 
     Raises:
@@ -33,24 +33,24 @@ def parse_hosts(text: str) -> tuple[HostRoute, ...]:
     entries = text.removeprefix("\ufeff").replace(",", " ").split()
     if not entries:
         raise ValueError(_FORM)
-    if len(entries) > MAX_HOSTS:
-        raise ValueError(f"give at most {MAX_HOSTS} host names, not {len(entries)}")
-    found: dict[tuple[str, str], HostRoute] = {}
+    if len(entries) > MAX_DOMAINS:
+        raise ValueError(f"give at most {MAX_DOMAINS} host names, not {len(entries)}")
+    found: dict[tuple[str, str], DomainRoute] = {}
     for route in map(_parse_entry, entries):
         if found.setdefault((route.host, route.path), route) != route:
             raise ValueError(f"{route.host}{route.path} is given with two ports: keep one")
     return tuple(found.values())
 
 
-def _parse_entry(entry: str) -> HostRoute:
+def _parse_entry(entry: str) -> DomainRoute:
     address, colon, port = entry.partition(":")
     if "/" in port:
         raise ValueError(f"{entry!r} looks like a URL: {_FORM}")
     host, slash, path = address.partition("/")
     if not _PATH.fullmatch(path):
         raise ValueError(f"the path of {entry!r} may have 500 letters, digits and ._~@+=/-")
-    return HostRoute(
-        host_name(host), (slash + path).rstrip("/"), port_number(port) if colon else 0
+    return DomainRoute(
+        parse_domain(host), (slash + path).rstrip("/"), port_number(port) if colon else 0
     )
 
 
@@ -61,10 +61,10 @@ def port_number(text: str) -> int:
     return int(text)
 
 
-def host_name(text: str) -> str:
+def parse_domain(text: str) -> str:
     """Return a host name as browsers send it; it may begin with `*.`.
 
-    >>> host_name("Bücher.Example.com.")
+    >>> parse_domain("Bücher.Example.com.")
     'xn--bcher-kva.example.com'
 
     Raises:

@@ -12,7 +12,12 @@ from functools import lru_cache
 import msgspec
 from msgspec.structs import replace
 
-from shoal.model.ingress.host_label import HOST_LABEL, TLS_PORT_LABEL, HostRoute, parse_hosts
+from shoal.model.ingress.domain_label import (
+    DOMAIN_LABEL,
+    TLS_PORT_LABEL,
+    DomainRoute,
+    parse_routes,
+)
 from shoal.model.ingress.rules import Rule, parse_rule
 from shoal.model.ingress.traefik_options import LABELS, REQUIRED, Options, set_option
 from shoal.model.spec.service import ServiceSpec
@@ -79,7 +84,7 @@ def routes_of(spec: ServiceSpec) -> Routes:
         name.lower(): value
         for source in (container.labels if container is not None else {}, spec.labels)
         for name, value in source.items()
-        if name in (HOST_LABEL, TLS_PORT_LABEL) or name[:8].lower() == "traefik."
+        if name in (DOMAIN_LABEL, TLS_PORT_LABEL) or name[:8].lower() == "traefik."
     }
     return _parse(spec.name.lower(), tuple(sorted(labels.items()))) if labels else NO_ROUTES
 
@@ -133,18 +138,18 @@ class _LabelReader:
             for name, options in self._section("services").items()
         }
         self._declared = tuple(self._backends)
-        self._hosts: tuple[HostRoute, ...] = ()
+        self._hosts: tuple[DomainRoute, ...] = ()
         self._tls_port = labels.get(TLS_PORT_LABEL, "").strip()
         try:
-            self._hosts = parse_hosts(labels[HOST_LABEL]) if HOST_LABEL in labels else ()
+            self._hosts = parse_routes(labels[DOMAIN_LABEL]) if DOMAIN_LABEL in labels else ()
         except ValueError as error:
-            self._problems.append(f"label {HOST_LABEL}: {error}")
+            self._problems.append(f"label {DOMAIN_LABEL}: {error}")
 
     def _traefik_options(self, labels: Mapping[str, str]) -> Options:
         options: Options = {}
         for label, value in labels.items():
             words = label.split(".")[1:]
-            if label in (HOST_LABEL, TLS_PORT_LABEL) or words[0] not in LABELS:
+            if label in (DOMAIN_LABEL, TLS_PORT_LABEL) or words[0] not in LABELS:
                 continue
             try:
                 set_option(options, words, value)
@@ -191,12 +196,12 @@ class _LabelReader:
                 else:
                     self._problems.append(
                         f"router {name} has no rule: add the label"
-                        f" traefik.http.routers.{name}.rule or {HOST_LABEL}"
+                        f" traefik.http.routers.{name}.rule or {DOMAIN_LABEL}"
                     )
             except ValueError as error:
                 self._problems.append(f"router {name}: {error}")
 
-    def _host_router(self, name: str, options: Options, route: HostRoute) -> Router:
+    def _host_router(self, name: str, options: Options, route: DomainRoute) -> Router:
         rule = usual = f"Host(`{route.host}`)"
         if route.path:
             rule += f" && (Path(`{route.path}`) || PathPrefix(`{route.path}/`))"
@@ -209,7 +214,7 @@ class _LabelReader:
         router = self._router(name, defaults | options, route)
         return replace(router, name=f"{name}:{route.host}{route.path}")
 
-    def _router(self, name: str, options: Options, route: HostRoute | None = None) -> Router:
+    def _router(self, name: str, options: Options, route: DomainRoute | None = None) -> Router:
         domains = options.get("tls", {}).get("domains", {}).values()
         closed = Router(
             name=name,
@@ -231,10 +236,10 @@ class _LabelReader:
                 backend=self._backend(reference(options.get("service", "")), route),
             )
         except ValueError as error:
-            self._problems.append(f"router {name or HOST_LABEL}: {error}")
+            self._problems.append(f"router {name or DOMAIN_LABEL}: {error}")
             return closed
 
-    def _backend(self, name: str, route: HostRoute | None) -> str:
+    def _backend(self, name: str, route: DomainRoute | None) -> str:
         """Return the name of a router's backend, and define it if no label does."""
         port = route.port if route is not None else 0
         if not name and len(self._declared) == 1:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from shoal.model.ingress.host_label import host_name
+from shoal.model.ingress.domain_label import parse_domain
 
 MAX_RULE = 8192
 _MAX_DEPTH, _MAX_TARGETS = 20, 1000
@@ -116,7 +116,7 @@ def _matcher(name: str, values: Sequence[str]) -> Rule:
             " PathRegexp, such as HostRegexp(`.+`)"
         )
     if name == "Host":
-        return host_rule(host_name(values[0]))
+        return host_rule(parse_domain(values[0]))
     if name not in ("Path", "PathPrefix"):
         return Rule(text)
     if not values[0].startswith("/"):

@@ -11,7 +11,7 @@ from typing import Any
 
 from shoal.model.formats.numbers import parse_bool
 from shoal.model.formats.units import parse_duration
-from shoal.model.ingress.host_label import host_name, port_number
+from shoal.model.ingress.domain_label import parse_domain, port_number
 
 Options = dict[str, Any]
 """Part of Traefik's dynamic configuration, as in its files."""
@@ -73,8 +73,8 @@ def _users(text: str) -> list[str]:
     return users
 
 
-def _host_names(text: str) -> list[str]:
-    return [host_name(each) for each in strings(text)]
+def _domains(text: str) -> list[str]:
+    return [parse_domain(each) for each in strings(text)]
 
 
 def _one_of(*words: str) -> Parse:
@@ -110,7 +110,7 @@ _ROUTER: Schema = {
     "tls": {
         "certResolver": str,
         "options": _one_of("default"),
-        "domains": {ANY_NAME: _all(_host_names, "main sans")},
+        "domains": {ANY_NAME: _all(_domains, "main sans")},
     },
 }
 _LOAD_BALANCER: Schema = {

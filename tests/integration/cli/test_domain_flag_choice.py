@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.apps.host_flag import parse_host_flags
+from shoal.cli.apps.domain_flag import parse_domain_flags
 from shoal.model.errors import InvalidArgument
 from tests.project_files import project_of
 
@@ -24,7 +24,7 @@ _COMPOSE = """
 
 def test_only_built_service_with_expose_is_chosen(tmp_path: Path) -> None:
     files = {"Dockerfile": _DOCKERFILE, "compose.yaml": _COMPOSE % "worker"}
-    assert parse_host_flags(project_of(tmp_path, files), ["a.test"], ()) == {"app": "a.test"}
+    assert parse_domain_flags(project_of(tmp_path, files), ["a.test"], ()) == {"app": "a.test"}
     both = project_of(tmp_path, {"compose.yaml": _COMPOSE % "server"})
     with pytest.raises(InvalidArgument, match="say which of app, jobs, db"):
-        parse_host_flags(both, ["a.test"], ())
+        parse_domain_flags(both, ["a.test"], ())

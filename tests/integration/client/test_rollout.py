@@ -17,7 +17,7 @@ from shoal.common.engine_http.server import EngineServer
 from shoal.model.api.apps import APPS_PATH, AppStatus, DeployEvent, DeployRequest, Verdict
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.ingress.api import INGRESS_PATH, IngressStatus
-from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -82,6 +82,6 @@ async def test_the_ingress_is_not_switched_on_unasked(client: Client, router: Ro
     labels = {"traefik.enable": "true", "traefik.http.routers.a.rule": "Host(`a.test`)"}
     own_proxy = ServiceSpec(name="a", labels=labels)
     assert await ensure_ingress(RemoteCluster(client), [own_proxy], "", PlainDisplay()) is None
-    named = ServiceSpec(name="a", labels={HOST_LABEL: "a.test"})
+    named = ServiceSpec(name="a", labels={DOMAIN_LABEL: "a.test"})
     with pytest.raises(FailedPrecondition, match="was switched off"):
         await ensure_ingress(RemoteCluster(client), [named], "", PlainDisplay())

@@ -8,7 +8,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from agent.ingress.default_certificate import self_signed
-from shoal.model.ingress.host_label import TLS_PORT_LABEL
+from shoal.model.ingress.domain_label import TLS_PORT_LABEL
 from tests.integration.ingress.test_traefik import backend, started
 from tests.unit.manager.ingress.apps import Apps, labelled
 

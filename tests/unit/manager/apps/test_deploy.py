@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.control.credentials import registry_auth_of
 from shoal.model.errors import InvalidArgument, ResourceExhausted
 from shoal.model.formats.registry_auth import RegistryAuth, encode_auth
-from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from tests.builders import make_spec
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
@@ -233,7 +233,7 @@ async def test_another_order_of_mounts_replaces_no_task(shop: AppCluster) -> Non
 
 @simulated
 async def test_a_taken_host_name_names_the_service_once(shop: AppCluster) -> None:
-    other = replace(make_spec(name="other"), labels={HOST_LABEL: "a.test:80"})
+    other = replace(make_spec(name="other"), labels={DOMAIN_LABEL: "a.test:80"})
     await shop.manager.operations.services.create(other)
     with pytest.raises(InvalidArgument, match=r"^service web: host name a\.test belongs to"):
         await shop.deploy(project(web={"image": "web", "x-shoal-host": "a.test:80"}))

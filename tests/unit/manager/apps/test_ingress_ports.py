@@ -15,8 +15,8 @@ from shoal.model.audit import Caller, CallerKind
 from shoal.model.defaults import endpoint_of, host_ports
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ingress.api import IngressSpec
-from shoal.model.ingress.host_label import HOST_LABEL, TLS_PORT_LABEL
-from shoal.model.shoal_labels import HOST_FROM_FLAG, hosts_of_flag
+from shoal.model.ingress.domain_label import DOMAIN_LABEL, TLS_PORT_LABEL
+from shoal.model.shoal_labels import DOMAIN_FROM_FLAG, flag_domains
 from shoal.model.spec.service import PortConfig
 from tests.builders import make_spec
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
@@ -56,7 +56,7 @@ def test_domain_replaces_the_published_port(
 ) -> None:
     app = convert("shop", project(web=web(*ports, port(2222, 22), domain=domain)), {}, {})
     spec = app.services["web"].spec
-    assert (spec.labels[HOST_LABEL], spec.labels.get(TLS_PORT_LABEL)) == (route, tls)
+    assert (spec.labels[DOMAIN_LABEL], spec.labels.get(TLS_PORT_LABEL)) == (route, tls)
     assert [port.published_port for port in endpoint_of(spec).ports] == [2222]
     assert host_ports(spec) == ()
     [text] = app.notices
@@ -66,9 +66,9 @@ def test_domain_replaces_the_published_port(
 
 @pytest.mark.parametrize("domain", ["a.test", "a.test/x,b.test:9000", "a.test:8000"])
 def test_flag_is_remembered_without_the_port_of_the_file(domain: str) -> None:
-    flag = {"deploy": {"labels": {HOST_FROM_FLAG: "true"}}}
+    flag = {"deploy": {"labels": {DOMAIN_FROM_FLAG: "true"}}}
     app = convert("shop", project(web=web(*BOTH, domain=domain) | flag), {}, {})
-    assert hosts_of_flag(app.services["web"].spec.labels) == domain
+    assert flag_domains(app.services["web"].spec.labels) == domain
 
 
 async def switch_on(shop: AppCluster) -> None:
@@ -132,13 +132,13 @@ async def test_running_app_gets_a_domain_and_keeps_it_in_a_rollback(shop: AppClu
     assert (await shop.rollback()).succeeded
     assert "service web keeps its domain a.test:80 in place of port 80" in shop.notices
     spec = shop.service("web").spec
-    assert (spec.labels[HOST_LABEL], endpoint_of(spec).ports) == ("a.test:80", ())
+    assert (spec.labels[DOMAIN_LABEL], endpoint_of(spec).ports) == ("a.test:80", ())
     assert shop.images()["web"].startswith("old")
 
 
 @simulated
 async def test_editor_sees_no_drift_in_ports_that_the_flag_took_over(shop: AppCluster) -> None:
-    flag = {"deploy": {"labels": {HOST_FROM_FLAG: "true"}}}
+    flag = {"deploy": {"labels": {DOMAIN_FROM_FLAG: "true"}}}
     await shop.deploy(project(web=web(*BOTH, domain="a.test:8443") | flag))
     names = {str(network.id): network.name for network in shop.memory.networks()}
     stored = with_network_names(shop.service("web").spec, names)

@@ -6,7 +6,7 @@ from typing import Any
 from manager.ingress.proxy_service import proxy_spec
 from manager.ingress.table import RoutingTable, routing_table
 from shoal.model.ingress.api import IngressSpec
-from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
@@ -21,7 +21,7 @@ def labelled(
     if "_" in name:
         labels[APP_LABEL] = name.partition("_")[0]
     if host:
-        labels[HOST_LABEL] = host
+        labels[DOMAIN_LABEL] = host
     return make_spec(name=name, labels=labels, **more)
 
 

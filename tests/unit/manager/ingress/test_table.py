@@ -92,7 +92,7 @@ def test_a_wrong_label_is_refused_unless_the_service_has_it_already() -> None:
         check_routes(Apps().view, wrong)
 
 
-def test_while_it_is_off_only_the_host_label_is_checked() -> None:
+def test_while_it_is_off_only_the_domain_label_is_checked() -> None:
     view = tables(make_service("s", labelled("shop_web", "b.test", RULE)))
     check_routes(view, labelled("blog_web", http=RULE | {"routers.web.middlewares": "x@file"}))
     with pytest.raises(InvalidArgument, match="belongs to service shop_web"):

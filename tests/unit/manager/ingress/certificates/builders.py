@@ -4,7 +4,7 @@ from typing import Any
 
 from manager.ingress.proxy_service import proxy_spec
 from shoal.model.ingress.api import IngressSpec
-from shoal.model.ingress.host_label import HOST_LABEL
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Service, StoredObject
 from tests.builders import make_service, make_spec, make_task
@@ -20,4 +20,4 @@ def ingress_on(*nodes: str, **settings: Any) -> list[StoredObject]:
 
 def routed(host: str) -> Service:
     name = host.replace(".", "-").replace("*", "any")
-    return make_service(name, make_spec(name=name, labels={HOST_LABEL: f"{host}:80"}))
+    return make_service(name, make_spec(name=name, labels={DOMAIN_LABEL: f"{host}:80"}))

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.cli.apps.host_flag import parse_host_flags
+from shoal.cli.apps.domain_flag import parse_domain_flags
 from shoal.cli.compose.project import Project
 from shoal.model.errors import InvalidArgument
 
@@ -24,7 +24,7 @@ def project(**keys: str) -> Project:
     ],
 )
 def test_the_evident_service_gets_the_names(given: Project, service: str) -> None:
-    assert parse_host_flags(given, ["a.test", "b.test/x=y"], ()) == {
+    assert parse_domain_flags(given, ["a.test", "b.test/x=y"], ()) == {
         service: "a.test,b.test/x=y"
     }
 
@@ -34,13 +34,13 @@ def test_service_on_port_80_is_chosen_before_web() -> None:
     admin = {"ports": [port | {"host_ip": "127.0.0.1"}]}
     services = {"web": {}, "nginx": {"ports": [port]}, "admin": admin}
     given = Project(name="shop", directory=Path(), document={"services": services})
-    assert parse_host_flags(given, ["a.test"], ()) == {"nginx": "a.test"}
+    assert parse_domain_flags(given, ["a.test"], ()) == {"nginx": "a.test"}
 
 
 def test_the_user_can_choose() -> None:
     both = project(web="", api="")
-    assert parse_host_flags(both, ["a.test"], ["api"]) == {"api": "a.test"}
-    assert parse_host_flags(both, ["None", "api=a.test"], ()) == {"web": "", "api": "a.test"}
+    assert parse_domain_flags(both, ["a.test"], ["api"]) == {"api": "a.test"}
+    assert parse_domain_flags(both, ["None", "api=a.test"], ()) == {"web": "", "api": "a.test"}
 
 
 @pytest.mark.parametrize(
@@ -54,4 +54,4 @@ def test_the_user_can_choose() -> None:
 )
 def test_nothing_is_guessed(flag: str, sentence: str) -> None:
     with pytest.raises(InvalidArgument, match=sentence):
-        parse_host_flags(project(app="", db="ports"), [flag], ())
+        parse_domain_flags(project(app="", db="ports"), [flag], ())

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from shoal.model.ingress.host_label import HostRoute, parse_hosts
+from shoal.model.ingress.domain_label import DomainRoute, parse_routes
 from shoal.model.ingress.routes import NO_ROUTES, certificate_names, routes_of, urls_of
 from shoal.model.ingress.rules import parse_rule
 from shoal.model.spec.service import ServiceSpec
@@ -15,10 +15,10 @@ RULE = {"routers.web.rule": "Host(`a.test`)"}
 
 
 def test_host_names_are_read_as_browsers_send_them() -> None:
-    assert parse_hosts("\ufeffA.Test./Api/:8080,\r\n*.straße.test\u00a0b.test, b.test/,") == (
-        HostRoute("a.test", "/Api", 8080),
-        HostRoute("*.xn--strae-oqa.test"),
-        HostRoute("b.test"),
+    assert parse_routes("\ufeffA.Test./Api/:8080,\r\n*.straße.test\u00a0b.test, b.test/,") == (
+        DomainRoute("a.test", "/Api", 8080),
+        DomainRoute("*.xn--strae-oqa.test"),
+        DomainRoute("b.test"),
     )
 
 
@@ -34,9 +34,9 @@ def test_host_names_are_read_as_browsers_send_them() -> None:
         ("a," * 101, "at most 100"),
     ],
 )
-def test_a_wrong_host_label_is_explained(text: str, sentence: str) -> None:
+def test_a_wrong_domain_label_is_explained(text: str, sentence: str) -> None:
     with pytest.raises(ValueError, match=re.escape(sentence)):
-        parse_hosts(text)
+        parse_routes(text)
 
 
 @pytest.mark.parametrize(
