@@ -120,8 +120,8 @@ def _clash_with_ingress(view: View, spec: ServiceSpec) -> str:
 
 def _what_to_write(spec: ServiceSpec) -> str:
     return (
-        f"Add `x-shoal-host: {EXAMPLE_DOMAIN}` with your domain to the service, or deploy with"
-        f" `--host {short_name(spec)}={EXAMPLE_DOMAIN}`: the ingress then forwards that"
+        f"Add `x-shoal-domain: {EXAMPLE_DOMAIN}` with your domain to the service, or deploy"
+        f" with `--domain {short_name(spec)}={EXAMPLE_DOMAIN}`: the ingress then forwards that"
         f" domain's requests to it. Or write `{other_ports_text(web_ports(spec))}`"
     )
 
@@ -168,7 +168,7 @@ def _clashes_with_apps(spec: ServiceSpec, holders: list[ServiceSpec]) -> Iterato
             yield (
                 f"service {short_name(spec)}: service {holder.name} already publishes"
                 f" {ports_text(shared)}. Write `{other_ports_text(shared)}`. Or give both"
-                f" services a domain, {holder.name} first, with `shoal deploy --host"
+                f" services a domain, {holder.name} first, with `shoal deploy --domain"
                 f" SERVICE={EXAMPLE_DOMAIN}`: the ingress then serves both"
             )
 

@@ -49,7 +49,7 @@ def how_to_free(spec: ServiceSpec) -> str:
         )
     return (
         f"service {name} of app {app} publishes {ports_text(ports)}: in the project of {app},"
-        f" run `shoal deploy --host {name}={EXAMPLE_DOMAIN}` with its domain, or write"
+        f" run `shoal deploy --domain {name}={EXAMPLE_DOMAIN}` with its domain, or write"
         f" `{other_ports_text(ports)}` and deploy it"
     )
 

@@ -198,6 +198,6 @@ def _write_project(folder: Path, version: int) -> None:
                 "start_interval": "1s",
             },
             "deploy": {"replicas": 5},
-            "x-shoal-host": f"{host}:8000",
+            "x-shoal-domain": f"{host}:8000",
         }
     (folder / "compose.yaml").write_text(json.dumps({"services": services}))

@@ -93,7 +93,7 @@ async def _redeploy(
 
 def _project(app: str, version: int) -> dict[str, Any]:
     services = {name: dict(service) for name, service in _APPS[app].items()}
-    next(iter(services.values()))["x-shoal-host"] = f"{app}.test:80"
+    next(iter(services.values()))["x-shoal-domain"] = f"{app}.test:80"
     services["web"]["environment"] = {"VERSION": str(version)}
     return {"services": services, "volumes": {"uploads": {}}}
 

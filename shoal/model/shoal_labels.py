@@ -61,7 +61,7 @@ def is_on(labels: Mapping[str, str], name: str, *, default: bool = False) -> boo
 
 
 def flag_domains(labels: Mapping[str, str]) -> str:
-    """Return the domains that `--host` gave a service; empty if it gave none.
+    """Return the domains that `--domain` gave a service; empty if it gave none.
 
     They are without the port that the Compose file supplied, which the next deploy may change.
     """

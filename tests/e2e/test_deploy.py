@@ -84,7 +84,7 @@ def fresh_cluster(images: None) -> Iterator[Cluster]:
 
 def test_from_a_folder_to_https(fresh_cluster: Cluster, tmp_path: Path) -> None:
     folder = Folder(fresh_cluster, shutil.copytree(ROOT / "deploy" / "demo", tmp_path / "app"))
-    output = folder.shoal("deploy", "--host", "demo.test")
+    output = folder.shoal("deploy", "--domain", "demo.test")
     assert "Switching the ingress on" in output
     assert output.endswith("web  https://demo.test\n")
     (folder.path / "ca.pem").write_text(folder.shoal("ingress", "ca"))

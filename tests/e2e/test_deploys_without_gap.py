@@ -46,7 +46,7 @@ def services(version: str) -> dict[str, Any]:
 
 def deploy(folder: Folder, project: dict[str, Any], status: int = 0) -> str:
     for name, service in project.items():
-        service["x-shoal-host"] = f"{name}.gap.test:80"
+        service["x-shoal-domain"] = f"{name}.gap.test:80"
     document = {"name": "gap", "services": project, "volumes": {"uploads": {}}}
     (folder.path / "compose.yaml").write_text(json.dumps(document))
     return folder.shoal("deploy", status=status)

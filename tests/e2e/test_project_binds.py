@@ -143,11 +143,11 @@ def test_data_of_a_stopped_container_comes_along(cluster: Cluster, folder: Folde
     assert folder.run("cat /data/db/rows").split() == ["row", "new"]
 
 
-def test_domain_flag_survives_a_failed_first_deploy(folder: Folder) -> None:
+def test_host_alias_of_domain_survives_a_failed_first_deploy(folder: Folder) -> None:
     waiting = service(depends_on={"job": {"condition": "service_completed_successfully"}})
     folder.write(job=service(command=["false"]), web=waiting)
     folder.shoal("deploy", "--host", "lost.test:80", status=1)
-    assert "web keeps --host lost.test:80" in folder.shoal("deploy", "--dry-run")
+    assert "web keeps --domain lost.test:80" in folder.shoal("deploy", "--dry-run")
 
 
 async def test_file_that_appears_during_the_copy_leaves_no_image(

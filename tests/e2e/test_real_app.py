@@ -161,10 +161,10 @@ def write_data_under_compose(app: App) -> None:
 
 
 def deploy(app: App) -> None:
-    plan = app.shoal("deploy", "--dry-run", "--host", f"proxy={HOST}")
+    plan = app.shoal("deploy", "--dry-run", "--domain", f"proxy={HOST}")
     for bind in ("./data", "./init", "./uploads", "./nginx.conf"):
         assert bind in plan
-    app.shoal("deploy", "--yes", "--host", f"proxy={HOST}")
+    app.shoal("deploy", "--yes", "--domain", f"proxy={HOST}")
     (ca := app.folder.parent / "ca.pem").write_text(app.shoal("ingress", "ca"))
     app.tls = public_tls_context(str(ca))
     app.check(1)

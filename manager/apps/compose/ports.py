@@ -1,4 +1,4 @@
-"""Converts `ports`, `expose` and `x-shoal-host`. Pure.
+"""Converts `ports`, `expose` and `x-shoal-domain`. Pure.
 
 Invariant: a port with a host address never gets into the endpoint spec, whose ports are open
 on all addresses.
@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.compose.element import Element
+from shoal.model.compose.domain_key import BOTH_KEYS_DIFFER, DOMAIN_KEY, WIRE_DOMAIN_KEY
 from shoal.model.formats.numbers import parse_integer_in_range
 from shoal.model.ingress.domain_label import (
     DOMAIN_LABEL,
@@ -50,7 +51,7 @@ def ports_of(service: Element, default_address: str) -> Ports:
     if given.value and service["network_mode"].text() == "host":
         given.notice("not applied: with network_mode: host, the program opens the host's ports")
         return found
-    has_domain = any(service["x-shoal-host"].texts())
+    has_domain = any(_domains(service).texts())
     for item in given.items():
         _add_port(found, item, default_address, has_domain=has_domain)
         if len(found) > MAX_PORTS:
@@ -111,7 +112,7 @@ def _port_range(element: Element, text: str) -> range:
 
 
 def ingress_labels(service: Element, ports: Ports) -> dict[str, str]:
-    """Return the labels for `x-shoal-host`; those that are not needed are empty."""
+    """Return the labels for `x-shoal-domain`; those that are not needed are empty."""
     given = _given_routes(service)
     routes = _with_ports(service, ports, given)
     plain, secure = (ports.of_ingress.get(("tcp", number)) for number in (_HTTP, _HTTPS))
@@ -145,8 +146,18 @@ def _route_text(route: DomainRoute) -> str:
     return f"{route.host}{route.path}" + (f":{route.port}" if route.port else "")
 
 
+def _domains(service: Element) -> Element:
+    """Return the domains under either key. Errors are reported under the current one."""
+    domains, older = service[DOMAIN_KEY], service[WIRE_DOMAIN_KEY]
+    if not domains.is_given:
+        domains.value = older.value
+    elif older.is_given and older.value != domains.value:
+        service.refuse(BOTH_KEYS_DIFFER)
+    return domains
+
+
 def _given_routes(service: Element) -> Sequence[DomainRoute]:
-    given = service["x-shoal-host"]
+    given = _domains(service)
     text = ",".join(given.texts())
     try:
         return parse_routes(text) if text else ()
@@ -159,7 +170,7 @@ def _with_ports(
     service: Element, ports: Ports, routes: Sequence[DomainRoute]
 ) -> list[DomainRoute]:
     """Return the routes, each with the port that the file names."""
-    given = service["x-shoal-host"]
+    given = _domains(service)
     candidates = _exposed(service)
     if candidates and _has_router_without_port(service):
         service["expose"].notice(

@@ -31,6 +31,7 @@ from shoal.model.apps.compose_files import NOT_KEPT
 from shoal.model.apps.one_shot import keeping_one_shot
 from shoal.model.apps.project_binds import bind_path
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.defaults import image_of, mounts_in
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
@@ -71,19 +72,19 @@ def converted(
 def _with_flags(
     document: Mapping[str, Any], stored: Mapping[str, ServiceSpec]
 ) -> Mapping[str, Any]:
-    """Add the domains of `--host` to services with ports: the ingress may have taken some."""
+    """Add the domains of `--domain` to services with ports: the ingress may have taken some."""
     services = document.get("services")
     if not isinstance(services, Mapping):
         return document
     changed = dict(services)
     for key, service in services.items():
         spec = stored.get(str(key).replace(".", "-"))
-        hosts = flag_domains(spec.labels) if spec is not None else ""
-        if hosts and isinstance(service, Mapping) and service.get("ports"):
+        domains = flag_domains(spec.labels) if spec is not None else ""
+        if domains and isinstance(service, Mapping) and service.get("ports"):
             deploy = service.get("deploy")
             labels = deploy.get("labels") if isinstance(deploy, Mapping) else None
             if not isinstance(labels, Mapping) or DOMAIN_LABEL not in labels:
-                changed[key] = {"x-shoal-host": hosts, **service}
+                changed[key] = {WIRE_DOMAIN_KEY: domains, **service}
     return {**document, "services": changed}
 
 

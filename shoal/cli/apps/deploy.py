@@ -14,12 +14,7 @@ from shoal.cli.apps.bind_notices import code_notices
 from shoal.cli.apps.builds import build_images
 from shoal.cli.apps.deploy_request import deploy_request, last_exposed_ports, services_to_deploy
 from shoal.cli.apps.display import open_display, say
-from shoal.cli.apps.domain_flag import (
-    HOST_KEY,
-    parse_domain_flags,
-    remembered_hosts,
-    with_hosts,
-)
+from shoal.cli.apps.domain_flag import parse_domain_flags, remembered_domains, with_domains
 from shoal.cli.apps.listings import print_changes
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import Rollout, add_rollout_arguments
@@ -35,6 +30,7 @@ from shoal.cli.watch.watcher import Deployment, Running, watch
 from shoal.common.compose.file_reader import STDIN
 from shoal.common.error_text import printable
 from shoal.model.api.apps import APPS_PATH, DeployRequest, Plan, Verdict
+from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.ingress.api import INGRESS_PATH, IngressStatus
 
 _SWITCHES = {
@@ -53,10 +49,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_list("-f", "--file", help="a compose file, or - for standard input; several are merged")
     add("-p", "--name", default="", metavar="APP", help="default: the project's or folder's")
     add_list(
-        "--host",
-        metavar="[SERVICE=]NAME",
-        help="serve it at https://NAME; kept for later deploys, until --host none",
+        "--domain",
+        metavar="[SERVICE=]DOMAIN",
+        help="serve the app at https://DOMAIN; later deploys keep it until --domain none",
     )
+    add_list("--host", dest="domain", help=argparse.SUPPRESS)  # the older spelling
     add("--email", default="", help="get certificates from Let's Encrypt, under its terms")
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--dry-run", action="store_true", help="only say what would change")
@@ -92,12 +89,15 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _main(project: Project, client: Client, arguments: argparse.Namespace) -> int:
-    hosts = parse_domain_flags(project, arguments.host, arguments.services)
-    for service, host in (await remembered_hosts(client, project)).items():
-        if service not in hosts:
-            say(f"{service} keeps --host {host} of an earlier deploy; --host none ends that.")
-            hosts[service] = host
-    project = with_hosts(project, hosts)
+    domains = parse_domain_flags(project, arguments.domain, arguments.services)
+    for service, domain in (await remembered_domains(client, project)).items():
+        if service not in domains:
+            say(
+                f"{service} keeps --domain {domain} from an earlier deploy."
+                " Use --domain none to remove it."
+            )
+            domains[service] = domain
+    project = with_domains(project, domains)
     if not arguments.watch:
         for notice in code_notices(project, services_to_deploy(project, arguments)):
             say(notice)
@@ -111,8 +111,8 @@ async def _main(project: Project, client: Client, arguments: argparse.Namespace)
 async def _deploy(client: Client, project: Project, arguments: argparse.Namespace) -> int:
     rollout = Rollout(client, project.name, yes=arguments.yes)
     status = await report(rollout, _build_and_apply(rollout, project, arguments))
-    if arguments.host and not rollout.has_begun:
-        say("--host was not saved: give it again with the next deploy.")
+    if arguments.domain and not rollout.has_begun:
+        say("--domain was not saved. Pass it again with the next deploy.")
     return status
 
 
@@ -147,7 +147,9 @@ async def _build_and_apply(
 
 
 def _publishes_exposed_ports(project: Project) -> bool:
-    return project.is_implied and HOST_KEY not in project.services[implied_project.SERVICE]
+    return (
+        project.is_implied and WIRE_DOMAIN_KEY not in project.services[implied_project.SERVICE]
+    )
 
 
 async def _plan(client: Client, project: Project, request: DeployRequest) -> Plan:
@@ -168,8 +170,8 @@ async def _dry_run(client: Client, project: Project, arguments: argparse.Namespa
     print_changes(plan.changes)
     for risk in plan.risks:
         print(printable(risk.warning))
-    has_host = any(HOST_KEY in service for service in project.services.values())
-    if has_host and not (await client.get(INGRESS_PATH, IngressStatus)).configured:
+    has_domain = any(WIRE_DOMAIN_KEY in service for service in project.services.values())
+    if has_domain and not (await client.get(INGRESS_PATH, IngressStatus)).configured:
         print("The ingress would be switched on, and take ports 80 and 443 of every host.")
     print("This was a dry run: nothing was built or changed.")
     return 1 if any(change.unplaced or change.obstacles for change in plan.changes) else 0
@@ -184,7 +186,7 @@ async def _deploy_and_watch(
 
     async def redeploy(changed: Project, services: Sequence[str]) -> None:
         only = {"services": services, "no_deps": True}
-        once = {"no_cache": False, "email": "", "host": []}
+        once = {"no_cache": False, "email": "", "domain": []}
         await _deploy(client, changed, argparse.Namespace(**vars(arguments) | only | once))
 
     async def running(service: str) -> Running:

@@ -45,7 +45,7 @@ def add_commands(commands: "argparse._SubParsersAction[argparse.ArgumentParser]"
     retry = verbs.add_parser("retry", help="try a failed order again now")
     retry.set_defaults(action=_retry)
     for parser in (remove, retry):
-        parser.add_argument("name", metavar="NAME", help="a host name or wildcard of the list")
+        parser.add_argument("name", metavar="DOMAIN", help="a domain or wildcard from the list")
     for parser in (ca, listing, add, remove, retry):
         add_connection_arguments(parser)
 
@@ -117,5 +117,5 @@ async def _retry(client: Client, arguments: argparse.Namespace) -> int:
 
 def _path(name: str) -> str:
     if "/" in name or not name.strip("."):
-        raise InvalidArgument(f"{name!r} is no host name such as app.example.com")
+        raise InvalidArgument(f"{name!r} is not a valid domain, such as app.example.com")
     return f"{CERTIFICATES_ROUTE}/{name}"

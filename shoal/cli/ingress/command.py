@@ -31,7 +31,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = parser.add_subparsers(metavar="COMMAND", required=True)
     on = commands.add_parser(
         "on",
-        help="lead ports 80 and 443 to services by host name",
+        help="route ports 80 and 443 to services by domain",
         description="Settings that are not given stay as they are; an empty value removes one.",
         argument_default=argparse.SUPPRESS,
     )
@@ -111,6 +111,6 @@ def _print(status: IngressStatus) -> None:
         routes = [(each.url, each.service, str(each.tasks)) for each in status.routes]
         print_table(("ROUTE", "SERVICE", "TASKS"), routes)
     else:
-        print("No routes yet: use `shoal deploy --host app.example.com`, or x-shoal-host.")
+        print("No routes yet. Use `shoal deploy --domain app.example.com` or x-shoal-domain.")
     for problem in status.problems:
         print(f"service {problem.service}: {problem.message}")

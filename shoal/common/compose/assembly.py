@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from shoal.common.compose.file_paths import Directories
 from shoal.common.compose.file_reader import FileReader
 from shoal.common.compose.merging import merge_documents
+from shoal.model.compose.domain_key import wire_path
 from shoal.model.compose.key_paths import (
     KeyPath,
     WrongValue,
@@ -96,7 +97,8 @@ class Assembler:
             for key in ("command", "entrypoint")
             if service and service.get(key, "") is None
         ]
-        return replace(document, content=content, replaced=[*document.replaced, *cleared])
+        replaced = [*map(wire_path, document.replaced), *cleared]
+        return replace(document, content=content, replaced=replaced)
 
     def _with_includes(self, document: YamlDocument, file: Path, scope: _Scope) -> YamlDocument:
         own = dict(document.content)

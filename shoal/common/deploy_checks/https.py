@@ -32,7 +32,7 @@ async def ensure_ingress(
     """
     if not any(map(urls_of, specs)):
         if email:
-            display.note("--email is not used: no service has a host name (see --host)")
+            display.note("--email is not used: no service has a domain (see --domain)")
         return None
     status = await cluster.ingress()
     if status.on:

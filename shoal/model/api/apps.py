@@ -241,7 +241,7 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
         current: it is what the app's services are now.
         changes: how it differs from what ran before, such as `web: image, env`.
         images: by service.
-        flag_hosts: by service, the domains that `shoal deploy --host` has set.
+        flag_hosts: by service, the domains that `shoal deploy --domain` has set.
     """
 
     version: int

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from shoal.model.compose import short_syntax, values
+from shoal.model.compose.domain_key import with_wire_domain_key
 from shoal.model.compose.key_paths import Convert, Rules
 
 RESOURCE_KINDS = ("networks", "volumes", "secrets", "configs")
@@ -99,7 +100,7 @@ _WATCH: dict[str, Convert] = {
     **_under("exec", _HOOK),
 }
 _SERVICE: dict[str, Convert] = {
-    "": _or_empty,
+    "": lambda service: with_wire_domain_key(_or_empty(service)),
     "cpus": values.number,
     "depends_on": short_syntax.depends_on,
     "depends_on.*": _or_empty,

@@ -1,4 +1,4 @@
-"""The service label `shoal.ingress.host=HOST[/PATH][:PORT],...`, and host names. Pure."""
+"""Parses domains and the service label `shoal.ingress.host=DOMAIN[/PATH][:PORT],...`. Pure."""
 
 import re
 
@@ -6,18 +6,18 @@ import msgspec
 
 DOMAIN_LABEL = "shoal.ingress.host"
 TLS_PORT_LABEL = "shoal.ingress.tls-port"
-"""The container's port that speaks TLS with a certificate of its own."""
+"""The container port that serves TLS with its own certificate."""
 INGRESS_PORTS = (("tcp", 80), ("tcp", 443), ("udp", 443))
 MAX_DOMAINS = 100
 _MAX_NAME, _MAX_PORT = 253, 65535
 _WORD = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
 _NAME = re.compile(rf"(\*\.)?{_WORD}(\.{_WORD})*")
 _PATH = re.compile(r"[A-Za-z0-9._~@+=/-]{0,500}")
-_FORM = "give HOST[/PATH][:CONTAINER_PORT], such as app.example.com or example.com/api:8080"
+_FORM = "use DOMAIN[/PATH][:CONTAINER_PORT], such as app.example.com or example.com/api:8080"
 
 
 class DomainRoute(msgspec.Struct, frozen=True):
-    """A host name and path that lead to a container's port; 0 is the one that it exposes."""
+    """A domain and path that route to a container port. Port 0 means the exposed port."""
 
     host: str
     path: str = ""
@@ -34,7 +34,7 @@ def parse_routes(text: str) -> tuple[DomainRoute, ...]:
     if not entries:
         raise ValueError(_FORM)
     if len(entries) > MAX_DOMAINS:
-        raise ValueError(f"give at most {MAX_DOMAINS} host names, not {len(entries)}")
+        raise ValueError(f"at most {MAX_DOMAINS} domains are allowed, got {len(entries)}")
     found: dict[tuple[str, str], DomainRoute] = {}
     for route in map(_parse_entry, entries):
         if found.setdefault((route.host, route.path), route) != route:
@@ -48,7 +48,9 @@ def _parse_entry(entry: str) -> DomainRoute:
         raise ValueError(f"{entry!r} looks like a URL: {_FORM}")
     host, slash, path = address.partition("/")
     if not _PATH.fullmatch(path):
-        raise ValueError(f"the path of {entry!r} may have 500 letters, digits and ._~@+=/-")
+        raise ValueError(
+            f"the path of {entry!r} may contain at most 500 letters, digits and ._~@+=/-"
+        )
     return DomainRoute(
         parse_domain(host), (slash + path).rstrip("/"), port_number(port) if colon else 0
     )
@@ -57,12 +59,12 @@ def _parse_entry(entry: str) -> DomainRoute:
 def port_number(text: str) -> int:
     """Parse a TCP port; raises ValueError with a message for the user."""
     if not re.fullmatch(r"[0-9]{1,5}", text.strip()) or not 0 < int(text) <= _MAX_PORT:
-        raise ValueError(f"{text!r} is no port: give a number from 1 to {_MAX_PORT}")
+        raise ValueError(f"{text!r} is not a valid port: use a number from 1 to {_MAX_PORT}")
     return int(text)
 
 
 def parse_domain(text: str) -> str:
-    """Return a host name as browsers send it; it may begin with `*.`.
+    """Normalize a domain to the form that browsers send. It may start with `*.`.
 
     >>> parse_domain("Bücher.Example.com.")
     'xn--bcher-kva.example.com'
@@ -80,12 +82,12 @@ def parse_domain(text: str) -> str:
         try:
             name = name.removesuffix(plain) + idna.encode(plain, uts46=True).decode()
         except UnicodeError as error:
-            raise ValueError(f"{text!r} is no host name: {error}") from error
+            raise ValueError(f"{text!r} is not a valid domain: {error}") from error
     if len(name) > _MAX_NAME or not _NAME.fullmatch(name):
-        raise ValueError(f"{text[:_MAX_NAME]!r} is no host name such as app.example.com")
+        raise ValueError(f"{text[:_MAX_NAME]!r} is not a valid domain, such as app.example.com")
     return name
 
 
 def wildcard_of(name: str) -> str:
-    """Return the wildcard that covers a host name."""
+    """Return the wildcard that covers a domain."""
     return f"*.{name.partition('.')[2]}"

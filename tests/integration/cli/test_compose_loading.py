@@ -125,7 +125,7 @@ def test_the_manager_gets_only_the_files_that_it_needs(tmp_path: Path) -> None:
             volumes: ["./ro:/a:ro", "./rw:/b", ".:/c:ro", "/etc/hosts:/d/:ro"]
             secrets: [key, token]
             security_opt: ["seccomp:profile.json", seccomp=unconfined]
-            x-shoal-host: 2024-01-01
+            x-shoal-domain: 2024-01-01
         secrets:
           key: {file: ../key}
           token: {environment: TOKEN}

@@ -13,6 +13,7 @@ import pytest
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.compose.conversion import convert
 from shoal.cli.compose.project import Project
+from shoal.model.compose.domain_key import DOMAIN_KEY, WIRE_DOMAIN_KEY
 from shoal.model.errors import InvalidArgument
 from tests.integration.compose.sample_projects import ELEMENTS, loaded, outcome
 from tests.tools import tool
@@ -24,6 +25,10 @@ _CHOSEN_NAMES = re.compile(r"\w+|services\.\*\.(depends_on|networks|ulimits)")
 _SERVICE = "services.*."
 
 
+def current_spelling(key: str) -> str:
+    return DOMAIN_KEY if key == WIRE_DOMAIN_KEY else key
+
+
 def places(value: Any, path: str = "") -> Iterator[tuple[str, dict[str, Any], str]]:
     """Yield each key with its mapping, after a path such as `services.*.ports.target`."""
     if isinstance(value, list):
@@ -31,7 +36,8 @@ def places(value: Any, path: str = "") -> Iterator[tuple[str, dict[str, Any], st
             yield from places(item, path)
     elif isinstance(value, dict):
         for key in list(value):
-            below = f"{path}.{'*' if _CHOSEN_NAMES.fullmatch(path) else key}".lstrip(".")
+            name = "*" if _CHOSEN_NAMES.fullmatch(path) else current_spelling(key)
+            below = f"{path}.{name}".lstrip(".")
             yield below, value, key
             yield from places(value[key], below)
 
@@ -55,7 +61,9 @@ def in_manual(*results: str) -> set[str]:
         table = MANUAL.read_text().partition(f"## {title}")[2].partition("\n## ")[0]
         for names, said in re.findall(r"^\| (`.*?) \| (\w+) \|", table, re.MULTILINE):
             if said in results:
-                found |= {prefix + name for name in re.findall(r"`(.*?)`", names)}
+                found |= {
+                    prefix + current_spelling(name) for name in re.findall(r"`(.*?)`", names)
+                }
     return found
 
 
@@ -139,4 +147,4 @@ def test_a_value_of_another_shape_is_refused_with_its_key(file: Path) -> None:
             refusal = result(project)
             mapping[key] = value
             assert isinstance(refusal, str), path
-            assert key in refusal
+            assert current_spelling(key) in refusal

@@ -77,7 +77,7 @@ services:
     pull_policy: refresh
     pull_refresh_after: 1h
     scale: 2
-    x-shoal-host: app.example.com
+    x-shoal-domain: app.example.com
   addressed:
     image: example/dns:1
     mac_address: 02:42:ac:11:00:02

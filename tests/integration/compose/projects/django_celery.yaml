@@ -9,7 +9,7 @@ services:
       db: {condition: service_healthy}
   app:
     <<: *app
-    x-shoal-host: shop.example.com:8000
+    x-shoal-domain: shop.example.com:8000
     depends_on:
       migrate: {condition: service_completed_successfully}
   worker:

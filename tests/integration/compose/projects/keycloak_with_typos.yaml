@@ -2,7 +2,7 @@ services:
   keycloak:
     image: quay.io/keycloak/keycloak:26.0
     enviroment: {KC_DB: postgres}
-    x-shoal-hosts: login.example.com
+    x-shoal-domains: login.example.com
     restart: unless_stopped
     depends_on: [postgress]
     deploy: {replica: 2}

@@ -236,7 +236,7 @@ async def test_a_taken_host_name_names_the_service_once(shop: AppCluster) -> Non
     other = replace(make_spec(name="other"), labels={DOMAIN_LABEL: "a.test:80"})
     await shop.manager.operations.services.create(other)
     with pytest.raises(InvalidArgument, match=r"^service web: host name a\.test belongs to"):
-        await shop.deploy(project(web={"image": "web", "x-shoal-host": "a.test:80"}))
+        await shop.deploy(project(web={"image": "web", "x-shoal-domain": "a.test:80"}))
 
 
 @simulated

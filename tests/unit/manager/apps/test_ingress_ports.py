@@ -30,7 +30,7 @@ def web(*ports: dict[str, Any], domain: str = "", image: str = "web") -> dict[st
     return {
         "image": image,
         "ports": list(ports),
-        **({"x-shoal-host": domain} if domain else {}),
+        **({"x-shoal-domain": domain} if domain else {}),
     }
 
 
@@ -83,8 +83,8 @@ async def test_port_of_the_ingress_is_refused_with_what_to_write(shop: AppCluste
         await shop.plan(project(proxy=web(*BOTH, port(443, 8443, protocol="udp"))))
     assert str(refused.value) == (
         "service proxy: the ingress uses ports 80 and 443 for the cluster's domains. Add"
-        " `x-shoal-host: app.example.com` with your domain to the service, or deploy with"
-        " `--host proxy=app.example.com`: the ingress then forwards that domain's requests to"
+        " `x-shoal-domain: app.example.com` with your domain to the service, or deploy with"
+        " `--domain proxy=app.example.com`: the ingress then forwards that domain's requests to"
         ' it. Or write `ports: ["8080:8000", "8443:8443", "8443:8443/udp"]`. Or run'
         " `shoal ingress off`: no other service has a domain"
     )
@@ -96,7 +96,9 @@ async def test_first_domain_is_refused_while_another_service_has_the_port(
     shop: AppCluster,
 ) -> None:
     site = web(domain="a.test:80")
-    with pytest.raises(InvalidArgument, match=r"^service nginx: .* `--host nginx=app\.example"):
+    with pytest.raises(
+        InvalidArgument, match=r"^service nginx: .* `--domain nginx=app\.example"
+    ):
         await shop.plan(project(web=site, nginx=web(port(80, 80))))
     await shop.deploy(project(nginx=web(port(80, 80))), app="blog")
     published = PortConfig(target_port=8443, published_port=443, publish_mode="host")

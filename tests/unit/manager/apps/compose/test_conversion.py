@@ -124,12 +124,15 @@ def test_a_successor_waits_for_the_hooks_too() -> None:
         ({"depends_on": {"web": {}}}, ".depends_on: web -> web wait for each other"),
         ({"deploy": {"mode": "global"}, "scale": 2}, ".deploy.mode: global runs one task"),
         ({"deploy": {"replicas": 1}, "scale": 2}, ".scale: services.web.deploy.replicas has"),
-        ({"deploy": {"x-shoal-host": "a.test"}}, ".deploy.x-shoal-host: there is no such key"),
+        (
+            {"deploy": {"x-shoal-domain": "a.test"}},
+            ".deploy.x-shoal-domain: there is no such key",
+        ),
         ({"deploy": {"labels": {"shoal.x": ""}}}, ".deploy.labels: shoal.x: "),
         ({"env_file": [{"path": "a"}]}, ".env_file: managers read no files"),
         (
-            {"expose": ["1", "2"], "x-shoal-host": "a.test"},
-            ".x-shoal-host: the service has sev",
+            {"expose": ["1", "2"], "x-shoal-domain": "a.test"},
+            ".x-shoal-domain: the service has sev",
         ),
         ({"external_links": ["a:b"]}, ".external_links[0]: an app cannot rename"),
         ({"healthcheck": {"interval": 30}}, ".healthcheck.interval: give a duration with a"),

@@ -14,7 +14,7 @@ from tests.unit.manager.ingress.apps import labelled
 RULE = {"routers.web.rule": "Host(`a.test`)"}
 
 
-def test_host_names_are_read_as_browsers_send_them() -> None:
+def test_domains_are_normalized_as_browsers_send_them() -> None:
     assert parse_routes("\ufeffA.Test./Api/:8080,\r\n*.straße.test\u00a0b.test, b.test/,") == (
         DomainRoute("a.test", "/Api", 8080),
         DomainRoute("*.xn--strae-oqa.test"),
@@ -25,11 +25,11 @@ def test_host_names_are_read_as_browsers_send_them() -> None:
 @pytest.mark.parametrize(
     ("text", "sentence"),
     [
-        ("", "give HOST[/PATH]"),
+        ("", "use DOMAIN[/PATH]"),
         ("https://a.test", "looks like a URL"),
-        ("a.test:65536", "is no port"),
+        ("a.test:65536", "is not a valid port"),
         ("a.test:1,a.test:2", "two ports"),
-        ("a`b.test", "is no host name"),
+        ("a`b.test", "is not a valid domain"),
         ("a.test/`x", "the path of"),
         ("a," * 101, "at most 100"),
     ],
@@ -49,7 +49,7 @@ def test_a_wrong_domain_label_is_explained(text: str, sentence: str) -> None:
         ("Header(`X`, `Host(a)`) || Host(`b`)", [("", ""), ("b", "")]),
     ],
 )
-def test_a_rule_tells_its_host_names(text: str, targets: list[tuple[str, str]]) -> None:
+def test_domains_are_extracted_from_a_rule(text: str, targets: list[tuple[str, str]]) -> None:
     rule = parse_rule(text)
     assert list(rule.targets) == targets
     assert parse_rule(rule.text) == rule

@@ -1,0 +1,36 @@
+"""The Compose key `x-shoal-domain` and its older spelling. Pure.
+
+A loaded document always uses the older spelling, because 0.2 managers accept no other. Each
+file is converted before files are merged, so either spelling overrides the other.
+"""
+
+from typing import Any
+
+from shoal.model.compose.key_paths import KeyPath
+
+DOMAIN_KEY = "x-shoal-domain"
+WIRE_DOMAIN_KEY = "x-shoal-host"
+BOTH_KEYS_DIFFER = (
+    f"{DOMAIN_KEY} and its older spelling {WIRE_DOMAIN_KEY} have different values: list all"
+    f" domains under {DOMAIN_KEY} and remove {WIRE_DOMAIN_KEY}"
+)
+
+
+def with_wire_domain_key(service: Any) -> Any:
+    """Return a service with its domains under the older key; raise ValueError on a conflict."""
+    if not isinstance(service, dict) or DOMAIN_KEY not in service:
+        return service
+    renamed = dict(service)
+    domains = renamed.pop(DOMAIN_KEY)
+    if domains is None:
+        return renamed
+    if renamed.get(WIRE_DOMAIN_KEY) not in (None, domains):
+        raise ValueError(BOTH_KEYS_DIFFER)
+    return renamed | {WIRE_DOMAIN_KEY: domains}
+
+
+def wire_path(path: KeyPath) -> KeyPath:
+    """Return the path that a key of a file has in the loaded document."""
+    if path[0] == "services" and path[2:] == (DOMAIN_KEY,):
+        return (*path[:2], WIRE_DOMAIN_KEY)
+    return path
