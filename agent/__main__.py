@@ -205,7 +205,7 @@ async def _serve(
         **observe_host(config, engine, gateway, router, activity, clock),
     }
     running = _start_background(coroutines, background, stack)
-    await _open_sockets(server, gateway, config, ListeningSockets(supervisor, kept), stack)
+    await _open_sockets(server, config, ListeningSockets(supervisor, kept), stack)
     if supervisor is not None:
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
@@ -344,7 +344,6 @@ def _image_cleanup(
 
 async def _open_sockets(
     server: EngineServer,
-    gateway: ClusterGateway,
     config: AgentConfig,
     sockets: ListeningSockets,
     stack: AsyncExitStack,
@@ -356,9 +355,7 @@ async def _open_sockets(
     await read_only_server.serve_socket(
         await sockets.open(config.read_only_socket, _group("shoal-read"))
     )
-    await server.serve_with_relay(
-        await sockets.open(config.socket, _group("shoal")), gateway.server_for
-    )
+    await server.serve_socket(await sockets.open(config.socket, _group("shoal")))
     await sockets.close_unused()
 
 

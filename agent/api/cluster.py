@@ -7,7 +7,6 @@ forwarded byte by byte, including streams and upgraded connections, without bein
 """
 
 import asyncio
-import re
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from pathlib import Path
@@ -33,7 +32,6 @@ from shoal.common.engine_http.connection_pool import (
 )
 from shoal.common.engine_http.error_responses import error_from_status
 from shoal.common.engine_http.hop import HOP
-from shoal.common.engine_http.plain_requests import PlainRequest
 from shoal.common.engine_http.router import Router
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import LOCKED_MESSAGE
@@ -45,10 +43,6 @@ from shoal.model.subnet_conflicts import RouteConflicts
 
 _OK = 200
 ROOTS = ("swarm", "nodes", "services", "tasks", "secrets", "configs", "shoal")
-_OBJECTS = re.compile(
-    r"(/v1\.\d\d)?/(nodes|services|tasks|secrets|configs)(/\w[\w.-]*(/update)?)?(\?.*)?"
-)
-"""Requests to which this host has nothing to add, and whose answers are no streams."""
 
 NOT_IN_SWARM = (
     'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to'
@@ -188,10 +182,6 @@ class ClusterGateway:
     def stop_waiting(self) -> None:
         """Refuse requests for a manager that is gone: they would delay this host's restart."""
         self._manager.stop_waiting()
-
-    def server_for(self, request: PlainRequest) -> ConnectionPool | None:
-        """Return the manager, if `serve` would do nothing but forward the request to it."""
-        return self._manager if _OBJECTS.fullmatch(request.target) and self.is_manager else None
 
     async def serve(self, call: Call) -> web.StreamResponse:
         match call.request.method, call.path:

@@ -1,20 +1,15 @@
 """The server's side of a connection: aiohttp's, with what Docker's API needs besides."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 import structlog
 from aiohttp import web
-from aiohttp.http import StreamWriter
 from aiohttp.web_protocol import RequestHandler
 from typing_extensions import override
 
 from shoal.common.engine_http.error_responses import error_response
-from shoal.common.engine_http.relay import Client, Relay
 from shoal.common.linux.process_memory import limit_read_size
-
-MakeRelay = Callable[[Client, asyncio.ReadTransport], Relay]
 
 _IDLE_SECONDS = 300.0  # between requests, and for the first one's headers; Docker's value
 _LINGER_SECONDS = 0.5  # for the client to read why it was refused; Go's server does the same
@@ -32,17 +27,9 @@ log = structlog.get_logger(__name__)
 class ClientConnections(web.Server):
     """Makes the connections of one listener."""
 
-    def __init__(
-        self,
-        serve: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
-        make_relay: MakeRelay | None,
-    ) -> None:
-        super().__init__(serve, handler_cancellation=True)
-        self._make_relay = make_relay
-
     @override
     def __call__(self) -> RequestHandler:
-        return ClientConnection(self, self._make_relay)
+        return ClientConnection(self)
 
     @override
     def pre_shutdown(self) -> None:
@@ -61,54 +48,18 @@ class ClientConnections(web.Server):
 
 
 class ClientConnection(RequestHandler):
-    """Answers malformed HTTP with an error in Docker's form; implements `relay.Client`."""
+    """Answers malformed HTTP with an error in Docker's form."""
 
-    __slots__ = ("_make_relay", "_rejected", "relay")
+    __slots__ = ("_rejected",)
 
-    def __init__(self, server: web.Server, make_relay: MakeRelay | None) -> None:
+    def __init__(self, server: web.Server) -> None:
         super().__init__(server, loop=asyncio.get_running_loop(), **_OPTIONS)
-        self._make_relay = make_relay
         self._rejected = False
-        self.relay: Relay | None = None
 
     @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         limit_read_size(transport)
         super().connection_made(transport)
-        if self._make_relay is not None and self.transport is not None:
-            self.relay = self._make_relay(self, self.transport)
-
-    @override
-    def connection_lost(self, exc: BaseException | None) -> None:
-        super().connection_lost(exc)
-        if self.relay is not None:
-            self.relay.cancel()
-            self.relay = None
-
-    @override
-    def data_received(self, data: bytes) -> None:
-        if self.relay is not None and data:  # aiohttp resumes its parser with b""
-            self.relay.feed(data)
-        else:
-            super().data_received(data)
-
-    def parse(self, data: bytes) -> None:
-        super().data_received(data)
-
-    def take(self, data: bytes) -> bool:
-        if self.transport is not None:
-            self.transport.write(data)
-        return not self.writing_paused
-
-    async def room(self) -> None:
-        await StreamWriter(self, asyncio.get_running_loop()).drain()
-
-    @override
-    async def shutdown(self, timeout: float | None = None) -> None:
-        if (relay := self.relay) is not None:
-            await relay.stop(timeout)
-            relay.cancel()
-        await super().shutdown(timeout)
 
     @override
     def handle_error(
@@ -138,17 +89,8 @@ class ClientConnection(RequestHandler):
         has not read yet.
         """
         finished = await super().finish_response(request, resp, start_time)
-        if self.relay is not None:
-            self.relay.note_answer(keeps_connection=bool(resp.keep_alive))
         if self._rejected and self.transport is not None:
             if self.transport.can_write_eof():
                 self.transport.write_eof()
             await asyncio.sleep(_LINGER_SECONDS)
         return finished
-
-
-def note_caller(request: web.BaseRequest) -> None:
-    """Tell the relay of the request's connection, if it has one, who the current caller is."""
-    connection = request.protocol
-    if isinstance(connection, ClientConnection) and connection.relay is not None:
-        connection.relay.note_caller()

@@ -22,14 +22,13 @@ from aiohttp import web
 from shoal.common.engine_http import versions
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import acting_as
-from shoal.common.engine_http.client_connection import ClientConnections, MakeRelay, note_caller
+from shoal.common.engine_http.client_connection import ClientConnections
 from shoal.common.engine_http.error_responses import (
     disk_full_error,
     error_response,
     response_to,
     text_response_to,
 )
-from shoal.common.engine_http.relay import FindServer, Relay
 from shoal.common.engine_http.router import Route, Router
 from shoal.model.audit import SHOAL, Caller
 from shoal.model.errors import ClusterError
@@ -105,15 +104,7 @@ class EngineServer:
 
     async def serve_socket(self, bound: socket.socket, guard: Guard | None = None) -> None:
         """Listen on a socket that is already bound."""
-        await self._accept(bound, await self._runner(guard))
-
-    async def serve_with_relay(self, bound: socket.socket, find_server: FindServer) -> None:
-        """As `serve_socket`; requests for another server may go past the handlers (`relay`)."""
-        make_relay = partial(Relay, find_server=find_server, group=self._group)
-        await self._accept(bound, await self._runner(None, make_relay))
-
-    async def _accept(self, bound: socket.socket, runner: web.ServerRunner) -> None:
-        await web.SockSite(runner, bound, backlog=_BACKLOG).start()
+        await web.SockSite(await self._runner(guard), bound, backlog=_BACKLOG).start()
         self._sockets.append(bound)
 
     async def protocol_factory(self) -> web.Server:
@@ -141,10 +132,8 @@ class EngineServer:
             self._runners.remove(runner)
             await runner.cleanup()
 
-    async def _runner(
-        self, guard: Guard | None, make_relay: MakeRelay | None = None
-    ) -> web.ServerRunner:
-        server = ClientConnections(partial(self._serve, guard=guard), make_relay)
+    async def _runner(self, guard: Guard | None) -> web.ServerRunner:
+        server = ClientConnections(partial(self._serve, guard=guard), handler_cancellation=True)
         runner = web.ServerRunner(server, shutdown_timeout=_SHUTDOWN_SECONDS)
         await runner.setup()
         self._runners.append(runner)
@@ -178,7 +167,6 @@ class EngineServer:
                 if guard is not None:
                     guard(call)
                 _send_continue(call)
-                note_caller(request)
                 return await self._run(route, call)
         except ClusterError as error:
             log.debug("request refused", path=request.path, reason=str(error))

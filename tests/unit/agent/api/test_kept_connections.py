@@ -17,10 +17,9 @@ from shoal.common.engine_http.connection_pool import (
     CollectedResponse,
     ConnectionPool,
 )
-from shoal.common.engine_http.plain_requests import PlainRequest
 from shoal.common.engine_http.response_framing import ResponseFraming
 from shoal.common.engine_http.router import Router
-from shoal.common.engine_http.server import EngineServer, bind_unix
+from shoal.common.engine_http.server import EngineServer
 from tests.unit.agent.api.test_other_hosts import Node
 
 LARGE = 40 << 20
@@ -78,7 +77,7 @@ async def agent(directory: Path) -> AsyncIterator[Path]:
     router, gateway = Router(), ClusterGateway(directory / "manager.sock", Node(manager=True))
     add_routes(router, gateway)
     async with asyncio.timeout(PATIENCE), EngineServer(router) as server:
-        await server.serve_with_relay(bind_unix(directory / "agent.sock"), gateway.server_for)
+        await server.serve_unix(directory / "agent.sock")
         yield directory / "agent.sock"
 
 
@@ -256,32 +255,6 @@ async def test_events_leave_no_connection_behind(tmp_path: Path) -> None:
             warnings.simplefilter("always")
             gc.collect()
         assert [str(each.message) for each in said if each.category is ResourceWarning] == []
-
-
-@pytest.mark.parametrize(
-    ("target", "is_relayed"),
-    [
-        ("/nodes", True),
-        ("/v1.50/tasks?filters=%7B%7D", True),
-        ("/v1.24/services/create", True),
-        ("/services/shop_web.1-a/update?version=3", True),
-        ("/services/web/logs?follow=1", False),
-        ("/tasks/abc/logs", False),
-        ("/services/../containers/json", False),
-        ("/swarm/leave", False),
-        ("/containers/json", False),
-        ("/networks", False),
-    ],
-)
-def test_only_a_managers_host_relays_and_only_what_is_about_objects(
-    tmp_path: Path, target: str, is_relayed: bool
-) -> None:
-    request = PlainRequest("GET", target, 0)
-    of_manager, of_worker = (
-        ClusterGateway(tmp_path, Node(manager=each)) for each in (True, False)
-    )
-    assert (of_manager.server_for(request) is not None) is is_relayed
-    assert of_worker.server_for(request) is None
 
 
 @pytest.mark.parametrize("is_open", [True, False], ids=["kept", "new"])

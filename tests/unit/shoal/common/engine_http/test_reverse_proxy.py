@@ -1,8 +1,7 @@
-"""The relay between real sockets: a client cannot tell it from a forwarding handler."""
+"""A forwarding server between a client and another server, on real sockets."""
 
 import asyncio
 import re
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -19,9 +18,8 @@ from shoal.common.engine_http.callers import (
     forwarded_caller,
 )
 from shoal.common.engine_http.connection_pool import NO_ANSWER, ConnectionPool
-from shoal.common.engine_http.relay import CALLER_SECONDS
 from shoal.common.engine_http.router import Router
-from shoal.common.engine_http.server import EngineServer, bind_unix
+from shoal.common.engine_http.server import EngineServer
 from shoal.model.audit import Caller, CallerKind
 
 OWNER = Caller(kind=CallerKind.USER, name="owner", via="socket")
@@ -43,7 +41,7 @@ class Servers:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.pool = ConnectionPool(directory / "back")
-        self.parsed = self.written = 0
+        self.written = 0
         self.begun, self.may_answer, self.left = (asyncio.Event() for _ in range(3))
 
     @asynccontextmanager
@@ -51,9 +49,7 @@ class Servers:
         router = Router()
         router.add("POST", "/{rest*}", self._forward, stream=True)
         async with EngineServer(router, identify=self._identify) as server:
-            await server.serve_with_relay(
-                bind_unix(self.directory / "front"), lambda _: self.pool
-            )
+            await server.serve_unix(self.directory / "front")
             self.reader, self.writer = await asyncio.open_unix_connection(
                 self.directory / "front"
             )
@@ -85,7 +81,6 @@ class Servers:
         return await forwarded_caller(call) if CALLER in call.request.headers else OWNER
 
     async def _forward(self, call: Call) -> web.StreamResponse:
-        self.parsed += 1
         return await reverse_proxy.forward(call, self.pool)
 
     async def _echo(self, call: Call) -> web.StreamResponse:
@@ -112,8 +107,8 @@ class Servers:
 
 
 @pytest.fixture
-async def relaying(tmp_path: Path) -> AsyncIterator[Servers]:
-    """The client has asked once, so its next request is relayed."""
+async def proxy(tmp_path: Path) -> AsyncIterator[Servers]:
+    """Both servers, with a pooled connection between them."""
     servers = Servers(tmp_path)
     async with servers.back(), servers.front():
         assert await servers.ask(request("/echo")) == b"owner 0"
@@ -121,103 +116,83 @@ async def relaying(tmp_path: Path) -> AsyncIterator[Servers]:
         servers.writer.close()
 
 
-async def test_later_requests_go_unparsed_in_the_name_of_the_same_caller(
-    relaying: Servers,
+async def test_requests_are_forwarded_with_their_caller(
+    proxy: Servers,
 ) -> None:
     for size in range(3):
-        assert await relaying.ask(request("/echo", "x" * size)) == b"owner %d" % size
-    assert relaying.parsed == 1
+        assert await proxy.ask(request("/echo", "x" * size)) == b"owner %d" % size
 
 
-async def test_the_caller_is_looked_up_again_after_a_while(
-    relaying: Servers, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monotonic = time.monotonic
-    monkeypatch.setattr("time.monotonic", lambda: monotonic() + CALLER_SECONDS)
-    for _ in range(2):
-        assert await relaying.ask(request("/echo")) == b"owner 0"
-    assert relaying.parsed == 2
-
-
-async def test_a_caller_that_one_request_names_is_not_that_of_the_next(
-    relaying: Servers,
+async def test_caller_header_applies_to_one_request_only(
+    proxy: Servers,
 ) -> None:
     named = request("/echo", field=f"{CALLER}: {encode_caller(OTHER)}\r\n")
-    assert await relaying.ask(named) == b"other 0"
-    assert await relaying.ask(request("/echo")) == b"owner 0"
+    assert await proxy.ask(named) == b"other 0"
+    assert await proxy.ask(request("/echo")) == b"owner 0"
 
 
-async def test_a_request_may_be_cut_anywhere(relaying: Servers) -> None:
+async def test_request_may_be_split_at_any_byte(proxy: Servers) -> None:
     """Its body looks like a request, and must never be taken for one."""
     body = request("/slow").decode()
     whole = request("/echo", body)
     for cut in range(len(whole) - 1, 0, -1):
-        relaying.writer.write(whole[:cut])
+        proxy.writer.write(whole[:cut])
         for _ in range(3):  # the server reads the first piece
             await asyncio.sleep(0)
-        assert await relaying.ask(whole[cut:]) == b"owner %d" % len(body)
-        assert await relaying.ask(request("/echo")) == b"owner 0"
-    assert not relaying.begun.is_set()
+        assert await proxy.ask(whole[cut:]) == b"owner %d" % len(body)
+        assert await proxy.ask(request("/echo")) == b"owner 0"
+    assert not proxy.begun.is_set()
 
 
-@pytest.mark.parametrize("first", ["", "Pragma: no-cache\r\n"], ids=["relayed", "parsed"])
 @pytest.mark.parametrize("more", [1, 3])
-async def test_requests_that_do_not_wait_are_answered_in_order(
-    relaying: Servers, first: str, more: int
-) -> None:
-    relaying.writer.write(request("/slow", field=first))
-    await relaying.begun.wait()
+async def test_pipelined_requests_are_answered_in_order(proxy: Servers, more: int) -> None:
+    proxy.writer.write(request("/slow"))
+    await proxy.begun.wait()
     for size in range(more):
-        relaying.writer.write(request("/echo", "x" * size))
+        proxy.writer.write(request("/echo", "x" * size))
         for _ in range(20):  # time enough to overtake
             await asyncio.sleep(0)
-    relaying.may_answer.set()
-    answers = [await relaying.answer() for _ in range(1 + more)]
+    proxy.may_answer.set()
+    answers = [await proxy.answer() for _ in range(1 + more)]
     assert answers == [b"slow", *(b"owner %d" % size for size in range(more))]
 
 
-async def test_a_client_that_leaves_ends_its_request(relaying: Servers) -> None:
-    relaying.writer.write(request("/slow"))
-    await relaying.begun.wait()
-    relaying.writer.close()
-    await relaying.left.wait()
-    assert relaying.parsed == 1
+async def test_client_disconnect_cancels_the_request(proxy: Servers) -> None:
+    proxy.writer.write(request("/slow"))
+    await proxy.begun.wait()
+    proxy.writer.close()
+    await proxy.left.wait()
 
 
-async def test_an_answer_comes_no_faster_than_the_client_reads(relaying: Servers) -> None:
-    relaying.writer.write(request("/large"))
-    end = await relaying.reader.read(1)
+async def test_slow_client_slows_down_the_server(proxy: Servers) -> None:
+    proxy.writer.write(request("/large"))
+    end = await proxy.reader.read(1)
     for _ in range(1000):
         await asyncio.sleep(0)
-    assert relaying.written < LARGE / 8
+    assert proxy.written < LARGE / 8
     while not end.endswith(b"\r\n0\r\n\r\n"):
-        end = end[-8:] + await relaying.reader.read(1 << 20)
-    assert await relaying.ask(request("/echo")) == b"owner 0"
-    assert relaying.parsed == 1
+        end = end[-8:] + await proxy.reader.read(1 << 20)
+    assert await proxy.ask(request("/echo")) == b"owner 0"
 
 
-async def test_an_answer_that_breaks_off_ends_the_connection(relaying: Servers) -> None:
-    relaying.writer.write(request("/broken"))
-    assert (await relaying.reader.read()).endswith(b"a part\r\n")
-    assert relaying.parsed == 1
+async def test_truncated_response_closes_the_client_connection(proxy: Servers) -> None:
+    proxy.writer.write(request("/broken"))
+    assert (await proxy.reader.read()).endswith(b"a part\r\n")
 
 
-async def test_a_server_that_is_gone_is_named_and_the_connection_goes_on(
+async def test_client_connection_survives_an_unavailable_server(
     tmp_path: Path,
 ) -> None:
     servers = Servers(tmp_path)
     servers.pool.stop_waiting()
     async with servers.front():
-        parsed, relayed = [await servers.ask(request("/echo")) for _ in range(2)]
-        assert NO_ANSWER.encode() in relayed
-        assert relayed == parsed
+        assert NO_ANSWER.encode() in await servers.ask(request("/echo"))
         async with servers.back():
             assert await servers.ask(request("/echo")) == b"owner 0"
-        assert servers.parsed == 1
         servers.writer.close()
 
 
-async def test_a_server_that_stops_finishes_the_answer(tmp_path: Path) -> None:
+async def test_stopping_proxy_finishes_the_response(tmp_path: Path) -> None:
     servers = Servers(tmp_path)
     async with servers.back():
         async with servers.front():
