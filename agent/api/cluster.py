@@ -8,12 +8,10 @@ forwarded byte by byte, including streams and upgraded connections, without bein
 
 import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Any, Protocol
-from urllib.parse import urlencode
 
-import aiohttp
 import msgspec
 import structlog
 from aiohttp import web
@@ -23,16 +21,11 @@ from agent.cluster.join_and_leave import JoinRequest
 from shoal.common.cluster.advertise import is_beside_swarm
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.callers import caller_line
-from shoal.common.engine_http.connection_pool import (
-    NO_ANSWER,
-    CollectedResponse,
-    ConnectionPool,
-    connect_with_retries,
-)
-from shoal.common.engine_http.error_responses import error_from_status
+from shoal.common.engine_http.callers import caller_headers
+from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build_target
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient, no_answer
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import LOCKED_MESSAGE
 from shoal.common.host.swarm_ports import describe_ports
@@ -41,7 +34,6 @@ from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.spec.cluster import RemoteManager, RemoteManagers
 from shoal.model.subnet_conflicts import RouteConflicts
 
-_OK = 200
 ROOTS = ("swarm", "nodes", "services", "tasks", "secrets", "configs", "shoal")
 
 NOT_IN_SWARM = (
@@ -64,7 +56,6 @@ LOCKED_LEAVES = (
 )
 _INFO_SECONDS = 5.0
 _ASK_SECONDS = 30.0
-_REFUSED = 400
 
 JSONLines = AsyncIterable[bytes]
 
@@ -116,9 +107,7 @@ class ManagerClient(Protocol):
         """Whether a manager runs on this host."""
         ...
 
-    async def ask(
-        self, method: str, path: str, query: Mapping[str, str], body: bytes = b""
-    ) -> Any:
+    async def ask(self, method: str, target: str, body: bytes = b"") -> Any:
         """Send a request to this host's manager; return the decoded answer.
 
         Raises:
@@ -175,8 +164,10 @@ class ClusterGateway:
     """Implements `Cluster`; forwards requests to this host's manager, if there is one."""
 
     def __init__(self, socket: Path, membership: Membership) -> None:
-        self._socket = socket
-        self._manager = ConnectionPool(socket)
+        self._manager = UnixClient(LOCAL_MANAGER, socket, caller_headers)
+        self._locked_manager = UnixClient(
+            LOCAL_MANAGER, socket.with_name("locked.sock"), caller_headers, max_idle=0
+        )
         self._membership = membership
 
     def stop_waiting(self) -> None:
@@ -207,16 +198,15 @@ class ClusterGateway:
                 await self._membership.set_managers(managers.remote_managers, incarnation)
                 return call.empty(204)
             case "POST", "/swarm/unlock" if _is_locked(self._membership.swarm_section()):
-                return await pipe(call, self._socket.with_name("locked.sock"))
+                return await reverse_proxy.forward(call, self._locked_manager)
             case _:
                 return await self._forward_to_manager(call)
 
     async def _forward_to_manager(self, call: Call) -> web.StreamResponse:
         call.is_forwarded = True
         self._check_is_manager()
-        if call.wants_upgrade:
-            return await pipe(call, self._socket)
-        return await reverse_proxy.forward(call, self._manager)
+        body = None if call.wants_upgrade else await call.raw_body()  # so it can be sent again
+        return await reverse_proxy.forward(call, self._manager, body=body)
 
     @property
     def is_manager(self) -> bool:
@@ -230,36 +220,14 @@ class ClusterGateway:
             raise Unavailable(LOCKED_MESSAGE)
         raise Unavailable(WORKER if section["NodeID"] else NOT_IN_SWARM)
 
-    async def ask(
-        self, method: str, path: str, query: Mapping[str, str], body: bytes = b""
-    ) -> Any:
+    async def ask(self, method: str, target: str, body: bytes = b"") -> Any:
         self._check_is_manager()
-        target = f"{path}?{urlencode(query)}" if query else path
-        status, answer = await self._request(method, target, body, _ASK_SECONDS)
-        if status >= _REFUSED:
-            raise error_from_status(status, str((answer or {}).get("message", "")))
-        return answer
-
-    async def _request(
-        self, method: str, target: str, body: bytes, seconds: float
-    ) -> tuple[int, Any]:
-        """Send a request to the manager; return status and decoded JSON.
-
-        Raises:
-            Unavailable: the manager does not answer.
-        """
-        lines = [f"{method} {target} HTTP/1.1", "Host: manager", f"Content-Length: {len(body)}"]
-        lines.append(caller_line())
-        if body:
-            lines.append("Content-Type: application/json")
-        request = "\r\n".join(lines).encode() + b"\r\n\r\n" + body
-        answer = CollectedResponse()
+        request = Request(method, target, [JSON_CONTENT] if body else [], body)
         try:
-            async with asyncio.timeout(seconds):
-                head = await self._manager.ask(method, request, answer)
-            return head.status, msgspec.json.decode(answer.body(head) or b"null")
-        except (ConnectionError, TimeoutError, msgspec.DecodeError) as error:
-            raise Unavailable(NO_ANSWER, retry_after=1) from error
+            async with asyncio.timeout(_ASK_SECONDS):
+                return await self._manager.fetch_json(request)
+        except TimeoutError as error:
+            raise no_answer(LOCAL_MANAGER) from error
 
     def assignments(self) -> Assignments:
         return self._membership.last_assignments()
@@ -268,22 +236,19 @@ class ClusterGateway:
         if not self.is_manager or HOP in call.request.headers:
             raise not_found
         call.is_forwarded = True
-        if reverse_proxy.can_reuse_connection(call):
-            return await reverse_proxy.forward(call, self._manager)
-        return await pipe(call, self._socket)
+        return await reverse_proxy.forward(call, self._manager)
 
     async def info(self) -> ClusterInfo:
         section = self._membership.swarm_section()
         if not section["ControlAvailable"]:
             return ClusterInfo(section, [*self._subnet_warnings(), *self._other_ports()])
         try:
-            status, answer = await self._request("GET", "/internal/info", b"", _INFO_SECONDS)
-        except Unavailable as error:
-            log.info("manager on this host does not answer", reason=str(error))
-            sentence = "the manager of this host does not answer"
-            return ClusterInfo({**section, "Error": sentence})
-        if status != _OK:
-            return ClusterInfo({**section, "Error": str(answer.get("message", ""))})
+            async with asyncio.timeout(_INFO_SECONDS):
+                answer = await self._manager.fetch_json(Request("GET", "/internal/info"))
+        except (ClusterError, TimeoutError) as error:
+            reason = str(error) or f"{LOCAL_MANAGER} does not answer"
+            log.info("no cluster info from the manager", reason=reason)
+            return ClusterInfo({**section, "Error": reason})
         return ClusterInfo(
             {**section, **answer["Swarm"]}, [*answer["Warnings"], *self._other_ports()]
         )
@@ -318,15 +283,9 @@ class ClusterGateway:
         if not self.is_manager:
             yield None
             return
-        connector = aiohttp.UnixConnector(str(self._socket))
-        limit = aiohttp.ClientTimeout(sock_connect=_INFO_SECONDS)
-        async with aiohttp.ClientSession(connector=connector, timeout=limit) as client:
-            try:
-                answer = await client.get("http://manager/events", params=query)
-            except aiohttp.ClientError as error:
-                raise Unavailable(NO_ANSWER, retry_after=1) from error
-            with closing(answer):
-                yield answer.content
+        request = Request("GET", build_target("/events", query=query))
+        async with self._manager.send(request) as response:
+            yield response.lines()
 
     def manager_version(self) -> str:
         agent = self._membership.agent
@@ -353,41 +312,6 @@ def add_routes(router: Router, cluster: Cluster) -> None:
 
 
 async def pipe(call: Call, path: Path) -> web.StreamResponse:
-    """Forward a request and its connection, which may be upgraded, to another API server.
-
-    The body may have any size; the other server checks it.
-    """
-    async with _open_socket(path) as (reader, writer):
-        lines = [
-            f"{call.request.method} {reverse_proxy.request_target(call)} HTTP/1.1",
-            "Host: docker",
-        ]
-        lines += [
-            f"{name}: {value}" for name, value in reverse_proxy.forwarded_headers(call).items()
-        ]
-        writer.write(("\r\n".join(lines) + "\r\n\r\n").encode("utf-8", "surrogateescape"))
-        try:
-            await reverse_proxy.send_body(call, writer)
-        except ConnectionError:
-            log.debug("manager answered before it had the whole body")
-        return await _relay_answer(call, reader, writer)
-
-
-@asynccontextmanager
-async def _open_socket(
-    path: Path,
-) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
-    reader, writer = await connect_with_retries(lambda: asyncio.open_unix_connection(path))
-    try:
-        yield reader, writer
-    finally:
-        writer.close()
-
-
-async def _relay_answer(
-    call: Call, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-) -> web.StreamResponse:
-    client = call.take_over()
-    manager = reverse_proxy.PlainUpstream(reader, writer)
-    await reverse_proxy.copy_both_ways(client, manager, upgraded=call.wants_upgrade)
-    return client.close()
+    """Forward a request with a body of any size to the manager."""
+    manager = UnixClient(LOCAL_MANAGER, path, caller_headers, max_idle=0)
+    return await reverse_proxy.forward(call, manager)

@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from functools import partial
 
-import aiohttp
 import msgspec
 import structlog
 from aiohttp import web
@@ -23,6 +22,7 @@ from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.shared_filters import EVENT_FILTERS
 from shoal.common.engine_http.timestamps import parse_time_range, to_nanoseconds
 from shoal.common.engine_http.versions import Version
+from shoal.model.errors import Unavailable
 
 log = structlog.get_logger(__name__)
 
@@ -138,7 +138,7 @@ async def _until_disconnected(lines: JSONLines | None) -> AsyncIterator[bytes]:
     try:
         async for line in lines:
             yield line
-    except aiohttp.ClientError as error:
+    except Unavailable as error:
         log.info("event stream of the manager broke off", reason=str(error))
 
 

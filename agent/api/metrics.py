@@ -49,7 +49,7 @@ class MetricsHandler:
             return []
         try:
             async with asyncio.timeout(_MANAGER_SECONDS):
-                answer = await self._manager.ask("GET", "/internal/metrics", {})
+                answer = await self._manager.ask("GET", "/internal/metrics")
         except (ClusterError, TimeoutError) as error:
             _log.debug("no metrics of the manager", reason=str(error))
             return [sample("manager_up", 0)]

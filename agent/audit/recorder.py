@@ -17,7 +17,7 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.audit_query import parse_selection
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
-from shoal.common.engine_http.error_responses import status_of
+from shoal.common.engine_http.error_statuses import status_of
 from shoal.common.engine_http.router import Route
 from shoal.model.audit import SHOAL, Entries, Entry
 from shoal.model.errors import ClusterError

@@ -6,20 +6,23 @@
 
 import asyncio
 import contextlib
-import io
+import math
 import shutil
 from collections.abc import Sequence
 from pathlib import Path
-from urllib.parse import urlencode
 
-import aiohttp
 import msgspec
 import structlog
 
 from shoal.common.cluster import advertise
 from shoal.common.cluster.known_managers import save_managers
-from shoal.common.engine_http.callers import CALLER, current_caller, encode_caller
-from shoal.common.engine_http.error_responses import error_from_status
+from shoal.common.engine_http.callers import (
+    caller_headers,
+)
+from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build_target
+from shoal.common.engine_http.error_statuses import error_from_status
+from shoal.common.engine_http.response_parser import parse_error
+from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import LOCKED_MESSAGE, is_locked, remove_unlocked_key
 from shoal.common.host.force_new_cluster_request import (
@@ -84,13 +87,12 @@ class LocalManager:
 
         The cluster's hosts get subnets that do not overlap `routes`, this host's own.
         """
-        query = urlencode([("route", each) for each in routes if ":" not in each])
+        query = [("route", route) for route in routes if ":" not in route]
+        target = build_target("/swarm/init", query=query)
         await self._host.start_manager()
         try:
             async with asyncio.timeout(CREATE_SECONDS):
-                return await self._request(
-                    "founding.sock", "POST", f"/swarm/init?{query}", body
-                )
+                return await self._request("founding.sock", "POST", target, body)
         except TimeoutError as error:
             raise Unavailable("founding the cluster took too long, see the log") from error
 
@@ -229,24 +231,14 @@ class LocalManager:
         clear_force_new_cluster_request(self._config.state)
 
     async def _request(
-        self, socket: str, method: str, path: str, body: bytes = b""
+        self, socket: str, method: str, target: str, body: bytes = b""
     ) -> tuple[int, bytes]:
         """Send a request to the starting manager; wait until it listens."""
-        headers = {"Content-Type": "application/json", CALLER: encode_caller(current_caller())}
-        while True:
-            connector = aiohttp.UnixConnector(str(Path(self._config.run) / socket))
-            try:
-                async with (
-                    aiohttp.ClientSession(connector=connector) as client,
-                    client.request(
-                        method, f"http://manager{path}", data=io.BytesIO(body), headers=headers
-                    ) as answer,
-                ):
-                    return answer.status, await answer.read()
-            except aiohttp.ClientConnectorError:
-                await asyncio.sleep(_POLL_SECONDS)  # the manager does not listen yet
-            except aiohttp.ClientError as error:
-                raise Unavailable(f"the manager ended while it began: {error}") from error
+        path = Path(self._config.run) / socket
+        client = UnixClient(
+            LOCAL_MANAGER, path, caller_headers, wait_seconds=math.inf, max_idle=0
+        )
+        return await client.fetch(Request(method, target, [JSON_CONTENT], body))
 
 
 def check_force_new_cluster(
@@ -293,7 +285,7 @@ def check_restore_in_place(role: Role, removed: str, *, force: bool) -> None:
 
 
 def _error(status: int, body: bytes) -> ClusterError:
-    return error_from_status(status, msgspec.json.decode(body, type=dict[str, str])["message"])
+    return error_from_status(status, parse_error(status, body).message)
 
 
 def _remove_tree(directory: Path) -> None:

@@ -1,14 +1,12 @@
 """The interface through which a manager connects to agents."""
 
 import asyncio
-from typing import Protocol
-
-from msgspec import Struct
+from typing import NamedTuple, Protocol
 
 from shoal.model.ids import NodeID
 
 
-class AgentConnection(Struct, frozen=True):
+class AgentConnection(NamedTuple):
     """A new connection to an agent's Engine API; nothing was sent on it yet."""
 
     reader: asyncio.StreamReader

@@ -8,20 +8,20 @@ in both directions until both sides have ended, hijacked connections included.
 """
 
 import asyncio
-from urllib.parse import quote
 
 import msgspec
 import structlog
 from aiohttp import web
 
-from manager.agents.agent_http import get, read_response_head, request_head
+from manager.agents.agent_http import agent_client, get
 from manager.api.backend import Backend
 from manager.store.memory import Memory
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Router
-from shoal.model.errors import ClusterError, NotFound, Unavailable
+from shoal.model.errors import ClusterError, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.states import NodeState
 
@@ -89,7 +89,7 @@ class ContainerHandlers:
             NotFound: also if a node is silent, as clients look for other kinds only after that.
         """
         operations = self._backend.operations
-        target = f"/{route}/{quote(name_or_id, safe='')}/json"
+        target = build_target(f"/{route}", name_or_id, "json")
         silent = {
             node.id: node.hostname or node.id
             for node in operations.memory.nodes()
@@ -122,32 +122,8 @@ class ContainerHandlers:
         return min(found)
 
     async def forward(self, call: Call, node: NodeID) -> web.StreamResponse:
-        connection = await self._backend.agents.connect(node)
-        try:
-            head = request_head(
-                call.request.method,
-                reverse_proxy.request_target(call),
-                reverse_proxy.forwarded_headers(call),
-            )
-            connection.writer.write(head)
-            await reverse_proxy.send_body(call, connection.writer)
-            response = await read_response_head(connection, node)
-            if reverse_proxy.can_reuse_connection(call):
-                return await reverse_proxy.forward_response(call, response, connection.reader)
-            client = call.take_over()
-            client.send_head(response.raw)
-            kind = (
-                reverse_proxy.LengthPrefixedUpstream
-                if call.half_closes
-                else reverse_proxy.PlainUpstream
-            )
-            agent = kind(connection.reader, connection.writer)
-            await reverse_proxy.copy_both_ways(client, agent, upgraded=call.wants_upgrade)
-            return client.close()
-        except (OSError, ValueError) as error:
-            raise Unavailable(f"the connection to node {node} broke: {error}") from error
-        finally:
-            connection.writer.close()
+        client = agent_client(self._backend.agents, node)
+        return await reverse_proxy.forward(call, client, over_tls=True)
 
 
 def container_node(memory: Memory, name_or_id: str) -> NodeID | None:

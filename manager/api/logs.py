@@ -10,17 +10,19 @@ where it broke.
 import asyncio
 from collections.abc import Sequence
 from itertools import starmap
-from urllib.parse import urlencode
 
 import msgspec
 import structlog
 from aiohttp import web
 
-from manager.agents.agent_http import read_response_body, read_response_head, request_head
+from manager.agents.agent_http import (
+    agent_client,
+)
 from manager.api.backend import Backend
 from manager.control.lookup import find_service, find_task
 from shoal.common.engine_http import frames
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.client_request import Request, build_target
 from shoal.common.engine_http.log_lines import (
     CONTINUATION,
     LineSplitter,
@@ -237,26 +239,19 @@ class TaskLogReader:
     async def run(self, backend: Backend, lines: asyncio.Queue[bytes | None]) -> None:
         """Read until the agent ends the stream; call it again to continue after an error."""
         self.resume()
-        connection = await backend.agents.connect(self._node)
-        try:
-            connection.writer.write(
-                request_head("GET", self._target(), {"Connection": "close"})
-            )
-            await connection.writer.drain()
-            response = await read_response_head(connection, self._node)
+        client = agent_client(backend.agents, self._node)
+        async with client.send(Request("GET", self._target())) as response:
             if response.status == 404:
                 raise NotFound(f"node {self._node} has no container {self._container}")
             if response.status != 200:
                 raise InvalidArgument(f"node {self._node} answers {response.status}")
             splitter = LineSplitter(terminal=self._options.terminal)
-            async for data in read_response_body(connection, response):
+            async for data in response.body:
                 if chunk := self._to_client(splitter, data):
                     await lines.put(chunk)
                 await asyncio.sleep(0)  # let other requests run during a long log
             if chunk := b"".join(starmap(self.client_line, splitter.last_line())):
                 await lines.put(chunk)
-        finally:
-            connection.writer.close()
 
     def resume(self) -> None:
         """Prepare for a new connection, which may repeat lines that the client has already."""
@@ -273,7 +268,9 @@ class TaskLogReader:
             "tail": "all" if self._last_timestamp else options.tail,
         }
         since = self._last_timestamp.decode("ascii", "replace") or options.since
-        return f"/containers/{self._container}/logs?" + urlencode({**query, "since": since})
+        return build_target(
+            "/containers", self._container, "logs", query={**query, "since": since}
+        )
 
     def _to_client(self, splitter: LineSplitter, data: bytes) -> bytes:
         """Return what the client gets for some data from the agent."""

@@ -1,22 +1,18 @@
 """Volumes of any host: where they are, their archives, holds, and copies between hosts."""
 
-from contextlib import closing
-from http import HTTPStatus
-
-import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents.agent_http import read_response_body, read_response_head, request_head
-from manager.agents.connector import AgentConnection
+from manager.agents.agent_http import (
+    agent_client,
+)
 from manager.api.backend import Backend
 from manager.api.containers import ContainerHandlers
 from manager.backup import volume_moves
 from manager.backup.restore_target import restore_target
 from manager.control.lookup import find_node
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.error_responses import error_from_status
-from shoal.common.engine_http.response_framing import ResponseHead
+from shoal.common.engine_http.client_request import Request, build_target
 from shoal.common.engine_http.router import Router
 from shoal.model.api.volume_transfer import (
     ARCHIVE_PATH,
@@ -30,8 +26,7 @@ from shoal.model.api.volume_transfer import (
     HoldStatus,
 )
 from shoal.model.changes import Create, Delete, Group, Update
-from shoal.model.errors import InvalidArgument, Unavailable
-from shoal.model.ids import NodeID
+from shoal.model.errors import InvalidArgument
 
 
 class VolumeTransferHandlers:
@@ -117,32 +112,11 @@ class VolumeTransferHandlers:
         )
         if hold.source is None or hold.target is None or name not in hold.volumes:
             raise InvalidArgument(f"this hold does not move volume {name}")
-        path = f"{ARCHIVE_PATH}?{call.request.rel_url.raw_query_string}"
-        try:
-            await self._copy(path, hold.source, hold.target)
-        except OSError as error:
-            raise Unavailable(f"the copy of volume {name} broke off: {error}") from error
+        target = build_target(ARCHIVE_PATH, query=list(call.request.query.items()))
+        sender = agent_client(self._backend.agents, hold.source)
+        receiver = agent_client(self._backend.agents, hold.target)
+        async with sender.send(Request("GET", target)) as archive:
+            await archive.raise_for_status()
+            async with receiver.send(Request("POST", target, body=archive.body)) as response:
+                await response.raise_for_status()
         return call.empty()
-
-    async def _copy(self, path: str, source: NodeID, target: NodeID) -> None:
-        sender = await self._backend.agents.connect(source)
-        with closing(sender.writer):
-            sender.writer.write(request_head("GET", path, {}))
-            head = await _accepted(sender, source)
-            receiver = await self._backend.agents.connect(target)
-            with closing(receiver.writer) as writer:
-                writer.write(request_head("POST", path, {"Transfer-Encoding": "chunked"}))
-                async for chunk in read_response_body(sender, head):
-                    writer.write(b"%x\r\n%s\r\n" % (len(chunk), chunk))
-                    await writer.drain()
-                writer.write(b"0\r\n\r\n")
-                await _accepted(receiver, target)
-
-
-async def _accepted(connection: AgentConnection, node: NodeID) -> ResponseHead:
-    """Return the head of an agent's answer, or raise its error."""
-    head = await read_response_head(connection, node)
-    if head.status < HTTPStatus.BAD_REQUEST:
-        return head
-    body = b"".join([chunk async for chunk in read_response_body(connection, head)])
-    raise error_from_status(head.status, msgspec.json.decode(body)["message"])

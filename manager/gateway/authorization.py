@@ -13,13 +13,15 @@ from yarl import URL
 from manager.access.control import AccessControl
 from manager.access.sessions import Principal
 from manager.api.backend import LOCAL_READ
-from manager.gateway.request_limits import RequestLimits
-from manager.gateway.upstream import Answer, Request, Upstream
+from manager.gateway.request_limits import RequestLimits, read_body
 from shoal.common.engine_http import body, versions
 from shoal.common.engine_http.callers import CALLER, encode_caller
+from shoal.common.engine_http.client import Response
+from shoal.common.engine_http.client_request import Request
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.masking import MaskedStream, masked, masked_volume_options
 from shoal.common.engine_http.router import compile_pattern
+from shoal.common.engine_http.unix_client import UnixClient
 from shoal.model.access.api import Role
 from shoal.model.access.records import AccessSettings, EndedSession, OidcProvider, User
 from shoal.model.access.roles import TABLE, Row
@@ -61,7 +63,7 @@ class Gateway:
     """Sends requests in somebody's name, for as long as they keep their role."""
 
     def __init__(
-        self, access: AccessControl, upstream: Upstream, limits: RequestLimits
+        self, access: AccessControl, upstream: UnixClient, limits: RequestLimits
     ) -> None:
         self._operations = access.operations
         self._upstream = upstream
@@ -69,7 +71,7 @@ class Gateway:
         self._under_way: list[tuple[Client, Role]] = []
 
     @asynccontextmanager
-    async def send(self, client: Client, request: Request) -> AsyncIterator[Answer]:
+    async def send(self, client: Client, request: Request) -> AsyncIterator[Response]:
         principal = client.authenticate()
         path = versions.split_path(request.target.partition("?")[0])[1]
         row, name = find_row(request.method, path)
@@ -85,7 +87,7 @@ class Gateway:
         if role is not Role.ADMIN:
             request = await self._limited(row, request, name)
         if request.upgrade:
-            request = replace(request, body=await request.read())
+            request = replace(request, body=await read_body(request))
         headers = [one for one in request.headers if one[0].lower() not in _NEVER_PASSED]
         headers.append((CALLER, encode_caller(principal.caller(client.via, client.address))))
         if client.via == "dashboard" and request.method == "GET":
@@ -93,7 +95,8 @@ class Gateway:
         self._under_way.append((client, role))
         try:
             async with self._upstream.send(replace(request, headers=tuple(headers))) as answer:
-                yield _as_seen_by(role, row, answer)
+                _restrict_to_role(role, row, answer)
+                yield answer
         finally:
             self._under_way.remove((client, role))
 
@@ -125,7 +128,7 @@ class Gateway:
             upgrade=request.upgrade if row.hijacks else "",
         )
         if row.hijacks:
-            data = await asyncio.to_thread(_checked_json, await request.read())
+            data = await asyncio.to_thread(_checked_json, await read_body(request))
             request = replace(request, body=data)
         return await self._limits.checked(row.check, request, name) if row.check else request
 
@@ -142,9 +145,9 @@ def _still_has(client: Client, role: Role) -> bool:
         return False
 
 
-def _as_seen_by(role: Role, row: Row, answer: Answer) -> Answer:
+def _restrict_to_role(role: Role, row: Row, answer: Response) -> None:
     if role is not Role.ADMIN and not row.hijacks:
-        answer = answer._replace(hijacked=None)
+        answer.hijacked = None
     if not role.includes(row.unmasked_for):
         stream = MaskedStream(masked)
     elif role is row.unmasked_for is Role.DEPLOYER and row.role is Role.VIEWER:
@@ -152,9 +155,9 @@ def _as_seen_by(role: Role, row: Row, answer: Answer) -> Answer:
             masked_volume_options
         )  # services, tasks and containers have mounts
     else:
-        return answer
-    headers = {name: text for name, text in answer.headers.items() if name != "content-length"}
-    return answer._replace(headers=headers, body=_masked(answer.body, stream))
+        return
+    answer.headers = {k: v for k, v in answer.headers.items() if k != "content-length"}
+    answer.body = _masked(answer.body, stream)
 
 
 async def _masked(chunks: AsyncIterator[bytes], stream: MaskedStream) -> AsyncIterator[bytes]:

@@ -19,10 +19,11 @@ from manager.gateway import browser_rules
 from manager.gateway.authorization import Client, Gateway
 from manager.gateway.connections import Connections
 from manager.gateway.login import bearer_token
-from manager.gateway.upstream import Answer, Request
 from shoal.common.engine_http import body, reverse_proxy
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.error_responses import status_of
+from shoal.common.engine_http.client import Response
+from shoal.common.engine_http.client_request import Request
+from shoal.common.engine_http.error_statuses import status_of
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
 
 _REQUEST_SECONDS = 30.0
@@ -100,13 +101,12 @@ def _request(call: Call, prefix: str) -> Request:
     )
 
 
-async def _respond(call: Call, answer: Answer) -> web.StreamResponse:
+async def _respond(call: Call, answer: Response) -> web.StreamResponse:
     if answer.hijacked is not None:
-        lines = [f"HTTP/1.1 {answer.status} {'UPGRADED' if answer.status == 101 else 'OK'}"]
-        lines += [f"{name.title()}: {value}" for name, value in answer.headers.items()]
         client = call.take_over()
-        client.send_head("\r\n".join([*lines, "", ""]).encode("latin-1"))
-        await reverse_proxy.copy_both_ways(client, answer.hijacked, upgraded=True)
+        client.send_head(answer.head.raw)
+        upstream = reverse_proxy.PlainUpstream(*answer.hijacked)
+        await reverse_proxy.copy_both_ways(client, upstream, upgraded=True)
         return client.close()
     headers = {k.title(): v for k, v in answer.headers.items() if k not in _NOT_FORWARDED}
     response = web.StreamResponse(status=answer.status, headers=headers | browser_rules.HEADERS)
@@ -135,10 +135,10 @@ async def _receive_request(socket: web.WebSocketResponse) -> tuple[str, Request]
     )
 
 
-async def _relay(socket: web.WebSocketResponse, answer: Answer) -> None:
+async def _relay(socket: web.WebSocketResponse, answer: Response) -> None:
     head = {"status": answer.status, "contentType": answer.headers.get("content-type", "")}
     if answer.status >= 400:
-        head["message"] = await answer.error_message()
+        head["message"] = str(await answer.error())
     await socket.send_json(head)
     if answer.status >= 300 or answer.status == 204:
         return
@@ -147,7 +147,7 @@ async def _relay(socket: web.WebSocketResponse, answer: Answer) -> None:
         with contextlib.suppress(ConnectionError):  # the process has ended
             async for message in socket:
                 if message.type is WSMsgType.BINARY and answer.hijacked is not None:
-                    await answer.hijacked.send(message.data)
+                    await reverse_proxy.PlainUpstream(*answer.hijacked).send(message.data)
         output.cancel()
 
 

@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
-from urllib.parse import quote
 
 import msgspec
 from msgspec.structs import replace
@@ -16,9 +15,11 @@ from yarl import URL
 
 from manager.gateway.host_resources import BUILT_IN_NETWORKS, HostResources
 from manager.gateway.store_limits import StoreLimits
-from manager.gateway.upstream import Request, Upstream
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http import body, versions
+from shoal.common.engine_http.call import BODY_LIMIT
+from shoal.common.engine_http.client import Client
+from shoal.common.engine_http.client_request import Request, build_target
 from shoal.model.access import privileges
 from shoal.model.access.image_names import NameChanges
 from shoal.model.access.privileges import refuse
@@ -52,7 +53,7 @@ class _Connection(EngineJSON, frozen=True, kw_only=True):
 class RequestLimits:
     """Asks the API about containers, so the limits hold on hosts of any version."""
 
-    def __init__(self, upstream: Upstream, hosts: HostResources, store: StoreLimits) -> None:
+    def __init__(self, upstream: Client, hosts: HostResources, store: StoreLimits) -> None:
         self._store = store
         self._upstream = upstream
         self._hosts = hosts
@@ -72,7 +73,7 @@ class RequestLimits:
                 refuse("the build asks for", await self._hosts.host_networks(modes))
                 return request
             case Check.NEW_EXEC:
-                data = await request.read()
+                data = await read_body(request)
                 command = await body.decode_paced(data, _Exec)
                 refuse("the exec asks for", ["privileges"] * command.privileged)
                 return _with_id(replace(request, body=data), await self._container_id(name))
@@ -81,12 +82,12 @@ class RequestLimits:
             case Check.NEW_NETWORK | Check.NETWORK:
                 return await self._network(check, request, name)
             case Check.CONNECTED_CONTAINER:
-                asked = await body.decode_paced(await request.read(), _Connection)
+                asked = await body.decode_paced(await read_body(request), _Connection)
                 found = await self._container_id(asked.container)
                 refuse("this changes", await self._hosts.host_networks([name]))
                 data = msgspec.json.encode(replace(asked, container=found))
             case Check.NEW_CONTAINER:
-                new = await body.decode_paced(await request.read(), ContainerCreate)
+                new = await body.decode_paced(await read_body(request), ContainerCreate)
                 data = msgspec.json.encode(await self._new_container(new))
         return replace(request, body=data)
 
@@ -102,11 +103,11 @@ class RequestLimits:
     async def _network(self, check: Check, request: Request, name: str) -> Request:
         """Deployers remove only the networks that they could create."""
         if check is Check.NEW_NETWORK:
-            data = await request.read()
+            data = await read_body(request)
             network = await body.decode_paced(data, NetworkSpec)
             refuse(f"network {network.name} asks for", privileges.of_network(network))
             return replace(request, body=data)
-        shown = await self._upstream.get(f"/networks/{quote(name, safe='')}")
+        shown = await self._get("/networks", name)
         options = {key: value for key, value in shown["Options"].items() if key != VXLAN_IDS}
         network = body.convert(shown | {"Options": options}, NetworkSpec)
         refuse(f"network {network.name} has", privileges.of_network(network))
@@ -115,12 +116,12 @@ class RequestLimits:
     async def _volume(self, check: Check, request: Request, name: str) -> Request:
         """Deployers remove only the volumes that they could create."""
         if check is Check.NEW_VOLUME:
-            data = await request.read()
+            data = await read_body(request)
             options = (await body.decode_paced(data, _Volume)).driver_opts
             refuse("the volume asks for", (f"the driver option {key}" for key in options))
             return replace(request, body=data)
         with suppress(NotFound):  # the host answers that, or accepts it with `force`
-            shown = await self._upstream.get(f"/volumes/{quote(name, safe='')}")
+            shown = await self._get("/volumes", name)
             options = shown["Options"] or {}
             refuse(f"volume {name} has", (f"the driver option {key}" for key in options))
         return replace(request, body=b"")
@@ -154,7 +155,7 @@ class RequestLimits:
 
     async def _container_id(self, name: str, depth: int = 0) -> str:
         """Return the id of a container that has no privileges, nor shares those of another."""
-        shown = await self._upstream.get(f"/containers/{quote(name, safe='')}/json")
+        shown = await self._get("/containers", name, "json")
         host, mounts = await asyncio.to_thread(_host_config, shown), shown["Mounts"]
         found = [
             *privileges.of_host_config(host),
@@ -182,10 +183,25 @@ class RequestLimits:
         return str(shown["Id"])
 
     async def _exec_id(self, name: str) -> str:
-        shown = await self._upstream.get(f"/exec/{quote(name, safe='')}/json")
+        shown = await self._get("/exec", name, "json")
         refuse("the exec has", ["privileges"] * shown["ProcessConfig"]["privileged"])
         await self._container_id(shown["ContainerID"])
         return str(shown["ID"])
+
+    async def _get(self, path: str, *segments: str) -> Any:
+        return await self._upstream.fetch_json(Request("GET", build_target(path, *segments)))
+
+
+async def read_body(request: Request) -> bytes:
+    """Return the whole body of a request; a stream can be read once."""
+    if isinstance(request.body, bytes):
+        return request.body
+    data = bytearray()
+    async for chunk in request.body:
+        data += chunk
+        if len(data) > BODY_LIMIT:
+            raise InvalidArgument(f"request body too large: the limit is {BODY_LIMIT} bytes")
+    return bytes(data)
 
 
 def _host_config(inspected: Any) -> HostConfig:

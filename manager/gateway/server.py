@@ -17,11 +17,11 @@ from manager.gateway.pages import CONTENT_TYPES, serve_file
 from manager.gateway.proxy import ProxyHandlers
 from manager.gateway.request_limits import RequestLimits
 from manager.gateway.store_limits import StoreLimits
-from manager.gateway.upstream import Upstream
 from shoal.common.aio.background import TaskOwner
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.engine_http.unix_client import LOCAL_API, UnixClient
 from shoal.common.host.config import HostConfig
 from shoal.model.access.api import OIDC_CALLBACK_PATH
 from shoal.model.errors import NotFound
@@ -34,10 +34,11 @@ class DashboardServer(TaskOwner):
         super().__init__()
         self._access = access = backend.access
         self._connections = Connections(access.settings)
-        operations, hosts = backend.operations, HostResources(backend, config)
+        hosts = HostResources(backend, config)
         limits = StoreLimits(access, hosts)
         access.admit_names = limits.admit_names
-        upstream = Upstream(Path(config.run) / "docker.sock", operations.me)
+        # No keep-alive: two users never share a connection to the root socket.
+        upstream = UnixClient(LOCAL_API, Path(config.run) / "docker.sock", max_idle=0)
         self._gateway = Gateway(access, upstream, RequestLimits(upstream, hosts, limits))
         self._http: asyncio.Future[web.Server] = asyncio.get_running_loop().create_future()
 

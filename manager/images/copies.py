@@ -6,16 +6,16 @@ again after some minutes, or when a node comes or goes: a copy that is gone is m
 
 import asyncio
 from collections.abc import Sequence
-from urllib.parse import urlencode
 
 import structlog
 
-from manager.agents.agent_http import read_response_head, request_head
+from manager.agents.agent_http import ask
 from manager.agents.connector import AgentConnector
 from manager.images.hosts import COPIES, Copy, ImageHosts
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.aio.pacing import paced
+from shoal.common.engine_http.client_request import build_target
 from shoal.model.apps.project_binds import is_data_image
 from shoal.model.errors import ClusterError
 from shoal.model.formats.image_reference import parse_reference
@@ -96,22 +96,15 @@ class ImageCopies:
         return [node for node in hosts if node.id not in having][: max(missing, 0)]
 
     async def _copy(self, node: Node, name: str) -> bool:
-        head = request_head(
-            "POST", f"{PATH}?{urlencode({'image': name})}", {"Content-Length": "0"}
-        )
+        target = build_target(PATH, query={"image": name})
         try:
             async with asyncio.timeout(_COPY_SECONDS):
-                connection = await self._agents.connect(node.id)
-                try:
-                    connection.writer.write(head)
-                    answer = await read_response_head(connection, node.id)
-                finally:
-                    connection.writer.close()
+                status, _ = await ask("POST", self._agents, node.id, target)
         except (ClusterError, OSError) as error:  # a timeout is an OSError
             _log.warning("image not copied", image=name, node=node.id, reason=str(error))
             return False
-        if answer.status != _OK:  # the host's log says why
-            _log.warning("image not copied", image=name, node=node.id, status=answer.status)
+        if status != _OK:  # the host's log says why
+            _log.warning("image not copied", image=name, node=node.id, status=status)
             return False
         _log.info("image copied", image=name, node=node.id)
         return True

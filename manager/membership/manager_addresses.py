@@ -11,7 +11,7 @@ import asyncio
 import msgspec
 import structlog
 
-from manager.agents.agent_http import read_response_head, request_head
+from manager.agents.agent_http import ask
 from manager.agents.connector import AgentConnector
 from manager.membership.etcd_flags import peer_url
 from manager.membership.etcd_member import EtcdMembership, manager_info
@@ -80,20 +80,14 @@ class ManagerAddresses:
             for each, address in managers_in(self._memory).items()
         )
         body = msgspec.json.encode(RemoteManagers(remote_managers=managers))
-        headers = {"Content-Type": "application/json", "Content-Length": str(len(body))}
         cluster = self._memory.cluster()
         target = f"{PATH}?incarnation={cluster.incarnation if cluster is not None else 0}"
         try:
-            connection = await self._agents.connect(node)
-            try:
-                connection.writer.write(request_head("POST", target, headers) + body)
-                answer = await read_response_head(connection, node)
-            finally:
-                connection.writer.close()
+            status, _ = await ask("POST", self._agents, node, target, content=body)
         except (ClusterError, OSError) as error:
             _log.debug("node without a session not reached", node=node, reason=str(error))
         else:
-            _log.info("manager addresses sent to a node", node=node, status=answer.status)
+            _log.info("manager addresses sent to a node", node=node, status=status)
 
 
 def _lacks_session(node: Node) -> bool:

@@ -8,11 +8,13 @@ import asyncio
 
 import msgspec
 
-from manager.agents.agent_http import read_response_body, read_response_head, request_head
+from manager.agents.agent_http import (
+    agent_client,
+)
 from manager.agents.connector import AgentConnector
 from manager.serving import is_down
 from manager.view import View
-from shoal.common.engine_http.log_lines import LineSplitter
+from shoal.common.engine_http.client_request import Request
 from shoal.model.api.host_usage import USAGE_PATH, USAGE_SECONDS, HostUsage
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
@@ -75,26 +77,20 @@ class HostUsages:
             await asyncio.sleep(_OLD_AGENT_SECONDS)
 
     async def _read(self, node: NodeID, target: str) -> None:
-        loop, lines = asyncio.get_running_loop(), LineSplitter(terminal=True)
+        loop = asyncio.get_running_loop()
         try:
-            async with asyncio.timeout(USAGE_SECONDS) as patience:
-                connection = await self._agents.connect(node)
-                try:
-                    connection.writer.write(
-                        request_head("GET", target, {"Connection": "close"})
-                    )
-                    response = await read_response_head(connection, node)
-                    self._end_silence(node)
-                    if response.status != 200:
-                        self.usages.pop(node, None)
-                        return
-                    async for data in read_response_body(connection, response):
-                        patience.reschedule(loop.time() + 2 * USAGE_SECONDS)
-                        for _, line in lines.feed(data):
-                            self.usages[node] = msgspec.json.decode(line, type=HostUsage)
-                        self._note_answer()
-                finally:
-                    connection.writer.close()
+            async with (
+                asyncio.timeout(USAGE_SECONDS) as deadline,
+                agent_client(self._agents, node).send(Request("GET", target)) as response,
+            ):
+                self._end_silence(node)
+                if response.status != 200:
+                    self.usages.pop(node, None)
+                    return
+                async for line in response.lines():
+                    deadline.reschedule(loop.time() + 2 * USAGE_SECONDS)
+                    self.usages[node] = msgspec.json.decode(line, type=HostUsage)
+                    self._note_answer()
         except (ClusterError, OSError, msgspec.MsgspecError):
             self.silent.add(node)
             since = self._silent_since.setdefault(node, loop.time())

@@ -27,6 +27,7 @@ SHARED_MODULES = (
     "shoal.common.engine_http.shared_filters",
     "shoal.common.engine_http.reverse_proxy",
     "shoal.common.engine_http.server",
+    "shoal.common.engine_http.unix_client",
     "shoal.common.outbound.http_client",
     "shoal.common.pki.image_tickets",
     "shoal.common.host.ports",

@@ -6,6 +6,7 @@ import msgspec
 import structlog
 
 from agent.api.cluster import ManagerClient
+from shoal.common.engine_http.client_request import build_target
 from shoal.model.access.image_names import NAME_CHECK_PATH, NameChanges
 from shoal.model.errors import ClusterError, PermissionDenied
 
@@ -17,7 +18,7 @@ _ANSWER_SECONDS = 3.0
 async def admit_names(manager: ManagerClient, changes: NameChanges) -> None:
     """On a worker, a deployer names images only by commits, which a manager has checked."""
     if manager.is_manager:
-        await manager.ask("POST", NAME_CHECK_PATH, {}, msgspec.json.encode(changes))
+        await manager.ask("POST", NAME_CHECK_PATH, msgspec.json.encode(changes))
 
 
 async def admit_use(manager: ManagerClient, image: str, use: str) -> None:
@@ -26,7 +27,8 @@ async def admit_use(manager: ManagerClient, image: str, use: str) -> None:
         return
     try:
         async with asyncio.timeout(_ANSWER_SECONDS):
-            await manager.ask("GET", NAME_CHECK_PATH, {"image": image, "use": use})
+            query = {"image": image, "use": use}
+            await manager.ask("GET", build_target(NAME_CHECK_PATH, query=query))
     except PermissionDenied:
         raise
     except (ClusterError, TimeoutError) as error:

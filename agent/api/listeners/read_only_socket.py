@@ -11,15 +11,16 @@ so nothing can bypass the masking, whether this host, a manager or another host 
 import re
 from pathlib import Path
 
-import aiohttp
 import structlog
 from aiohttp import web
-from yarl import URL
 
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.connection_pool import connect_with_retries
+from shoal.common.engine_http.client import Response
+from shoal.common.engine_http.client_request import Request
 from shoal.common.engine_http.masking import MaskedStream
+from shoal.common.engine_http.reverse_proxy import request_target
 from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.unix_client import LOCAL_API, UnixClient
 from shoal.model.errors import PermissionDenied, Unavailable
 
 _NAME = r"[^/%]+"
@@ -43,20 +44,15 @@ _NOT_JSON = re.compile(f"/_ping|/metrics|/(?:containers|services|tasks)/{_NAME}/
 _CONNECTION_HEADERS = frozenset(
     {"connection", "content-length", "transfer-encoding", "keep-alive"}
 )
-_CONNECT_SECONDS = 5.0
 
 log = structlog.get_logger(__name__)
 
 
 class ReadOnlyApi:
-    """Forwards requests to the API socket of this host. Create it in a running event loop."""
+    """Forwards requests to the API socket of this host."""
 
     def __init__(self, socket: Path) -> None:
-        self._client = aiohttp.ClientSession(
-            connector=aiohttp.UnixConnector(str(socket), limit=0),
-            timeout=aiohttp.ClientTimeout(total=None, sock_connect=_CONNECT_SECONDS),
-            cookie_jar=aiohttp.DummyCookieJar(),
-        )
+        self._client = UnixClient(LOCAL_API, socket)
 
     def router(self) -> Router:
         """Return a router with one handler for all requests."""
@@ -67,46 +63,37 @@ class ReadOnlyApi:
 
     async def aclose(self) -> None:
         """Close the connections to the API socket."""
-        await self._client.close()
+        await self._client.aclose()
 
     async def serve(self, call: Call) -> web.StreamResponse:
         """Forward the client's request; it is cancelled if the client disconnects."""
         check_allowed(call)
-        url = URL(f"http://docker{call.request.rel_url.raw_path_qs}", encoded=True)
-        accept = {"Accept": call.request.headers.get("Accept", "*/*")}
-        try:
-            answer = await connect_with_retries(
-                lambda: self._client.request(
-                    call.request.method, url, headers=accept, allow_redirects=False
-                )
-            )
-        except (aiohttp.ClientError, Unavailable) as error:
-            raise Unavailable(
-                "the API of this host does not answer; try again in a moment", retry_after=1
-            ) from error
-        async with answer:
+        accept = [("Accept", call.request.headers.get("Accept", "*/*"))]
+        request = Request(call.request.method, request_target(call), accept)
+        async with self._client.send(request) as answer:
             return await _forward_answer(call, answer)
 
 
-async def _forward_answer(call: Call, answer: aiohttp.ClientResponse) -> web.StreamResponse:
+async def _forward_answer(call: Call, answer: Response) -> web.StreamResponse:
     """Forward the answer while it arrives, masked."""
-    headers = {k: v for k, v in answer.headers.items() if k.lower() not in _CONNECTION_HEADERS}
+    headers = {k.title(): v for k, v in answer.headers.items() if k not in _CONNECTION_HEADERS}
     response = web.StreamResponse(status=answer.status, headers=headers)
-    is_plain = "json" not in answer.content_type and _NOT_JSON.fullmatch(call.path) is not None
-    if is_plain:
-        response.content_length = answer.content_length
+    is_json = "json" in answer.headers.get("content-type", "")
+    is_plain = not is_json and _NOT_JSON.fullmatch(call.path) is not None
+    if is_plain and "content-length" in answer.headers:
+        response.content_length = int(answer.headers["content-length"])
     call.response_started = True
     await response.prepare(call.request)
     if call.request.method == "HEAD":
         return response
     masking = None if is_plain else MaskedStream()
     try:
-        async for data in answer.content.iter_any():
+        async for data in answer.body:
             if part := data if masking is None else masking.feed(data):
                 await response.write(part)
         if masking is not None:
             await response.write(masking.end())
-    except (aiohttp.ClientError, ValueError) as error:
+    except (Unavailable, ValueError) as error:
         log.warning("answer of the API broke off", path=call.path, reason=str(error))
         raise ConnectionResetError("the answer broke off") from error
     return response

@@ -17,7 +17,7 @@ from typing_extensions import override
 from shoal.common.aio.background import TaskOwner
 from shoal.common.clock import Clock
 from shoal.common.engine_http import reverse_proxy
-from shoal.common.engine_http.connection_pool import connect_with_retries
+from shoal.common.engine_http.unix_client import connect_with_retries
 from shoal.common.host.config import HostConfig
 from shoal.common.host.tcp_hosts import TcpHost, parse_host
 from shoal.common.host.tls_files import read_tls_files

@@ -6,7 +6,6 @@ network are always added here.
 """
 
 from collections.abc import Iterable
-from urllib.parse import quote
 
 import structlog
 
@@ -20,6 +19,7 @@ from agent.api.networks.assigned_networks import (
 from agent.api.networks.local_networks import Json
 from agent.engine.container import Container
 from shoal.common.aio.pacing import paced
+from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.query import Filters
 from shoal.model.assignment import AssignedNetwork
 from shoal.model.errors import NotFound, Unavailable
@@ -40,7 +40,7 @@ class ClusterNetworks:
         if self._cluster.is_manager:
             try:
                 found: list[Json] = await self._cluster.ask(
-                    "GET", "/networks", {"filters": text} if text else {}
+                    "GET", build_target("/networks", query={"filters": text} if text else {})
                 )
             except Unavailable as error:
                 log.warning(
@@ -58,11 +58,10 @@ class ClusterNetworks:
         """Return the network that the manager finds; without a manager all possible matches."""
         if not self._cluster.is_manager:
             return self._matching_assigned(text, verbose=verbose)
+        query = {"verbose": "1" if verbose else "0", "scope": scope}
         try:
             shown: Json = await self._cluster.ask(
-                "GET",
-                f"/networks/{quote(text, safe='')}",
-                {"verbose": "1" if verbose else "0", "scope": scope},
+                "GET", build_target("/networks", text, query=query)
             )
         except NotFound:
             return []
@@ -90,19 +89,19 @@ class ClusterNetworks:
 
     async def create(self, body: bytes) -> Json:
         """Let the manager create a network; return its answer."""
-        answer: Json = await self._cluster.ask("POST", "/networks/create", {}, body)
+        answer: Json = await self._cluster.ask("POST", "/networks/create", body)
         return answer
 
     async def remove(self, identity: str) -> None:
         """Let the manager remove a network, unless it is in use."""
-        await self._cluster.ask("DELETE", f"/networks/{identity}", {})
+        await self._cluster.ask("DELETE", build_target("/networks", identity))
 
     async def prune(self, filters: str) -> list[str]:
         """Let the manager remove unused networks; return their names, none on a worker."""
         if not self._cluster.is_manager:
             return []
-        query = {"filters": filters} if filters else {}
-        answer: Json = await self._cluster.ask("POST", "/networks/prune", query)
+        target = build_target("/networks/prune", query={"filters": filters} if filters else {})
+        answer: Json = await self._cluster.ask("POST", target)
         return list(answer["NetworksDeleted"] or ())
 
     def _assigned_networks(self) -> Iterable[AssignedNetwork]:

@@ -4,29 +4,23 @@ A response with an error status raises the matching `ClusterError` with the host
 lost connection raises `Unavailable`. Deadlines are the caller's.
 """
 
-import asyncio
-import contextlib
-import http.client
-import io
-from collections.abc import AsyncIterable, AsyncIterator, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import TypeVar
 
-import aiohttp
 import msgspec
-from yarl import URL
+from msgspec.structs import replace
 
-from shoal.common.engine_http.error_responses import error_from_status
-from shoal.common.error_text import printable
-from shoal.model.errors import ClusterError, Internal, InvalidArgument, Unavailable
+from shoal.common.engine_http.client import Response, Streams
+from shoal.common.engine_http.client_request import JSON_CONTENT, Header, Request, build_target
+from shoal.common.engine_http.error_statuses import error_from_status
+from shoal.common.engine_http.response_parser import parse_error
+from shoal.common.engine_http.unix_client import UnixClient
+from shoal.model.errors import Internal, InvalidArgument
 
 T = TypeVar("T")
 Query = Mapping[str, str]
-
-
-class _ErrorBody(msgspec.Struct, frozen=True):
-    message: str
-    refusals: tuple[str, ...] = ()
 
 
 class Client:
@@ -40,12 +34,10 @@ class Client:
     def __init__(self, url: str, socket: str) -> None:
         self.url = url
         self.socket = socket
-        self._session = aiohttp.ClientSession(
-            connector=aiohttp.UnixConnector(socket, limit=0), timeout=aiohttp.ClientTimeout()
-        )
+        self._client = UnixClient(url, Path(socket), wait_seconds=0)
 
     async def aclose(self) -> None:
-        await self._session.close()
+        await self._client.aclose()
 
     async def get(self, path: str, kind: type[T], *, query: Query | None = None) -> T:
         return await self.call("GET", path, kind, query=query)
@@ -92,20 +84,12 @@ class Client:
         headers: Mapping[str, str] | None = None,
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """Send a request and yield the body of its response as it arrives."""
-        url = URL.build(scheme="http", host="shoal", path=path, query=query)
-        upload = aiter(body) if isinstance(body, AsyncIterable) else None
-        content, content_headers = _encode(body if upload is None else None)
-        with self._connection_errors():
-            response = await self._session.request(
-                method,
-                url,
-                data=io.BytesIO(content) if content else upload,
-                headers={**content_headers, **(headers or {})},
-            )
-            if not response.ok:
-                raise _error(response.status, await response.read())
-        async with response:
-            yield self._chunks(response)
+        request = _request(
+            method, build_target(path, query=query or {}), body, (headers or {}).items()
+        )
+        async with self._client.send(request) as response:
+            await _check_status(response)
+            yield response.body
 
     @asynccontextmanager
     async def hijack(
@@ -115,62 +99,27 @@ class Client:
         protocol: str = "tcp",
         body: object = None,
         headers: Iterable[tuple[str, str]] = (),
-    ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+    ) -> AsyncIterator[Streams]:
         """POST with `Upgrade` and yield the raw connection. `write_eof` ends only the input."""
-        request = _upgrade_request(path, protocol, body, headers)
-        with self._connection_errors():
-            reader, writer = await asyncio.open_unix_connection(self.socket)
-        with contextlib.closing(writer):
-            with self._connection_errors():
-                writer.write(request)
-                first, _, rest = (await reader.readuntil(b"\r\n\r\n")).partition(b"\r\n")
-                status = int(first.split()[1])
-                if status >= http.HTTPStatus.BAD_REQUEST:
-                    length = http.client.parse_headers(io.BytesIO(rest))["Content-Length"]
-                    raise _error(status, await reader.readexactly(int(length or 0)))
-            yield reader, writer
-
-    async def _chunks(self, response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
-        with self._connection_errors():
-            async for chunk in response.content.iter_any():
-                yield chunk
-
-    @contextlib.contextmanager
-    def _connection_errors(self) -> Iterator[None]:
-        try:
-            yield
-        except (aiohttp.ClientError, OSError, asyncio.IncompleteReadError) as error:
-            if isinstance(error.__cause__, ClusterError):  # of a body that was being read
-                raise error.__cause__ from None
-            raise Unavailable(f"the connection to {self.url} was lost") from error
+        request = _request("POST", build_target(path), body, headers)
+        async with self._client.send(replace(request, upgrade=protocol)) as response:
+            await _check_status(response)
+            if response.hijacked is None:
+                raise Internal(f"{self.url} did not upgrade the connection for {path}")
+            yield response.hijacked
 
 
-def _encode(body: object) -> tuple[bytes, dict[str, str]]:
-    if body is None or isinstance(body, bytes):
-        return body or b"", {}
+def _request(method: str, target: str, body: object, headers: Iterable[Header]) -> Request:
+    if body is None or isinstance(body, bytes | AsyncIterable):
+        return Request(method, target, list(headers), b"" if body is None else body)
     try:
-        return msgspec.json.encode(body), {"Content-Type": "application/json"}
+        return Request(method, target, [JSON_CONTENT, *headers], msgspec.json.encode(body))
     except UnicodeEncodeError as error:
         raise InvalidArgument("an argument or a variable is not UTF-8 text") from error
 
 
-def _upgrade_request(
-    path: str, protocol: str, body: object, headers: Iterable[tuple[str, str]]
-) -> bytes:
-    content, fields = _encode(body)
-    fields |= {"Host": "shoal", "Connection": "Upgrade", "Upgrade": protocol}
-    lines = [f"POST {URL.build(path=path)} HTTP/1.1", f"Content-Length: {len(content)}"]
-    for name, value in (*fields.items(), *headers):
-        if not value.isprintable():
-            raise InvalidArgument(f"{name} cannot have control characters: {value!r}")
-        lines.append(f"{name}: {value}")
-    return "\r\n".join([*lines, "", ""]).encode() + content
-
-
-def _error(status: int, content: bytes) -> ClusterError:
-    try:
-        body = msgspec.json.decode(content, type=_ErrorBody)
-        message = "\n".join(body.refusals) or body.message
-    except msgspec.MsgspecError:
-        message = printable(content.decode(errors="replace")) or f"HTTP status {status}"
-    return error_from_status(status, message)
+async def _check_status(response: Response) -> None:
+    """Raise the host's error, with all of its refusals."""
+    if response.is_error:
+        body = parse_error(response.status, await response.read())
+        raise error_from_status(response.status, "\n".join(body.refusals) or body.message)

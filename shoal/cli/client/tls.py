@@ -2,17 +2,17 @@
 
 import asyncio
 import contextlib
+import os
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 
-import aiohttp
-from yarl import URL
-
 from shoal.cli.client.endpoint import TlsEndpoint
 from shoal.cli.client.relay import Dial, RemoteConnection
-from shoal.common.outbound.http_client import failure_reason, public_tls_context
+from shoal.common.engine_http.client import Client
+from shoal.common.engine_http.client_request import Request
+from shoal.common.outbound.http_client import PLAIN_HTTP, failure_reason, public_tls_context
 from shoal.common.pki.tls_stream import TlsStream
 from shoal.model.errors import InvalidArgument, Unavailable
 
@@ -22,20 +22,30 @@ _CONNECT_SECONDS = 30
 async def tls_dialer(endpoint: TlsEndpoint) -> Dial:
     """Check that both sides accept each other's certificate, and return how to connect."""
     context = _context(endpoint)
-    # With TLS 1.3 a client learns that it is refused only when it reads.
-    ping = URL.build(scheme="https", host=endpoint.host, port=endpoint.port, path="/_ping")
+    connect = partial(asyncio.open_connection, endpoint.host, endpoint.port, ssl=context)
     try:
-        async with (
-            asyncio.timeout(_CONNECT_SECONDS),
-            aiohttp.ClientSession() as session,
-            session.get(ping, ssl=context, allow_redirects=False),
-        ):
-            return partial(_dial, endpoint, context)
-    except (aiohttp.ClientError, OSError) as error:
+        # With TLS 1.3 a client learns that it is refused only when it reads.
+        async with asyncio.timeout(_CONNECT_SECONDS):
+            await Client("the host", connect).fetch(Request("GET", "/_ping"))
+    except (Unavailable, OSError) as error:
         raise Unavailable(
             f"cannot connect to {endpoint.url} with the certificates in"
-            f" {endpoint.certificates}: {failure_reason(error)}"
+            f" {endpoint.certificates}: {_failure_reason(error)}"
         ) from error
+    return partial(_dial, endpoint, context)
+
+
+def _failure_reason(error: Exception) -> str:
+    """Describe the error in the words of the docker CLI."""
+    match error:
+        case ssl.SSLCertVerificationError():
+            return f"x509: {error}"
+        case ssl.SSLError():
+            return PLAIN_HTTP if "WRONG_VERSION" in str(error) else str(error)
+        case OSError(errno=int(number)) if number > 0:  # negative for a failed DNS lookup
+            return f"connect: {os.strerror(number).lower()}"
+        case _:
+            return failure_reason(error)
 
 
 def _context(endpoint: TlsEndpoint) -> ssl.SSLContext:

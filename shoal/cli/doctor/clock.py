@@ -4,7 +4,7 @@ Managers answer anybody on their port for joining, with the date in a header. Th
 enough to find a clock so wrong that new certificates are not valid yet.
 """
 
-import http.client
+import socket
 import ssl
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
@@ -15,6 +15,7 @@ from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.join_wire import ROOTS_PATH, joining_address
 from shoal.common.cluster.known_managers import load_managers
+from shoal.common.engine_http import blocking_client
 from shoal.common.pki.identity import Identity, IdentityStore
 from shoal.common.pki.tls import anonymous_client_context
 from shoal.model.errors import Internal, NotFound
@@ -35,7 +36,7 @@ def skew(host: CheckedHost) -> Iterable[Finding]:
         address, port = joining_address(manager)
         try:
             ahead = _clock_difference(address, port, context)
-        except (OSError, http.client.HTTPException, ValueError) as error:
+        except (OSError, ValueError) as error:
             yield warning(
                 f"manager {manager} does not tell its time: {error}",
                 f"see whether {address} is up and {port}/tcp open from here",
@@ -89,14 +90,13 @@ def _identity(host: CheckedHost) -> Identity | Finding:
 
 def _clock_difference(address: str, port: int, context: ssl.SSLContext) -> timedelta:
     clock = SystemClock()
-    connection = http.client.HTTPSConnection(address, port, timeout=_SECONDS, context=context)
-    try:
-        connection.request("GET", ROOTS_PATH)
+    with (
+        socket.create_connection((address, port), _SECONDS) as plain,
+        context.wrap_socket(plain, server_hostname=address) as connection,
+    ):
         sent_at = clock.now()
-        answer = connection.getresponse()
+        response = blocking_client.get(connection, ROOTS_PATH)
         middle = sent_at + (clock.now() - sent_at) / 2
-        manager_time = parsedate_to_datetime(answer.headers["Date"] or "")
-    finally:
-        connection.close()
+    manager_time = parsedate_to_datetime(response.headers["Date"] or "")
     # The header has whole seconds, rounded down; half a second more is the best guess.
     return manager_time.astimezone(UTC) + timedelta(seconds=0.5) - middle

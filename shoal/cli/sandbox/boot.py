@@ -6,7 +6,6 @@ machine's file system, so its files can be read from anywhere. Called by `lifecy
 """
 
 import ctypes
-import http.client
 import os
 import shutil
 import socket
@@ -15,10 +14,9 @@ import time
 from pathlib import Path
 from typing import NoReturn
 
-from typing_extensions import override
-
 from shoal.cli.sandbox import cgroups, mounts, network, processes
 from shoal.cli.sandbox.plan import HostPlan, SandboxPlan
+from shoal.common.engine_http.blocking_client import try_get
 from shoal.common.outbound.sandbox_uplink import NO_UPLINK
 from shoal.model.errors import FailedPrecondition, Internal, NotFound, Unavailable
 
@@ -142,28 +140,9 @@ def run_inside(host: HostPlan, command: list[str]) -> NoReturn:
     os.execvpe(command[0], command, environment)  # noqa: S606 - no shell wanted
 
 
-class _UnixConnection(http.client.HTTPConnection):
-    def __init__(self, path: Path, timeout: float) -> None:
-        super().__init__("localhost", timeout=timeout)
-        self._path = str(path)
-
-    @override
-    def connect(self) -> None:
-        self.sock = socket.socket(socket.AF_UNIX)
-        self.sock.settimeout(self.timeout)
-        self.sock.connect(self._path)
-
-
 def agent_answers(host: HostPlan) -> bool:
     """Whether the agent answers `GET /_ping`."""
-    connection = _UnixConnection(host.socket, timeout=2)
-    try:
-        connection.request("GET", "/_ping")
-        return connection.getresponse().status == 200
-    except (OSError, http.client.HTTPException):
-        return False
-    finally:
-        connection.close()
+    return try_get(host.socket, "/_ping", seconds=2) is not None
 
 
 def wait_until_up(host: HostPlan, seconds: float) -> None:

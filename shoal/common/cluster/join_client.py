@@ -10,9 +10,9 @@ retries.
 import asyncio
 import ssl
 from collections.abc import Callable
+from functools import partial
 from typing import TypeVar
 
-import aiohttp
 import msgspec
 from cryptography import x509
 from msgspec import Struct
@@ -30,6 +30,8 @@ from shoal.common.cluster.join_wire import (
     decode_error,
     joining_address,
 )
+from shoal.common.engine_http.client import Client, Streams
+from shoal.common.engine_http.client_request import Request
 from shoal.common.host.swarm_ports import BESIDE_SWARM, USUAL
 from shoal.common.pki.certificates import Role, load_chain, new_csr_pem, role_name, to_pem
 from shoal.common.pki.identity import Identity, identity_of
@@ -174,12 +176,13 @@ async def _call(
     host, port = joining_address(manager)
     authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     try:
-        status, content = await _send_request(
-            method, f"https://{authority}{path}", body, context
-        )
-    except aiohttp.ClientConnectorCertificateError as error:
-        raise Unauthenticated(_certificate_error(authority, error.certificate_error)) from error
-    except aiohttp.ClientSSLError as error:
+        async with asyncio.timeout(CALL_SECONDS):
+            client = Client("it", partial(_connect, host, port, context))
+            request = Request(method, path, body=body)
+            status, content = await client.fetch(request, MAX_ANSWER_BYTES)
+    except ssl.SSLCertVerificationError as error:
+        raise Unauthenticated(_certificate_error(authority, error)) from error
+    except ssl.SSLError as error:
         raise Unavailable(
             f"no TLS with the manager at {authority}: {error}; "
             "it must be the port after the manager's own (2378 for 2377)"
@@ -188,7 +191,7 @@ async def _call(
         raise Unavailable(
             f"Timeout was reached before node joined: no answer from {authority}"
         ) from error
-    except (aiohttp.ClientError, OSError) as error:
+    except (Unavailable, OSError) as error:
         hint = f"; beside a Docker Swarm, managers have port {BESIDE_SWARM.port}"
         hint = hint if port == USUAL.join_port else ""
         raise Unavailable(f"cannot reach the manager at {authority}: {error}{hint}") from error
@@ -200,29 +203,10 @@ async def _call(
         raise Internal(f"the manager at {authority} answered in an unknown form") from error
 
 
-async def _send_request(
-    method: str, url: str, body: bytes, context: ssl.SSLContext
-) -> tuple[int, bytes]:
-    async with (
-        asyncio.timeout(CALL_SECONDS),
-        aiohttp.ClientSession(
-            timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_SECONDS)
-        ) as session,
-        session.request(
-            method,
-            url,
-            data=body or None,
-            ssl=context,
-            server_hostname=role_name(Role.MANAGER),
-            allow_redirects=False,
-        ) as response,
-    ):
-        content = b""
-        while chunk := await response.content.read(MAX_ANSWER_BYTES - len(content)):
-            content += chunk
-            if len(content) >= MAX_ANSWER_BYTES:
-                raise aiohttp.ClientPayloadError("the answer is too long")
-        return response.status, content
+async def _connect(host: str, port: int, context: ssl.SSLContext) -> Streams:
+    name = role_name(Role.MANAGER)
+    async with asyncio.timeout(CONNECT_SECONDS):
+        return await asyncio.open_connection(host, port, ssl=context, server_hostname=name)
 
 
 def _certificate_error(authority: str, error: Exception) -> str:

@@ -47,9 +47,9 @@ def encode_caller(caller: Caller) -> str:
     return quote(msgspec.json.encode(caller), safe='{}":,')
 
 
-def caller_line() -> str:
-    """Return the header line that names the current caller, without a line break."""
-    return f"{CALLER}: {encode_caller(current_caller())}"
+def caller_headers() -> list[tuple[str, str]]:
+    """Return the headers that pass the current caller on to another daemon."""
+    return [(CALLER, encode_caller(current_caller()))]
 
 
 async def forwarded_caller(call: Call) -> Caller:

@@ -36,7 +36,7 @@ class ClientConnections(web.Server):
         """Read no more requests.
 
         aiohttp would read and discard them. Of those that stay unread the kernel tells the
-        client, who may then safely send them again (`connection_pool`).
+        client, who may then safely send them again (`unix_client`).
         """
         super().pre_shutdown()
         for connection in self.connections:

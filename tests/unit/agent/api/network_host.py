@@ -170,10 +170,12 @@ class Host:
         engine: Engine,
         membership: Membership,
         networks: HostNetworks,
+        gateway: ClusterGateway,
     ) -> None:
         self.client = client
         self.engine = engine
         self.networks = networks
+        self.gateway = gateway
         self.membership = membership
 
     async def get(self, path: str, status: int = 200) -> Any:
@@ -207,7 +209,7 @@ async def host(tmp_path: Path, membership: Membership) -> AsyncIterator[Host]:
         await server.serve_unix(path)
         session = ClientSession(connector=UnixConnector(str(path)))
         client = Client(await stack.enter_async_context(session))
-        yield Host(client, engine, membership, networks)
+        yield Host(client, engine, membership, networks, gateway)
 
 
 @asynccontextmanager

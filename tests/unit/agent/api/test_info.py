@@ -2,11 +2,9 @@
 
 from pathlib import Path
 
-import pytest
 from aiohttp import web
 
 from agent.api.cluster import ClusterGateway
-from shoal.common.engine_http import connection_pool
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
@@ -22,12 +20,10 @@ async def failing(call: Call) -> web.StreamResponse:
     raise Unavailable(f"no leader for {call.path}")
 
 
-async def test_a_manager_adds_what_it_knows(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(connection_pool, "START_SECONDS", 0.1)
+async def test_a_manager_adds_what_it_knows(tmp_path: Path) -> None:
     socket = tmp_path / "manager.sock"
     gateway = ClusterGateway(socket, Node(manager=True))
+    gateway.stop_waiting()
     assert "does not answer" in (await gateway.info()).swarm["Error"]
     for handler, expected in (
         (told, ("", 5, ["two managers"])),

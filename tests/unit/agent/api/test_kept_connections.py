@@ -12,14 +12,11 @@ from aiohttp import web
 
 from agent.api.cluster import ClusterGateway, add_routes
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.connection_pool import (
-    OUTCOME_UNKNOWN,
-    CollectedResponse,
-    ConnectionPool,
-)
-from shoal.common.engine_http.response_framing import ResponseFraming
+from shoal.common.engine_http.client_request import Request
+from shoal.common.engine_http.response_parser import BodyDecoder, parse_head
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.engine_http.unix_client import UnixClient
 from tests.unit.agent.api.test_other_hosts import Node
 
 LARGE = 40 << 20
@@ -98,11 +95,12 @@ class Client:
         """The whole answer, of a connection that goes on."""
         length = f"Content-Length: {len(body)}\r\n" if body else ""
         self.writer.write(f"{method} {path} HTTP/1.1\r\nHost: d\r\n{length}\r\n{body}".encode())
-        framing, answer = ResponseFraming(), b""
-        while not framing.ended:
+        answer = await self.reader.readuntil(b"\r\n\r\n")
+        decoder = BodyDecoder(parse_head(answer), method)
+        while not decoder.ended:
             piece = await self.reader.read(1 << 16)
             assert piece, f"closed after {answer!r}"
-            framing.feed(piece)
+            decoder.feed(piece)
             answer += piece
         return answer
 
@@ -204,7 +202,7 @@ async def test_what_may_have_happened_is_not_asked_twice(tmp_path: Path) -> None
         async with await asyncio.start_unix_server(dying, tmp_path / "manager.sock"):
             answer = await one.ask("POST", "/services/create", "{}")
         assert b"503 " in answer
-        assert OUTCOME_UNKNOWN.encode() in answer
+        assert b"the change may have happened" in answer
         assert dying.count == 1
 
 
@@ -262,13 +260,13 @@ async def test_events_leave_no_connection_behind(tmp_path: Path) -> None:
 async def test_a_manager_that_stops_answers_a_request_or_leaves_it_unread(
     tmp_path: Path, turns: int, is_open: bool
 ) -> None:
-    manager, pool = Manager(), ConnectionPool(tmp_path / "manager.sock")
-    request = b"POST /services/create HTTP/1.1\r\nHost: d\r\nContent-Length: 2\r\n\r\n{}"
+    manager, pool = Manager(), UnixClient("the manager", tmp_path / "manager.sock")
+    request = Request("POST", "/services/create", body=b"{}")
 
     async def ask(after_turns: int) -> int:
         for _ in range(after_turns):
             await asyncio.sleep(0)
-        return (await pool.ask("POST", request, CollectedResponse())).status
+        return (await pool.fetch(request))[0]
 
     async with asyncio.timeout(PATIENCE), asyncio.TaskGroup() as group:
         async with serving(tmp_path, manager):

@@ -11,9 +11,9 @@ from agent.audit.socket_peers import SocketPeers
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import CALLER, current_caller, encode_caller
-from shoal.common.engine_http.connection_pool import connect_with_retries
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.engine_http.unix_client import connect_with_retries
 from shoal.common.host.config import HostConfig
 from shoal.model.audit import Caller, CallerKind
 from tests.loopback import free_port

@@ -21,7 +21,7 @@ from agent.engine.container_create import config_of
 from agent.engine.limits import Machine
 from manager.api.app import cluster_api
 from shoal.common.engine_http.body import decode
-from shoal.common.engine_http.error_responses import status_of
+from shoal.common.engine_http.error_statuses import status_of
 from shoal.common.engine_http.router import Router
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import ClusterError, InvalidArgument

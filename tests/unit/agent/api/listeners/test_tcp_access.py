@@ -9,9 +9,9 @@ import pytest
 
 from agent.api.listeners.tcp_access import TcpAccess
 from shoal.common.clock import SystemClock
-from shoal.common.engine_http.connection_pool import connect_with_retries
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.engine_http.unix_client import connect_with_retries
 from shoal.common.host.config import HostConfig
 from tests.loopback import free_port
 from tests.tls_authority import TlsAuthority

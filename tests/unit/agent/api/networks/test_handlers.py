@@ -12,7 +12,6 @@ from agent.engine.events import EventBus
 from agent.engine.local_networks import HostNetworks
 from agent.network.desired_state import GWBRIDGE, Endpoint, Interface
 from shoal.common.clock import SystemClock
-from shoal.common.engine_http import connection_pool
 from shoal.model.assignment import (
     AssignedNetwork,
     Assignments,
@@ -204,10 +203,10 @@ async def test_outside_of_a_cluster_overlay_is_refused_with_the_way_in(tmp_path:
 
 @pytest.mark.parametrize("text", ["back", BACK[:5]])
 async def test_a_silent_manager_hides_no_network_of_this_host(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str
+    tmp_path: Path, text: str
 ) -> None:
-    monkeypatch.setattr(connection_pool, "START_SECONDS", 0.1)
     async with host(tmp_path, Membership(node="n1", is_manager=True)) as found:
+        found.gateway.stop_waiting()
         found.membership.assignments = TOLD
         assert sorted(await found.names()) == ["back", "bridge", "host", "none"]
         assert (await found.get(f"/networks/{text}"))["Name"] == "back"

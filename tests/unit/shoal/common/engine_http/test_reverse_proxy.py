@@ -13,13 +13,14 @@ from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import (
     CALLER,
+    caller_headers,
     current_caller,
     encode_caller,
     forwarded_caller,
 )
-from shoal.common.engine_http.connection_pool import NO_ANSWER, ConnectionPool
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.engine_http.unix_client import UnixClient
 from shoal.model.audit import Caller, CallerKind
 
 OWNER = Caller(kind=CallerKind.USER, name="owner", via="socket")
@@ -40,7 +41,7 @@ class Servers:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self.pool = ConnectionPool(directory / "back")
+        self.client = UnixClient("the back server", directory / "back", caller_headers)
         self.written = 0
         self.begun, self.may_answer, self.left = (asyncio.Event() for _ in range(3))
 
@@ -81,7 +82,7 @@ class Servers:
         return await forwarded_caller(call) if CALLER in call.request.headers else OWNER
 
     async def _forward(self, call: Call) -> web.StreamResponse:
-        return await reverse_proxy.forward(call, self.pool)
+        return await reverse_proxy.forward(call, self.client, body=await call.raw_body())
 
     async def _echo(self, call: Call) -> web.StreamResponse:
         return call.json(f"{current_caller().name} {len(await call.raw_body())}")
@@ -184,9 +185,9 @@ async def test_client_connection_survives_an_unavailable_server(
     tmp_path: Path,
 ) -> None:
     servers = Servers(tmp_path)
-    servers.pool.stop_waiting()
+    servers.client.stop_waiting()
     async with servers.front():
-        assert NO_ANSWER.encode() in await servers.ask(request("/echo"))
+        assert b"the back server does not answer" in await servers.ask(request("/echo"))
         async with servers.back():
             assert await servers.ask(request("/echo")) == b"owner 0"
         servers.writer.close()

@@ -1,0 +1,157 @@
+"""`Client` for a daemon on a unix socket, with keep-alive and safe retries.
+
+The daemon may restart at any time. A request that it has not read is sent again, and GET and
+HEAD are repeated once. For any other request the error says that the outcome is unknown.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from pathlib import Path
+from typing import TypeVar
+
+from typing_extensions import override
+
+from shoal.common.engine_http.client import Client, NoResponse, RequestUnread, Response, Streams
+from shoal.common.engine_http.client_request import Header, Request
+from shoal.common.linux.process_memory import limit_read_size
+from shoal.model.errors import Unavailable
+
+T = TypeVar("T")
+
+LOCAL_API = "the API of this host"
+LOCAL_MANAGER = "the manager of this host"
+_START_SECONDS = 5.0
+_RETRY_SECONDS = 0.05
+_IDLE_SECONDS = 15.0  # the CLI's socket may lead to a remote host, through a NAT
+
+
+class UnixClient(Client):
+    """A client for the server at `path`.
+
+    Args:
+        wait_seconds: how long a request waits for the server to start.
+        max_idle: how many connections stay open between requests.
+    """
+
+    def __init__(
+        self,
+        server: str,
+        path: Path,
+        headers: Callable[[], Iterable[Header]] = tuple,
+        *,
+        wait_seconds: float = _START_SECONDS,
+        max_idle: int = 32,
+    ) -> None:
+        super().__init__(server, self._open, headers)
+        self._path = path
+        self._wait_seconds = wait_seconds
+        self._max_idle = max_idle
+        self._idle: list[_IdleConnection] = []
+
+    def stop_waiting(self) -> None:
+        """Fail requests that wait for the server to start, now and later."""
+        self._wait_seconds = 0
+
+    async def aclose(self) -> None:
+        """Close the idle connections, and keep no more."""
+        self._max_idle = 0
+        while self._idle:
+            self._idle.pop().close()
+        await asyncio.sleep(0)  # asyncio closes the sockets in the loop's next iteration
+
+    @override
+    async def _start(self, head: bytes, request: Request) -> Response:
+        can_resend = isinstance(request.body, bytes)  # a stream can be read only once
+        is_read_only = may_repeat = request.method in ("GET", "HEAD")
+        now = asyncio.get_running_loop().time
+        began = now()
+        while True:
+            idle = self._take_idle() if can_resend else None
+            try:
+                return await self._start_on(idle or await self._connect(), head, request)
+            except NoResponse as error:
+                was_read = not isinstance(error, RequestUnread)
+                if was_read and not is_read_only:
+                    raise Unavailable(
+                        f"{self._server} closed the connection before it answered, and the"
+                        " change may have happened; check the object before you try again"
+                    ) from error
+                is_late = idle is None and now() >= began + self._wait_seconds
+                if is_late or not can_resend or (was_read and not may_repeat):
+                    raise no_answer(self._server) from error
+                may_repeat &= not was_read
+            if idle is None:  # the server closed a new connection: it is starting or stopping
+                await asyncio.sleep(_RETRY_SECONDS)
+
+    async def _open(self) -> Streams:
+        reader, writer = await connect_with_retries(
+            lambda: asyncio.open_unix_connection(self._path),
+            self._server,
+            lambda: self._wait_seconds,
+        )
+        limit_read_size(writer.transport)
+        return reader, writer
+
+    def _take_idle(self) -> Streams | None:
+        while self._idle:
+            if (streams := self._idle.pop().resume()) is not None:
+                return streams
+        return None
+
+    @override
+    def _keep(self, response: Response) -> bool:
+        exchange = response.exchange
+        is_reusable = response.keeps_connection and exchange.is_reusable
+        if not is_reusable or len(self._idle) >= self._max_idle:
+            return False
+        self._idle.append(_IdleConnection((exchange.reader, exchange.writer)))
+        return True
+
+
+class _IdleConnection(asyncio.Protocol):
+    """Watches a connection between requests; closes it if the server sends data or closes."""
+
+    def __init__(self, streams: Streams) -> None:
+        self._streams = streams
+        self._transport = streams[1].transport
+        self._protocol = self._transport.get_protocol()
+        self._now = asyncio.get_running_loop().time
+        self._expires = self._now() + _IDLE_SECONDS
+        self._transport.set_protocol(self)
+
+    def resume(self) -> Streams | None:
+        """Return the connection for the next request; None if it is stale."""
+        if self._transport.is_closing() or self._now() >= self._expires:
+            self.close()
+            return None
+        self._transport.set_protocol(self._protocol)
+        return self._streams
+
+    def close(self) -> None:
+        self._transport.close()
+
+    @override
+    def data_received(self, data: bytes) -> None:
+        self.close()
+
+
+def no_answer(server: str) -> Unavailable:
+    """Return the error for a server that is down."""
+    return Unavailable(f"{server} does not answer; try again in a moment", retry_after=1)
+
+
+async def connect_with_retries(
+    connect: Callable[[], Awaitable[T]],
+    server: str = LOCAL_API,
+    wait_seconds: Callable[[], float] = lambda: _START_SECONDS,
+) -> T:
+    """Connect to a server that may be starting. The time to wait may change meanwhile."""
+    now = asyncio.get_running_loop().time
+    began = now()
+    while True:
+        try:
+            return await connect()
+        except OSError as error:
+            if now() >= began + wait_seconds():
+                raise no_answer(server) from error
+        await asyncio.sleep(_RETRY_SECONDS)
