@@ -106,7 +106,7 @@ def test_no_container_of_an_unchanged_service_restarts(hosts: Cluster, tmp_path:
         eventually(partial(known_managers, hosts, host), lambda count: count == 2)
     eventually(lambda: hosts.run("w1", "config", "create", "undone", "-", stdin="x"), is_stored)
     kept["changed"] = hosts.containers_on("w1", "changed")
-    assert "taken over: 4" in shoal(hosts, "w2", "restore", "--force", str(file))
+    assert "adopted: 4" in shoal(hosts, "w2", "restore", "--force", str(file))
     eventually(lambda: hosts.call("w1", "/configs"), lambda configs: configs == [])
     scale = ("service", "scale", "-d", "replaced=2")
     eventually(lambda: hosts.run("w1", *scale), is_stored)

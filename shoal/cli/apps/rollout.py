@@ -1,4 +1,4 @@
-"""Follows a deploy or rollback to its verdict: the manager's, then whether the app answers."""
+"""Follows a deploy or rollback to its result, then checks that the app responds."""
 
 import argparse
 import asyncio
@@ -39,13 +39,13 @@ def add_rollout_arguments(parser: argparse.ArgumentParser) -> None:
         type=_seconds,
         default=0,
         metavar="DURATION",
-        help="how long a service may go without progress or an answer, such as 90s or 10m",
+        help="how long to wait for a service to make progress or respond, such as 90s or 10m",
     )
     parser.add_argument(
         "--progress",
         choices=("auto", "plain"),
         default="auto",
-        help="plain: lines, also on a terminal",
+        help="plain: print plain lines, even on a terminal",
     )
 
 
@@ -60,7 +60,7 @@ class Rollout:
     """One deploy or rollback of an app.
 
     Attributes:
-        has_begun: a manager may have changed something.
+        has_begun: a manager may already have applied changes.
     """
 
     def __init__(self, client: Client, app: str, *, yes: bool = False) -> None:
@@ -79,7 +79,10 @@ class Rollout:
         names: Collection[str] = (),
         email: str = "",
     ) -> Verdict:
-        """Return the verdict. Of the services, `names` must answer; by default all."""
+        """Run the rollout and return its verdict.
+
+        The services in `names` (default: all) must respond.
+        """
         verdict = await self._retrying(partial(self._follow, request, display), display)
         if not verdict.succeeded:
             return verdict
@@ -89,7 +92,10 @@ class Rollout:
         return await self._retrying(step, display)
 
     async def confirm_risks(self, risks: Iterable[RiskyChange], display: Display) -> None:
-        """Ask about new risky changes; without a question, the manager sends warnings."""
+        """Prompt for new risky changes.
+
+        Without a prompt, the manager sends warnings instead.
+        """
         if self._confirmed is None:
             return
         if new := [risk for risk in risks if risk.message not in self._confirmed]:
@@ -100,7 +106,7 @@ class Rollout:
     async def _retrying(
         self, step: Callable[[], Awaitable[Verdict]], display: Display
     ) -> Verdict:
-        """Begin a step again while the manager restarts or the cluster elects a leader."""
+        """Retry a step while the manager restarts or the cluster elects a leader."""
         clock = asyncio.get_running_loop().time
         self._give_up_at, last_reason = math.inf, ""
         while True:
@@ -113,7 +119,7 @@ class Rollout:
                 if clock() > self._give_up_at:
                     raise
                 if str(error) != last_reason:
-                    display.note(f"Trying again: {error}")
+                    display.note(f"Retrying: {error}")
                 last_reason = str(error)
             except asyncio.CancelledError:
                 self.has_begun = self.has_begun or not self._is_asking
@@ -152,17 +158,17 @@ class Rollout:
                         display.update(event.progress)
                     if event.notice:
                         display.note(event.notice)
-        raise Unavailable(f"the manager at {self.client.url} has stopped answering")
+        raise Unavailable(f"the manager at {self.client.url} has stopped responding")
 
     def _note_progress(self, progress: Progress) -> None:
-        """Only news extends the patience: a manager may fail at the same place each time."""
+        """Reset the retry deadline on new progress only: a failure may repeat."""
         if progress not in self._seen:
             self._seen.add(progress)
             self._give_up_at = math.inf
 
 
 async def _next_chunk(chunks: AsyncIterator[bytes]) -> bytes:
-    """Return b"" at the end, and if the manager's host has gone silent."""
+    """Return the next chunk, or b"" at the end of the stream or on a timeout."""
     try:
         async with asyncio.timeout(_SILENCE_SECONDS):
             return await anext(chunks, b"")

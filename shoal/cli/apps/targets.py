@@ -1,4 +1,4 @@
-"""Finds the services and tasks that `APP[/SERVICE[.REPLICA]]` names."""
+"""Resolves `APP[/SERVICE[.REPLICA]]` to services and tasks."""
 
 import argparse
 import json
@@ -76,14 +76,14 @@ class Target(Struct, frozen=True):
 
 
 def app_name(text: str) -> str:
-    """Check an argument that is the name of an app."""
+    """Validate an app name argument."""
     if not _APP.fullmatch(text):
-        raise argparse.ArgumentTypeError(f"{text!r} is no name of an app: see shoal ps")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a valid app name: see shoal ps")
     return text
 
 
 def target_name(text: str) -> str:
-    """Check an argument that begins with the name of an app."""
+    """Validate an argument that starts with an app name."""
     app_name(text.partition("/")[0])
     return text
 
@@ -102,7 +102,8 @@ async def find_target(client: Client, text: str) -> Target:
     if not rest:
         return Target(services)
     for service in services:
-        if service.name == rest.replace(".", "-"):  # what a dot in a Compose file becomes
+        # dots in Compose service names become dashes
+        if service.name == rest.replace(".", "-"):
             return Target([service])
     for service in services:
         if rest.startswith(f"{service.name}."):
@@ -131,8 +132,8 @@ async def list_replicas(client: Client, target: Target) -> list[Replica]:
         )
         for task in tasks
     ]
-    chosen = [each for each in replicas if target.replica in ("", each.name)]
+    chosen = [replica for replica in replicas if target.replica in ("", replica.name)]
     if target.replica and not chosen:
-        known = ", ".join(dict.fromkeys(each.name for each in replicas)) or "none"
+        known = ", ".join(dict.fromkeys(replica.name for replica in replicas)) or "none"
         raise NotFound(f"there is no replica {target.replica!r}; the service has {known}")
     return chosen

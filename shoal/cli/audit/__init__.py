@@ -1,1 +1,1 @@
-"""The verbs that say who did what."""
+"""The command that shows the audit log."""

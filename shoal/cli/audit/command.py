@@ -1,4 +1,4 @@
-"""`shoal audit`: the cluster's audit log and the hosts' actions in one list."""
+"""`shoal audit`: merges the cluster's and the nodes' audit logs into one list."""
 
 import argparse
 import sys
@@ -28,7 +28,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("words", nargs="*", metavar="WORD", help="only entries that have all of these words")
     add("--since", metavar="TIME", type=_with_zone, help="such as 2h or 2026-03-01T12:00")
     add("--until", metavar="TIME", type=_with_zone, help="only entries before this time")
-    add("--caller", metavar="NAME", help="only what this user, person or container did")
+    add("--caller", metavar="NAME", help="only actions by this user or container")
     add("--kind", metavar="KINDS", help="only these kinds of object, such as service,secret")
     add(
         "-n",
@@ -38,7 +38,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         default=Selection().limit,
         help=f"the newest N entries (default %(default)s, at most {KEPT_ENTRIES})",
     )
-    add("--timeline", action="store_true", help="deploys, deaths and node changes instead")
+    add(
+        "--timeline", action="store_true", help="show deploys, crashes and node changes instead"
+    )
     add("--json", action="store_true", help="print a line of JSON for each entry")
 
 
@@ -47,11 +49,11 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def _with_zone(text: str) -> str:
-    """Give a time without a zone that of this machine, in which the list shows times too."""
+    """Add the local time zone, which the output also uses, to a time without one."""
     try:
         return datetime.fromisoformat(text).astimezone().isoformat() if "-" in text else text
     except (ValueError, OverflowError):
-        return text  # the host says what is wrong with it
+        return text  # the server reports the invalid value
 
 
 async def _audit(client: Client, arguments: argparse.Namespace) -> int:
@@ -80,11 +82,11 @@ async def _gather(client: Client, query: dict[str, str]) -> Entries:
         return await client.get(AUDIT_PATH, Entries, query=query)
     except NotFound as error:
         raise NotFound(
-            f"{client.url} keeps no audit log: it is no Shoal, or an older one"
+            f"{client.url} keeps no audit log: it is not Shoal, or is an older version"
         ) from error
     except Unavailable:
         own = await client.get(HOST_AUDIT_PATH, Entries, query=query)
-        warning = "no manager answers on this host, so these are only the actions on it"
+        warning = "no manager responds on this node, so only this node's actions are shown"
         return Entries(entries=own.entries, warnings=(warning,))
 
 

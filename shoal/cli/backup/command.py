@@ -26,11 +26,11 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 _COMMANDS = {
     "create": "write a backup; `shoal backup FILE` is short for this",
-    "verify": "restore a backup into a scratch store, and compare",
-    "schedule": "let the leader take backups regularly, the first one now",
+    "verify": "restore a backup into a temporary store and compare it",
+    "schedule": "schedule regular backups on the leader, and take the first one now",
     "now": "take a scheduled backup now",
     "status": "show the schedule and the last backup; fails if one is overdue",
-    "off": "remove the schedule; its files stay",
+    "off": "remove the schedule; existing backups are kept",
 }
 _POLL_SECONDS = 0.2
 
@@ -60,10 +60,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--to",
         required=True,
         metavar="PLACE",
-        help="a directory of the leader, or s3://BUCKET/PATH",
+        help="a directory on the leader, or s3://BUCKET/PATH",
     )
     schedule.add_argument(
-        "--keep", type=int, default=14, metavar="N", help="how many backups stay (default: 14)"
+        "--keep",
+        type=int,
+        default=14,
+        metavar="N",
+        help="number of backups to keep (default: 14)",
     )
     files.add_s3_arguments(schedule)
     commands["status"].add_argument("--json", action="store_true", help="print JSON")
@@ -82,7 +86,7 @@ def _refuse_mistyped_command(file: str) -> None:
     words = (*_COMMANDS, "list", "ls", "restore")
     if file.isalpha() and difflib.get_close_matches(file.lower(), words, cutoff=0.8):
         raise InvalidArgument(
-            f"{file} is not one of {', '.join(_COMMANDS)}; for a file of that name say ./{file}"
+            f"{file} is not one of {', '.join(_COMMANDS)}; for a file of that name use ./{file}"
         )
 
 
@@ -90,7 +94,7 @@ async def _create(client: Client, arguments: argparse.Namespace) -> int:
     body = Credentials(passphrase=arguments.passphrase)
 
     async def content() -> AsyncIterator[bytes]:
-        """Asks only once the file is open, since the cluster counts the backup as taken."""
+        """Request the backup only once the file is open: it then counts as taken."""
         yield await client.send("POST", BACKUP_PATH, body=body)
 
     await files.write_file(arguments, content())
@@ -103,14 +107,14 @@ async def _verify(client: Client, arguments: argparse.Namespace) -> int:
             size = 0
             async for chunk in content:
                 size += len(chunk)
-            print(f"Backup of a volume: all {size} bytes are as they were written.")
+            print(f"Backup of a volume: all {size} bytes are intact.")
             return 0
         snapshot = b"".join([chunk async for chunk in content])
     result = await client.call("POST", VERIFY_PATH, Verification, body=snapshot)
     print(describe(result.contents))
-    print(f"Restored into a scratch member: all {result.contents.keys} keys are the same.")
+    print(f"Restored into a temporary store: all {result.contents.keys} keys are the same.")
     if result.differences is None:
-        print("Not compared with the running cluster: this host is none of its managers.")
+        print("Not compared with the running cluster: this node is not one of its managers.")
     elif result.differences:
         print("Since then:", *result.differences, sep="\n  ")
     else:
@@ -119,7 +123,8 @@ async def _verify(client: Client, arguments: argparse.Namespace) -> int:
         )
     if result.has_old_ca:
         raise FailedPrecondition(
-            "the CA has changed since, so hosts would not follow: take a new backup"
+            "the CA has changed since this backup, so nodes would not reconnect: take a new"
+            " backup"
         )
     return 0
 

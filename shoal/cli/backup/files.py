@@ -1,4 +1,4 @@
-"""Backup files as users name them: a path, `-` or `s3://BUCKET/KEY`, with a passphrase."""
+"""Reads and writes encrypted backup files: a path, `-` or `s3://BUCKET/KEY`."""
 
 import argparse
 import asyncio
@@ -29,13 +29,13 @@ def add_file_arguments(parser: argparse.ArgumentParser) -> None:
 
 def add_s3_arguments(parser: argparse.ArgumentParser) -> None:
     parser.epilog = (
-        f"The passphrase is asked for, or read from {PASSPHRASE}. The keys of an S3 store are"
-        " read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
+        f"The passphrase is read from {PASSPHRASE} or a prompt. S3 credentials are read from"
+        " AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
     )
     for flag, metavar, text in (
-        ("--s3-endpoint", "URL", "the S3 store's address (default: AWS_ENDPOINT_URL)"),
-        ("--s3-region", "NAME", "its region (default: AWS_REGION, us-east-1)"),
-        ("--s3-ca", "FILE", "trust this CA for it"),
+        ("--s3-endpoint", "URL", "S3 endpoint URL (default: AWS_ENDPOINT_URL)"),
+        ("--s3-region", "NAME", "S3 region (default: AWS_REGION, us-east-1)"),
+        ("--s3-ca", "FILE", "CA certificate to trust for the S3 endpoint"),
     ):
         parser.add_argument(flag, metavar=metavar, default="", type=str.strip, help=text)
 
@@ -57,11 +57,11 @@ def ask_passphrase(*, is_new: bool) -> str:
 
 
 def access_to(location: str, arguments: argparse.Namespace) -> tuple[Destination, Credentials]:
-    """Return a directory or S3 prefix, with what flags and environment say about it."""
+    """Build the destination and credentials from flags and the environment."""
     if not s3.is_url(location):
         if arguments.s3_endpoint or arguments.s3_region or arguments.s3_ca:
             raise InvalidArgument(
-                "the flags --s3-... need a place of the form s3://BUCKET/PATH"
+                "the --s3-... flags need a location of the form s3://BUCKET/PATH"
             )
         return Destination(location=location), Credentials(passphrase=arguments.passphrase)
     destination = Destination(
@@ -83,10 +83,10 @@ async def write_file(
     encrypted: AsyncIterable[bytes],
     expected_bytes: int | None = 0,
 ) -> None:
-    """Write FILE, and say so. `expected_bytes` is as for `open_storage`."""
+    """Write FILE and print a confirmation. See `open_storage` for `expected_bytes`."""
     if arguments.file == "-":
         if sys.stdout.isatty():
-            raise InvalidArgument("a backup is not written to a terminal: name a file")
+            raise InvalidArgument("cannot write a backup to a terminal: specify a file")
         async for chunk in encrypted:
             await asyncio.to_thread(_write_output, chunk)
         return
@@ -108,7 +108,7 @@ def _write_output(chunk: bytes) -> None:
 
 @asynccontextmanager
 async def open_file(arguments: argparse.Namespace) -> AsyncIterator[ChunkReader]:
-    """Yield the decrypted content of FILE; a wrong passphrase shows on entry."""
+    """Yield the decrypted content of FILE; a wrong passphrase raises on entry."""
     directory, name = _split("/dev/stdin" if arguments.file == "-" else arguments.file)
     async with (
         open_storage(*access_to(directory, arguments), SystemClock()) as storage,
@@ -120,18 +120,18 @@ async def open_file(arguments: argparse.Namespace) -> AsyncIterator[ChunkReader]
 
 
 async def is_of_cluster(content: ChunkReader) -> bool:
-    """Whether it is the backup of a cluster, rather than of a volume."""
+    """Whether the content is a cluster backup rather than a volume backup."""
     try:
         return zlib.decompressobj(31).decompress(await content.peek(4096), 2) == b'{"'
     except zlib.error as error:
-        raise InvalidArgument("the file opens, but is not a backup of Shoal") from error
+        raise InvalidArgument("the file was decrypted, but is not a Shoal backup") from error
 
 
 async def read_cluster_backup(arguments: argparse.Namespace) -> bytes:
     async with open_file(arguments) as content:
         if not await is_of_cluster(content):
             raise InvalidArgument(
-                f"{arguments.file} is the backup of a volume: see `shoal volume restore`"
+                f"{arguments.file} is a volume backup: see `shoal volume restore`"
             )
         return b"".join([chunk async for chunk in content])
 
@@ -139,7 +139,7 @@ async def read_cluster_backup(arguments: argparse.Namespace) -> bytes:
 def _split(file: str) -> tuple[str, str]:
     directory, name = posixpath.split(file)
     if not name or (s3.is_url(file) and not s3.is_url(directory)):
-        raise InvalidArgument(f"{file!r} lacks the name of a file")
+        raise InvalidArgument(f"{file!r} has no file name")
     return directory, name
 
 

@@ -1,4 +1,4 @@
-"""A volume on one host: finding it, running hooks at it, and keeping its services stopped."""
+"""A volume on one node: lookup, hooks, and keeping its services stopped."""
 
 import asyncio
 import sys
@@ -38,7 +38,7 @@ ON_A_MANAGER = (
 )
 _POLL_SECONDS = 0.25
 _PATIENCE_SECONDS = 300
-"""For tasks that get no further, and beyond the time that they may take to stop."""
+"""Timeout for tasks that make no progress; also added to their stop timeout."""
 
 
 class _Swarm(SwarmJSON, frozen=True, kw_only=True):
@@ -61,7 +61,7 @@ class _Node(SwarmJSON, frozen=True, kw_only=True):
 
 
 class HostVolume(Struct, frozen=True):
-    """`node` is empty if the client's host is no manager, and knows only its own volumes."""
+    """A volume on a node. `node` is empty on a worker, which only sees its own volumes."""
 
     client: Client
     name: str
@@ -81,7 +81,7 @@ class HostVolume(Struct, frozen=True):
 
     async def check_exists(self) -> None:
         if not (await self.use()).exists:
-            others = "" if self.node else f"; for those of other hosts, {ON_A_MANAGER}"
+            others = "" if self.node else f"; for volumes on other nodes, {ON_A_MANAGER}"
             raise NotFound(f"there is no {self.title}{others}")
 
     async def check_stoppable(self) -> None:
@@ -100,14 +100,14 @@ class HostVolume(Struct, frozen=True):
 
     async def hook_container(self, wanted: str) -> VolumeUser:
         users = [
-            one for one in (await self.use()).users if wanted in ("", one.service, one.name)
+            user for user in (await self.use()).users if wanted in ("", user.service, user.name)
         ]
         names = sorted({user.service or user.name for user in users})
         if not names:
             whose = f" of {wanted}" if wanted else ""
             raise FailedPrecondition(f"hooks need a running container{whose} with {self.title}")
         if len(names) > 1:
-            raise InvalidArgument(f"say where hooks run: --in {' or --in '.join(names)}")
+            raise InvalidArgument(f"choose where hooks run: --in {' or --in '.join(names)}")
         return users[0]
 
     async def run_hook(self, command: str, wanted: str) -> None:
@@ -115,21 +115,21 @@ class HostVolume(Struct, frozen=True):
             return
         container = await self.hook_container(wanted)
         if code := await run_in_container(self.client, container.id, ("sh", "-c", command)):
-            raise FailedPrecondition(f"the hook in {container.name} ended with status {code}")
+            raise FailedPrecondition(f"the hook in {container.name} exited with status {code}")
 
     async def wait_for_services(self) -> None:
-        """Pulls and health checks have limits of their own, so they are waited for."""
+        """Wait for the volume's services. Pulls and health checks have their own timeouts."""
         loop, said = asyncio.get_running_loop(), set[str]()
         begun = loop.time()
         while self.node:
             places = await places_of(self.client, self.name)
-            here = [one for one in places if one.node_id == self.node]
-            waiting = [why for one in here for why in one.waiting]
+            here = [place for place in places if place.node_id == self.node]
+            waiting = [why for place in here for why in place.waiting]
             if not waiting:
                 return
             if not here[0].is_starting and loop.time() > begun + _PATIENCE_SECONDS:
                 raise Unavailable(
-                    f"{self.title} is in place, but this does not run: {waiting[0]}"
+                    f"{self.title} is in place, but a service is not running: {waiting[0]}"
                 )
             if loop.time() > begun + 5 and waiting[0] not in said:
                 print(f"Waiting for {waiting[0]}", file=sys.stderr)
@@ -145,7 +145,7 @@ Choice = Callable[[list[VolumePlace]], list[VolumePlace]]
 
 
 def in_use(places: list[VolumePlace]) -> list[VolumePlace]:
-    """Return the copies that services use; without any, those that are not outdated."""
+    """Return the copies in use, or else those that are not outdated."""
     current = [place for place in places if not place.is_outdated]
     return [place for place in places if place.is_claimed] or current or places
 
@@ -155,7 +155,10 @@ def outdated(places: list[VolumePlace]) -> list[VolumePlace]:
 
 
 async def find_restore_target(client: Client, name: str, node: str) -> tuple[HostVolume, str]:
-    """Also return why the services cannot start there, if the volume's own host is lost."""
+    """Return the restore target, and why services cannot start there, if so.
+
+    That can happen when the volume's own node is lost.
+    """
     if not node and (await client.get("/info", _Info)).swarm.control_available:
         with suppress(NotFound):  # a manager before 0.3 has no such route
             target = await client.get(RESTORE_TARGET_PATH, RestoreTarget, query={"name": name})
@@ -169,12 +172,15 @@ async def find_restore_target(client: Client, name: str, node: str) -> tuple[Hos
 async def find_volume(
     client: Client, name: str, node: str, choose: Choice = in_use
 ) -> HostVolume:
-    """Without `node`: the one host that `choose` leaves, or the client's if none has it."""
+    """Find a volume on `node`, or else on the node that `choose` selects.
+
+    Falls back to the client's node if no node has the volume.
+    """
     info = await client.get("/info", _Info)
     if not info.swarm.control_available:
         if node not in ("", info.name, info.swarm.node_id):
             raise FailedPrecondition(
-                f"{info.name} is no manager, and so has no right to other hosts' volumes:"
+                f"{info.name} is not a manager, so it cannot access other nodes' volumes:"
                 f" {ON_A_MANAGER}"
             )
         return HostVolume(client, name, "", info.name)
@@ -193,8 +199,11 @@ async def find_volume(
 
 @asynccontextmanager
 async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterator[str]:
-    """Yield the path of a hold. Services follow the data only if the block succeeds."""
-    if not request.source and not request.target:  # no manager, and so no service
+    """Stop the volumes' services during the block, and yield the hold's path.
+
+    They move with the data only if the block succeeds.
+    """
+    if not request.source and not request.target:  # not a manager, so there are no services
         yield ""
         return
     hold = await client.call("POST", HOLDS_PATH, HoldStatus, body=request)
@@ -225,9 +234,9 @@ async def _renew(
             if (await client.call("POST", f"{path}/renew", HoldStatus)).stopped:
                 stopped.set()
             renewed = loop.time()
-        except Unavailable:  # a change of the leader must not end a long copy
+        except Unavailable:  # a leader change must not abort a long copy
             if loop.time() - renewed > HOLD_TIME.seconds:
                 raise
         if not stopped.is_set() and loop.time() - begun > stop_seconds + _PATIENCE_SECONDS:
-            raise Unavailable("the volume's tasks do not stop, or the leader is not upgraded")
+            raise Unavailable("the volume's tasks did not stop, or the leader is not upgraded")
         await asyncio.sleep(2 if stopped.is_set() else _POLL_SECONDS)

@@ -13,12 +13,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
     files.add_file_arguments(parser)
     parser.add_argument(
-        "--advertise-addr", default="", metavar="ADDRESS", help="as for `docker swarm init`"
+        "--advertise-addr",
+        default="",
+        metavar="ADDRESS",
+        help="same as for `docker swarm init`",
     )
     parser.add_argument(
         "--force",
         action="store_true",
-        help="also on a manager, while managers still work, or if no host would follow",
+        help="restore even on a manager, while managers are running, or if no node would"
+        " reconnect",
     )
 
 
@@ -41,7 +45,7 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     report = await client.call("POST", RESTORE_PATH, RestoreReport, body=snapshot, query=query)
     print(describe(report.contents))
     print(f"Restored: this host is manager {report.node_id}, incarnation {report.incarnation}.")
-    print(f"  running tasks that were taken over: {report.kept_tasks}")
+    print(f"  running tasks adopted: {report.kept_tasks}")
     for note in report.notes:
         print(f"  {printable(note)}")
     return 0

@@ -30,9 +30,14 @@ from shoal.model.api.volume_transfer import (
 from shoal.model.errors import ClusterError, InvalidArgument
 
 _COMMON_FLAGS = (
-    ("--node", "node", "HOST", "the volume's host (default: the one that has it)"),
-    ("--before", "before", "COMMAND", "run this first, by `sh -c` in the volume's container"),
-    ("--after", "after", "COMMAND", "run this there at the end"),
+    ("--node", "node", "HOST", "the volume's node (default: the node that has it)"),
+    (
+        "--before",
+        "before",
+        "COMMAND",
+        "command to run first, with `sh -c` in the volume's container",
+    ),
+    ("--after", "after", "COMMAND", "command to run afterwards, in the same container"),
     ("--in", "hook_user", "NAME", "the service or container for hooks, if there are several"),
 )
 
@@ -40,32 +45,34 @@ _COMMON_FLAGS = (
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
     commands = parser.add_subparsers(metavar="COMMAND", required=True)
-    backup = commands.add_parser("backup", help="write a volume into an encrypted file")
-    restore = commands.add_parser("restore", help="fill a volume from such a file")
-    move = commands.add_parser("move", help="move volumes and their services to another host")
+    backup = commands.add_parser("backup", help="back up a volume to an encrypted file")
+    restore = commands.add_parser("restore", help="restore a volume from a backup file")
+    move = commands.add_parser("move", help="move volumes and their services to another node")
     for command in (backup, restore):
         command.add_argument("volume", metavar="VOLUME")
         files.add_file_arguments(command)
-    backup.add_argument("--stop", action="store_true", help="stop its services meanwhile")
+    backup.add_argument(
+        "--stop", action="store_true", help="stop the volume's services during the backup"
+    )
     move.add_argument("volumes", metavar="VOLUME", nargs="+")
-    move.add_argument("--to", required=True, metavar="HOST", help="the new host")
-    move.add_argument("--keep", action="store_true", help="leave a copy on the old host")
+    move.add_argument("--to", required=True, metavar="HOST", help="the target node")
+    move.add_argument("--keep", action="store_true", help="keep a copy on the old node")
     for command in (restore, move):
-        command.add_argument(
-            "--force", action="store_true", help="replace files that are there"
-        )
+        command.add_argument("--force", action="store_true", help="replace existing files")
     for command, action in ((backup, _backup), (restore, _restore), (move, _move)):
         for flag, name, metavar, text in _COMMON_FLAGS:
             command.add_argument(flag, dest=name, metavar=metavar, default="", help=text)
         add_connection_arguments(command)
         command.set_defaults(action=action)
     for name, action, text in (
-        ("use", _use, "let services use an outdated copy of their volumes again"),
+        ("use", _use, "switch services back to an outdated copy of their volumes"),
         ("rm", _remove, "delete volumes and their data, even if a stopped service claims them"),
     ):
         command = commands.add_parser(name, help=text)
         command.add_argument("volumes", metavar="VOLUME", nargs="+")
-        command.add_argument("--node", metavar="HOST", default="", help="the copy's host")
+        command.add_argument(
+            "--node", metavar="HOST", default="", help="the node that has the copy"
+        )
         add_connection_arguments(command)
         command.set_defaults(action=action)
 
@@ -104,7 +111,7 @@ async def _backup(client: Client, arguments: argparse.Namespace) -> int:
 async def _after_backup(
     volume: HostVolume, arguments: argparse.Namespace
 ) -> AsyncIterator[None]:
-    """Run the second hook even after a failure: it may undo a lock of the first."""
+    """Run the --after hook even on failure: it may release a lock of --before."""
 
     async def finish() -> None:
         if arguments.stop:
@@ -126,7 +133,7 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     volume, obstacle = await find_restore_target(client, arguments.volume, arguments.node)
     async with files.open_file(arguments) as archive:
         if await files.is_of_cluster(archive):
-            raise InvalidArgument(f"{arguments.file} is of a cluster: see `shoal restore`")
+            raise InvalidArgument(f"{arguments.file} is a cluster backup: see `shoal restore`")
         await volume.check_writable(force=arguments.force)
         await volume.run_hook(arguments.before, arguments.hook_user)
         async with services_stopped(
@@ -139,12 +146,12 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
         print(f"Its services cannot start yet: {obstacle}.", file=sys.stderr)
         return 1 if arguments.after else 0
     used = (
-        [one for one in await places_of(client, volume.name) if one.is_claimed]
+        [place for place in await places_of(client, volume.name) if place.is_claimed]
         if volume.node
         else []
     )
-    if used and all(one.node_id != volume.node for one in used):
-        print(f"Its services stay with the volume of that name on {used[0].hostname}.")
+    if used and all(place.node_id != volume.node for place in used):
+        print(f"Its services keep using the volume of that name on {used[0].hostname}.")
     await volume.wait_for_services()
     await volume.run_hook(arguments.after, arguments.hook_user)
     return 0
@@ -187,7 +194,7 @@ async def _move(client: Client, arguments: argparse.Namespace) -> int:
 async def _with_anonymous_volumes(
     source: HostVolume, names: tuple[str, ...]
 ) -> tuple[str, ...]:
-    """Add the anonymous volumes of the services that move, since their data is kept too."""
+    """Add the moving services' anonymous volumes, so their data moves too."""
     found = dict.fromkeys(names)
     for name in names if source.node else ():
         for place in await places_of(source.client, name):
@@ -203,7 +210,7 @@ async def _use(client: Client, arguments: argparse.Namespace) -> int:
         await volume.check_exists()
     places = await places_of(client, names[0]) if target.node else []
     claimed = [place for place in places if place.is_claimed]
-    # With several, each replica has its own volume, and none gives it up.
+    # With several claimed copies, each replica has its own volume and keeps it.
     left = [
         p for p in claimed if len(claimed) == 1 and p.node_id != target.node and not p.is_down
     ]
@@ -217,7 +224,7 @@ async def _use(client: Client, arguments: argparse.Namespace) -> int:
         print(f"Services now use {volume.title}", flush=True)
         await volume.wait_for_services()
     if left:
-        print(f"The copy on {left[0].hostname} stays, and is marked as outdated.")
+        print(f"The copy on {left[0].hostname} is kept and marked as outdated.")
     return 0
 
 
@@ -233,4 +240,4 @@ async def _remove_old_copy(volume: HostVolume) -> None:
     try:
         await volume.client.send("DELETE", VOLUME_PATH, query=volume.query)
     except ClusterError as error:
-        print(f"The old {volume.title} stays: {error}", file=sys.stderr)
+        print(f"The old {volume.title} was not removed: {error}", file=sys.stderr)

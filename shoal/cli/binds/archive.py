@@ -1,4 +1,4 @@
-"""Reads the scanned files of a bind: for their digest, and as a tar stream. Blocking."""
+"""Reads a bind mount's scanned files into a digest and a tar stream. Blocking."""
 
 import hashlib
 import os
@@ -17,11 +17,11 @@ END_OF_ARCHIVE = bytes(2 * tarfile.BLOCKSIZE)
 
 
 class Ownership(Struct, frozen=True, kw_only=True):
-    """How owners and modes of this machine become those on the node.
+    """How local file owners and modes map to those on the node.
 
     Attributes:
-        clone: uid and gid of the project's folder. They differ from one clone to the next, and
-            so does the group's write permission, so a digest of such files leaves them out.
+        clone: uid and gid of the project directory. These and the group write bit vary between
+            clones, so the digest omits them for such files.
         is_ignored: containers on this machine can use any file, as under Docker Desktop.
     """
 
@@ -36,24 +36,24 @@ class Ownership(Struct, frozen=True, kw_only=True):
             return entry.uid, entry.gid, mode
         if not self.is_writable:
             return 0, 0, mode | (0o555 if mode & stat.S_IXUSR else 0o444)
-        # An entrypoint may change to another user. Databases insist on private directories.
+        # An entrypoint may switch to another user. Databases require private directories.
         is_shared = entry.is_directory and mode & stat.S_IROTH
         return CONTAINER_USER, CONTAINER_USER, mode | (0o777 if is_shared else 0)
 
     def in_digest(self, entry: Entry) -> tuple[int, int, int]:
         uid, gid, mode = self.sent(entry)
         if stat.S_ISLNK(entry.mode):
-            mode = 0  # it has no effect, and macOS applies the umask to it
+            mode = 0  # a symlink's mode has no effect, and macOS applies the umask to it
         if (entry.uid, entry.gid) == self.clone and not entry.is_placeholder:
             return -1, -1, mode & ~stat.S_IWGRP
         return uid, gid, mode
 
 
 class Archive:
-    """One pass over entries. Memory does not depend on the size of files.
+    """A single pass over the entries. Memory use is independent of file size.
 
     Attributes:
-        bytes_read: of the files' contents, so far.
+        bytes_read: file content read so far.
     """
 
     def __init__(self, source: Source, entries: Sequence[Entry], ownership: Ownership) -> None:
@@ -66,11 +66,13 @@ class Archive:
 
     @property
     def digest(self) -> str:
-        """The content digest, once a pass has ended."""
+        """The content digest, valid once the pass is complete."""
         return self._digest.hexdigest()
 
     def chunks(self, *, with_headers: bool) -> Generator[bytes]:
-        """Yield the archive without its end; without headers, it only serves the digest.
+        """Yield the archive without its end marker.
+
+        Omit the headers if only the digest is needed.
 
         Raises:
             FailedPrecondition: a file is unreadable, or differs from its entry.
@@ -143,9 +145,9 @@ class Archive:
             header.type, header.linkname = tarfile.LNKTYPE, self._name(first)
         else:
             header.size = entry.size
-        return header.tobuf(tarfile.GNU_FORMAT)  # it keeps the bytes of names as they are
+        return header.tobuf(tarfile.GNU_FORMAT)  # GNU format preserves the bytes of names
 
 
 def _open_in_place(path: str, flags: int) -> int:
-    """A symlink or a FIFO may have replaced the file since the scan."""
+    """Open without following or blocking: it may now be a symlink or a FIFO."""
     return os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK)

@@ -1,4 +1,4 @@
-"""The files, directories and symlinks of a bind, as a scan has found them."""
+"""The files, directories and symlinks that a scan finds in a bind mount."""
 
 import os
 import stat
@@ -12,15 +12,15 @@ from shoal.model.errors import FailedPrecondition
 
 
 class Entry(Struct, frozen=True, kw_only=True, gc=False):
-    """One entry. Two scans give equal entries if nothing has changed.
+    """A file, directory or symlink. Unchanged entries compare equal across scans.
 
     Attributes:
         name: relative to the bind's source, which itself is "".
-        mode: with the bits of the file type.
+        mode: includes the file type bits.
         size: of a regular file; else 0.
         link: the target of a symlink.
         inode: device and number of a file that has hard links.
-        is_placeholder: it is not read from disk: a mount point, or a missing parent of one.
+        is_placeholder: not read from disk: a mount point, or its missing parent.
     """
 
     name: str
@@ -58,8 +58,8 @@ class Source(Struct, frozen=True, kw_only=True):
     """The source of a bind.
 
     Attributes:
-        label: as the Compose file names it, such as `./data`.
-        path: where it is, without symlinks.
+        label: as written in the Compose file, such as `./data`.
+        path: its location, with symlinks resolved.
     """
 
     label: str
@@ -80,7 +80,7 @@ class Source(Struct, frozen=True, kw_only=True):
 
     @contextmanager
     def reading(self, name: str) -> Iterator[None]:
-        """Turn the errors of reading an entry into refusals."""
+        """Convert OS errors from reading an entry into `FailedPrecondition`."""
         try:
             yield
         except (FileNotFoundError, NotADirectoryError) as error:

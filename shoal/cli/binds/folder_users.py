@@ -1,6 +1,6 @@
-"""Finds a running container that uses a folder of this machine. Blocking.
+"""Finds a running container that uses a local directory. Blocking.
 
-It asks the kernel, not an engine, so it sees containers of Docker, Podman and Shoal alike.
+It queries the kernel, not an engine, so it sees Docker, Podman and Shoal containers alike.
 """
 
 import os
@@ -21,8 +21,8 @@ _LSOF_SECONDS = 20
 def folder_user(path: Path, excluded: Sequence[str] = ()) -> str:
     """Describe a container that mounts the path, or one above or below it; else return "".
 
-    Without /proc, as on macOS, a process counts that has a file there open for writing: the
-    virtual machine of Docker Desktop does so for its containers.
+    Without /proc, as on macOS, look for a process that has a file there open for writing:
+    Docker Desktop's VM does so for its containers.
     """
     try:
         own = mounts()
@@ -37,7 +37,7 @@ def folder_user(path: Path, excluded: Sequence[str] = ()) -> str:
 
 
 def _places(path: Path, own: Sequence[Mount]) -> Iterator[tuple[str, Path]]:
-    """Yield the device and the path within its file system, also of mounts below the path."""
+    """Yield (device, path in its file system) for the path and mounts below it."""
     if (holding := mount_containing(path, own)) is not None:
         yield holding.device, holding.root / path.relative_to(holding.mount_point)
     yield from (
@@ -51,7 +51,10 @@ def _mount_of(
     own: Sequence[Mount],
     theirs: Sequence[Mount],
 ) -> Mount | None:
-    """Services of systemd, snaps and Flatpaks have mounts of their own too, such as /home."""
+    """Find a process's mount of the path.
+
+    Note that systemd services, snaps and Flatpaks also have mounts of their own, such as /home.
+    """
     inherited = {(mount.device, mount.root, mount.mount_point) for mount in own}
     added = [m for m in theirs if (m.device, m.root, m.mount_point) not in inherited]
     points = {mount.mount_point for mount in added}
@@ -74,7 +77,7 @@ def _is_within(mount: Mount, places: Sequence[tuple[str, Path]]) -> bool:
 
 
 def _mount_tables() -> Iterator[tuple[str, list[Mount]]]:
-    """Yield each distinct table of mounts, with its first process."""
+    """Yield each distinct mount table with the first process that has it."""
     seen = set()
     for pid in sorted(filter(str.isdigit, os.listdir(_PROC)), key=int):
         text = _process_file(pid, "mountinfo")
@@ -84,7 +87,7 @@ def _mount_tables() -> Iterator[tuple[str, list[Mount]]]:
 
 
 def _process_file(pid: str, name: str) -> str:
-    """Return "" if the process has ended or is hidden."""
+    """Read a file of /proc/PID; return "" if the process has exited or is hidden."""
     try:
         return os.fsdecode((_PROC / pid / name).read_bytes())
     except OSError:

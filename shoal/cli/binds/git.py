@@ -1,4 +1,4 @@
-"""Asks Git which files of a folder it tracks. Blocking."""
+"""Queries Git for the tracked files of a directory. Blocking."""
 
 import os
 import subprocess
@@ -14,11 +14,11 @@ _NO_REPOSITORY = b"not a git repository"
 def tracked_files(project: Path, path: Path) -> frozenset[str] | None:
     """Return the tracked files at or below a path, relative to it; "" is the path itself.
 
-    The project's repository decides, so a repository that an app keeps in its data directory
-    tracks nothing. Both paths have no symlinks.
+    Only the project's repository counts, so one that an app keeps in its data directory is
+    ignored. Both paths must have symlinks resolved.
 
     Returns:
-        None without a repository or without the program git.
+        None if there is no repository or git is not installed.
     """
     if (top := _deciding_work_tree(project, path)) is None:
         return None
@@ -69,7 +69,7 @@ def _git(
 ) -> subprocess.CompletedProcess[bytes]:
     """Run git. With `--git-dir` it accepts a repository of another user, as under sudo."""
     options = ("--git-dir=.git", "--work-tree=.", "--literal-pathspecs", "--no-optional-locks")
-    # A Git hook that runs the deploy has variables that name its own repository and index.
+    # When a Git hook runs the deploy, GIT_* variables point to its repository and index.
     environment = {name: text for name, text in os.environ.items() if name[:4] != "GIT_"}
     is_other_user = user is not None and user.st_uid != os.geteuid()
     return subprocess.run(

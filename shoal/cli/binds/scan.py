@@ -19,7 +19,7 @@ from shoal.model.errors import InvalidArgument
 MAX_ENTRIES = 2_000_000
 _MAX_DEPTH = 198
 _MAX_COUNTED = 20_000
-"""Entries that are visited to measure what is left out."""
+"""Maximum number of entries visited to measure the skipped files."""
 _PLACEHOLDER_DIRECTORY, _PLACEHOLDER_FILE = stat.S_IFDIR | 0o755, stat.S_IFREG | 0o644
 
 
@@ -27,8 +27,8 @@ class LeftOut(Struct, kw_only=True):
     """The untracked files of a volume that the app has written to.
 
     Attributes:
-        names: the topmost ones.
-        is_complete: all could be counted.
+        names: the top-level paths.
+        is_complete: every file was counted.
     """
 
     names: list[str] = []
@@ -38,14 +38,14 @@ class LeftOut(Struct, kw_only=True):
 
 
 class Scan(Struct, kw_only=True):
-    """What a bind's source has. Each list of entries has directories before their content.
+    """The contents of a bind mount's source. Directories precede their contents.
 
     Attributes:
         git_files: see `tracked_files`.
         is_data_only: the app has written to the volume, and Git has never tracked a file here.
             Nothing is sent then: an empty list would restart the service, and in a copy of the
             project without `.git`, it would delete the tracked files of the last deploy.
-        tracked: of a read-only bind, everything.
+        tracked: for a read-only bind, all entries.
         untracked: empty if there is nothing, or if it is `left_out`.
         special: sockets, FIFOs and devices, which are skipped.
         repositories: entries named `.git`, which are skipped.
@@ -64,7 +64,7 @@ class Scan(Struct, kw_only=True):
 
 
 def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
-    """List a root. Once `stop` is set, the result is incomplete.
+    """List the files of a bind root. Setting `stop` leaves the result incomplete.
 
     Raises:
         ClusterError: something is unreadable or too large, or a symlink leaves the project.
@@ -72,9 +72,9 @@ def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
     source = Source(label=root.path, path=real_source(project, root.path))
     if leaves_project(project, root.path):
         raise InvalidArgument(
-            f"{root.path} leads out of the project through a symlink, to {source.path}. In the"
-            f" Compose file, write {_as_source(project, source.path)} to copy those files,"
-            " or an absolute path to mount a directory of the node"
+            f"{root.path} points outside the project through a symlink, to {source.path}. In"
+            f" the Compose file, write {_as_source(project, source.path)} to copy those"
+            " files, or an absolute path to mount a directory of the node"
         )
     scan = Scan(root=root, source=source, kind=_kind(source), left_out=LeftOut())
     if scan.kind is not PathKind.MISSING:
@@ -86,7 +86,7 @@ def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
 
 
 def check_subpath(project: Path, root: BindRoot, source: str) -> None:
-    """Refuse a bind below a volume's path if its symlink would not resolve in that volume."""
+    """Reject a bind inside a volume if its symlink would not resolve there."""
     top, path = (Path(os.path.normpath(project / name)) for name in (root.path, source))
     if not root.volume or top not in path.parents:
         return
@@ -98,7 +98,7 @@ def check_subpath(project: Path, root: BindRoot, source: str) -> None:
         os.path.islink(link) and link.readlink().is_absolute() for link in links
     ):
         raise InvalidArgument(
-            f"{source} is part of the volume for {root.path}, but a symlink leads from there to"
+            f"{source} is part of the volume for {root.path}, but a symlink there points to"
             f" {real}. In the Compose file, write {_as_source(project, real)} instead"
         )
 
@@ -122,7 +122,7 @@ def check_unchanged(scan: Scan, stop: threading.Event) -> None:
 
 
 def _without_directory_times(entries: Iterable[Entry]) -> set[Entry]:
-    """Those times also change with files that are left out."""
+    """Clear directory timestamps, which skipped files also change."""
     return {
         replace(entry, mtime_ns=0, ctime_ns=0) if entry.is_directory else entry
         for entry in entries
@@ -138,8 +138,8 @@ def _kind(source: Source) -> PathKind:
         raise source.unreadable("", error) from error
     if not (stat.S_ISDIR(mode) or stat.S_ISREG(mode)):
         raise InvalidArgument(
-            f"{source.label} is no file or directory, so it cannot be copied to a node: for a"
-            " socket or a device, give its absolute path on the node"
+            f"{source.label} is not a file or directory, so it cannot be copied to a node:"
+            " for a socket or a device, give its absolute path on the node"
         )
     return PathKind.DIRECTORY if stat.S_ISDIR(mode) else PathKind.FILE
 
@@ -151,7 +151,7 @@ def _parents(name: str) -> Iterator[str]:
 
 
 class _Walk:
-    """Fills a scan."""
+    """Walks a bind's source and fills in a `Scan`."""
 
     def __init__(self, scan: Scan, stop: threading.Event) -> None:
         self._scan = scan
@@ -162,7 +162,7 @@ class _Walk:
         self._excluded = {posixpath.normpath(name) for name in scan.root.excluded}
         self._above_files = {parent for name in self._files for parent in _parents(name)}
         self._above_mounts = {parent for name in self._excluded for parent in _parents(name)}
-        self._pending: list[Entry] = []  # tracked directories that `untracked` lacks so far
+        self._pending: list[Entry] = []  # tracked directories not yet added to `untracked`
 
     def run(self) -> None:
         if self._scan.kind is not PathKind.MISSING:
@@ -173,7 +173,7 @@ class _Walk:
             self._wrap_file()
 
     def _wrap_file(self) -> None:
-        """The volume of a single file has a directory as its root."""
+        """Add the root directory that a single-file volume needs."""
         directory = Entry(name=".", mode=_PLACEHOLDER_DIRECTORY, is_placeholder=True)
         self._scan.tracked.insert(0, directory)
         if self._scan.untracked:
@@ -263,7 +263,7 @@ class _Walk:
             )
 
     def _leave_out(self, name: str) -> None:
-        """Count what is at a name, as far as that is quick and permitted."""
+        """Record a skipped path and count its files, within limits and permissions."""
         left_out, waiting = self._scan.left_out, [self._source.path_of(name)]
         before = left_out.files
         is_complete = True

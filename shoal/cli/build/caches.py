@@ -40,7 +40,8 @@ class Caches(content_pb2_grpc.ContentServicer):
 
     Attributes:
         options: for the request.
-        warnings: caches that are left out. The specification lets a build go on without them.
+        warnings: about skipped caches. The Compose specification lets a build continue without
+            them.
     """
 
     def __init__(self, settings: BuildSettings, directory: Path) -> None:
@@ -54,12 +55,12 @@ class Caches(content_pb2_grpc.ContentServicer):
             "cache_to", settings.cache_to, ("registry", "local", "inline")
         )
         self.options = control_pb2.CacheOptions(
-            Imports=[_entry(found) for each in sources if (found := self._source(each))],
-            Exports=[_entry(self._target(each)) for each in targets],
+            Imports=[_entry(found) for source in sources if (found := self._source(source))],
+            Exports=[_entry(self._target(target)) for target in targets],
         )
 
     def finish(self, facts: Mapping[str, str]) -> None:
-        """Name what the build has written in the index of each local cache."""
+        """Tag the exported manifest in the index of each local cache."""
         for directory, tag in self._tags:
             written = msgspec.json.decode(facts["cache.manifest"], type=_Descriptor)
             written.annotations[_TAG] = tag
@@ -100,19 +101,22 @@ class Caches(content_pb2_grpc.ContentServicer):
     def _supported(
         self, key: str, entries: Sequence[str], kinds: Sequence[str]
     ) -> list[dict[str, str]]:
-        caches = [parse_cache(each) for each in entries]
+        caches = [parse_cache(entry) for entry in entries]
         self.warnings += [
             f"build.{key}: type={each['type']} is left out: use {' or '.join(kinds)}"
             for each in caches
             if each["type"] not in kinds
         ]
-        return [each for each in caches if each["type"] in kinds]
+        return [cache for cache in caches if cache["type"] in kinds]
 
     def _source(self, cache: dict[str, str]) -> dict[str, str] | None:
         if cache["type"] != "local":
             return cache
         name, directory = self._place(cache, "src")
-        digests = {each.annotations.get(_TAG): each.digest for each in _manifests(directory)}
+        digests = {
+            manifest.annotations.get(_TAG): manifest.digest
+            for manifest in _manifests(directory)
+        }
         digest = cache.get("digest") or digests.get(cache.get("tag", "latest"))
         if digest is None:
             self.warnings.append(f"build.cache_from: {directory} has no cache yet")
@@ -132,7 +136,7 @@ class Caches(content_pb2_grpc.ContentServicer):
         return cache | {"dest": name}
 
     def _place(self, cache: Mapping[str, str], key: str) -> tuple[str, Path]:
-        """Return the directory, and a name for it that fits into a header."""
+        """Return a header-safe name for the cache directory, and its path."""
         if not cache.get(key):
             raise InvalidArgument(f"a cache of type=local needs {key}=DIRECTORY")
         return quote(cache[key]), self._directory / cache[key]
@@ -150,7 +154,7 @@ def _manifests(directory: Path) -> list[_Descriptor]:
     except FileNotFoundError:
         return []
     except msgspec.MsgspecError as error:
-        raise InvalidArgument(f"{path} is no index of a cache: {error}") from error
+        raise InvalidArgument(f"{path} is not a valid cache index: {error}") from error
 
 
 async def _blob(stores: Mapping[str, Path], digest: str, context: Any) -> Path:
@@ -162,7 +166,7 @@ async def _blob(stores: Mapping[str, Path], digest: str, context: Any) -> Path:
 
 
 async def _receive(request: Any, context: Any, partial: Path, path: Path) -> None:
-    """Answer each message with the size so far. The blob gets its name once it is complete."""
+    """Receive a blob, acknowledging each message. It is renamed into place when complete."""
     digest, size = hashlib.sha256(), 0
     while request is not grpc.aio.EOF:
         await uninterrupted(asyncio.to_thread(_append, partial, request.data))

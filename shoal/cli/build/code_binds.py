@@ -1,4 +1,4 @@
-"""Finds binds that put a build's source code over the copy in its image. Blocking."""
+"""Finds bind mounts that shadow the source code in a built image. Blocking."""
 
 import os
 from collections.abc import Iterable
@@ -31,7 +31,7 @@ def code_binds(project: Project, services: Iterable[str]) -> list[RelativeBind]:
 
 
 def _is_code(source: Path, context: Path) -> bool:
-    """`./src` and `./uploads` may both be in the image: only their files tell them apart."""
+    """Detect source code by file suffix: `./src` and `./uploads` look alike."""
     if not (source.is_relative_to(context) or context.is_relative_to(source)):
         return False
     folders = islice(os.walk(source), _MAX_DIRECTORIES)

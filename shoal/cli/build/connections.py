@@ -1,4 +1,4 @@
-"""The two connections of a build: `/grpc` to request it, `/session` to serve its needs.
+"""A build's two connections: `/grpc` for the request, `/session` for callbacks.
 
 gRPC for Python only uses sockets that it has opened itself, so each hijacked connection is
 piped through a socket in a private directory.
@@ -37,7 +37,7 @@ _METHODS = (
 
 
 def session_server() -> grpc.aio.Server:
-    """Return a server for `serve_session`, still without services."""
+    """Return a gRPC server for `serve_session`, with no services added yet."""
     return grpc.aio.server(options=_OPTIONS)
 
 
@@ -45,11 +45,11 @@ def session_server() -> grpc.aio.Server:
 async def serve_session(
     client: Client, server: grpc.aio.Server, socket: Path, session_id: str, shared_key: str
 ) -> AsyncIterator[None]:
-    """Let the builder call a server. By `shared_key` it finds the files that it has already."""
+    """Expose a gRPC server to the builder. `shared_key` identifies its cached files."""
     headers = [
         (f"{_HEADER}Uuid", session_id),
         (f"{_HEADER}Sharedkey", shared_key),
-        *((f"{_HEADER}Grpc-Method", each) for each in _METHODS),
+        *((f"{_HEADER}Grpc-Method", method) for method in _METHODS),
     ]
     server.add_insecure_port(f"unix:{quote(str(socket))}")
     try:
@@ -80,7 +80,7 @@ async def control_channel(client: Client, socket: Path) -> AsyncIterator[grpc.ai
 
 @contextlib.asynccontextmanager
 async def _piped(local: _Streams, remote: _Streams) -> AsyncIterator[None]:
-    """Copy in both directions during a block. Its error is raised as it is, in no group."""
+    """Copy in both directions during the block. Errors are not wrapped in a group."""
     with contextlib.closing(local[1]):
         try:
             async with asyncio.TaskGroup() as group:

@@ -1,4 +1,4 @@
-"""Gives the builder a build's secrets, and the user's logins for registries."""
+"""Serves build secrets and the user's registry credentials to the builder."""
 
 import asyncio
 from collections.abc import Mapping
@@ -28,7 +28,7 @@ class SecretService(secrets_pb2_grpc.SecretsServicer):
 
 
 class LoginService(filesync_pb2_grpc.AuthServicer):
-    """Serves what `docker login` has stored."""
+    """Serves the credentials stored by `docker login`."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         self._environment = environment

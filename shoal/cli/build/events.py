@@ -1,4 +1,4 @@
-"""What a build reports. Steps are numbered from 1 in the order in which they start."""
+"""Build progress events. Steps are numbered from 1 in start order."""
 
 from collections.abc import Sequence
 from typing import Literal
@@ -19,14 +19,14 @@ class Step(Struct, frozen=True):
 
 
 class Output(Struct, frozen=True):
-    """A line that a step's command has printed, without its line end."""
+    """One line of a step's output, without the line ending."""
 
     number: int
     text: str
 
 
 class Transfer(Struct, frozen=True):
-    """Bytes of a context or a layer have arrived. `total` is 0 if it is not known."""
+    """Transfer progress of a context or layer. `total` is 0 if unknown."""
 
     number: int
     name: str
@@ -35,7 +35,7 @@ class Transfer(Struct, frozen=True):
 
 
 class BuildWarning(Struct, frozen=True):
-    """Something that the user should know, although the build goes on."""
+    """A warning that does not stop the build."""
 
     text: str
 

@@ -1,4 +1,4 @@
-"""Lists the files of a directory without ignored ones. Links are listed, never followed out."""
+"""Lists a directory's files, except ignored ones. Never follows symlinks out of it."""
 
 import os
 import posixpath
@@ -13,9 +13,9 @@ _MAX_LINKS = 40
 
 
 class FileFilter:
-    """Patterns as in `.dockerignore`. Results are kept, because a watch lists again and again.
+    """`.dockerignore` patterns. Results are cached, because a watch lists repeatedly.
 
-    `prefix` leads from the directory of the patterns to the one that is listed.
+    `prefix` is the listed directory's path relative to the patterns' directory.
     """
 
     def __init__(self, lines: Iterable[str], prefix: Sequence[str] = ()) -> None:
@@ -27,7 +27,7 @@ class FileFilter:
         self._results = {"": (matched, self._patterns.is_ignored(matched))}
 
     def ignores(self, path: str) -> bool:
-        """Whether a path is left out; "" is the listed directory itself."""
+        """Whether a path is ignored; "" is the listed directory itself."""
         return self._result(path)[1]
 
     def ignores_all_in(self, directory: str) -> bool:
@@ -47,7 +47,8 @@ def list_files(
 ) -> dict[str, os.stat_result]:
     """Return files, links and directories by relative path, each directory before its content.
 
-    `only` has paths and patterns; what their links lead to is listed, too. Empty: everything.
+    `only` selects paths and patterns, including their symlink targets. Empty selects
+    everything.
 
     Raises:
         OSError: a directory cannot be read.
@@ -62,11 +63,11 @@ def list_files(
         is_selected = is_selected or path in selected
         if not (is_selected or path in on_the_way):
             continue
-        if any(each.ignores_all_in(path) for each in filters):
+        if any(file_filter.ignores_all_in(path) for file_filter in filters):
             continue
         if (status := _status(f"{root}/{path}")) is None:
             continue
-        if any(each.ignores(path) for each in filters):
+        if any(file_filter.ignores(path) for file_filter in filters):
             ignored[path] = status
         else:
             found |= _take_parents(path, ignored) | {path: status}
@@ -84,7 +85,7 @@ def _take_parents(path: str, ignored: dict[str, os.stat_result]) -> dict[str, os
 
 
 def _names(directory: Path) -> list[str]:
-    """Return the names in a directory, the last one first."""
+    """Return the names in a directory in reverse order."""
     try:
         return sorted(os.listdir(directory), reverse=True)
     except (FileNotFoundError, NotADirectoryError):
@@ -92,7 +93,7 @@ def _names(directory: Path) -> list[str]:
 
 
 def _status(path: str) -> os.stat_result | None:
-    """Return None for what has just been removed, and for sockets, pipes and devices."""
+    """Return `lstat`, or None for a removed file, socket, pipe or device."""
     try:
         status = os.lstat(path)
     except (FileNotFoundError, NotADirectoryError):
@@ -102,7 +103,7 @@ def _status(path: str) -> os.stat_result | None:
 
 
 def _select(root: Path, patterns: Iterable[str]) -> set[str]:
-    """Return the paths that match, and the links on the way, resolved as if `root` were `/`."""
+    """Return matching paths and the symlinks to them, treating `root` as `/`."""
     selected, seen = set(), set()
     waiting = [("", pattern, 0) for pattern in patterns]
     while waiting:
