@@ -31,3 +31,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("e2e")
     group.addoption("--full", action="store_true", help="run the long forms of tests")
     group.addoption("--sandbox", help="a running sandbox to use as `cluster`; it stays")
+    group.addoption(
+        "--rewrite-manual", action="store_true", help="write real output into the manual"
+    )

@@ -1,48 +1,149 @@
-"""The commands of the manual, as a reader types them, on a cluster."""
+"""Runs the commands of the manual, and compares their output with the pages.
 
-import re
+`tests/e2e/manual/pages.py` describes the markup. With `--rewrite-manual`, output that differs
+is written into the pages instead. These tests have sandboxes of their own, because listings and
+the first deploy with a domain would show what other tests have done to the shared cluster.
+"""
+
+import os
+from collections.abc import Iterator
+from dataclasses import replace
+from difflib import unified_diff
+from functools import partial
+from pathlib import Path
 
 import pytest
 
+from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.manual.images import POSTGRES, build_postgres, load_small_images
+from tests.e2e.manual.pages import (
+    Command,
+    ConsoleBlock,
+    FileBlock,
+    HiddenCommand,
+    comparable,
+    find_sequences,
+    read_steps,
+    rewrite_block,
+)
+from tests.e2e.manual.terminal import Terminal
+from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
-HOST = "w2"
-"""What the manual calls node2."""
-_COMMAND = re.compile(r"(?:\| `|^    )docker (.+?)(?:` \||\s*$)", re.MULTILINE)
+SEQUENCES = find_sequences(ROOT / "docs")
+INSTALL = ROOT / "docs" / "getting-started" / "install.md"
+TRUST_INGRESS = "shoal ingress ca >.ca.pem; export CURL_CA_BUNDLE=~/.ca.pem"
+REMOVE_APPS = """
+for app in $(shoal ps --all | awk 'NR > 1 { print $1 }'); do shoal app rm --yes $app; done
+for kind in service secret config; do
+    docker $kind ls --format '{{.Name}}' | sed /^shoal-ingress/d | xargs -r docker $kind rm
+done
+"""
 
 
-def commands(page: str, heading: str) -> list[list[str]]:
-    """Those below a heading, with names and images that are there."""
-    text = (ROOT / "docs" / page).read_text()
-    _, _, section = text.partition(f"\n## {heading}\n")
-    section, _, _ = section.partition("\n## ")
-    section = section.replace("node2", HOST).replace("nginx", "demo/web:1")
-    found = [command.split() for command in _COMMAND.findall(section)]
-    assert found, f"{page} has no command below {heading}"
-    return found
+def sandbox(prefix: str, *flags: str) -> Iterator[Cluster]:
+    tool("traefik")
+    cluster = Cluster(f"{prefix}{os.getpid() % 100000}")
+    try:
+        cluster.up(1, 2, *flags)
+        load_small_images(cluster)
+        yield cluster
+    finally:
+        cluster.sandbox("down")
 
 
 @pytest.fixture
-def web(cluster: Cluster) -> Cluster:
-    """With the service of the manual."""
-    for command in commands("install.md", "The first service"):
-        cluster.docker("m1", *command)
-    return cluster
+def new_hosts(images: None) -> Iterator[Cluster]:
+    """m1, w1 and w2, in no cluster yet."""
+    yield from sandbox("gs", "--bare")
 
 
-def test_what_the_manual_types(web: Cluster) -> None:
-    assert "demo/web:1" in web.get("w1", 8080)  # published on every host
-    for command in commands("operate.md", "What to look at when"):
-        if command[0] != "events":  # which goes on
-            assert web.docker("m1", *command), command
-    for command in commands("operate.md", "Hosts"):
-        if {"leave", "rm"} & set(command):
-            continue
-        web.docker("m1", *command)
-        if "promote" in command:  # it takes a moment, and the next line takes it back
-            form = "{{.ManagerStatus}}"
-            listed = ("node", "ls", "--filter", f"name={HOST}", "--format", form)
-            eventually(lambda: web.docker("m1", *listed), lambda s: s == "Reachable")  # noqa: B023
-    web.docker("m1", "service", "rm", "web")
+@pytest.fixture(scope="module")
+def manual_cluster(images: None) -> Iterator[Cluster]:
+    """The cluster that Getting started ends with: m1, w1 and w2, with the ingress on."""
+    for cluster in sandbox("gm"):
+        shoal(cluster, "m1", "ingress", "on")
+        yield cluster
+
+
+@pytest.fixture
+def terminal(manual_cluster: Cluster, tmp_path: Path) -> Iterator[Terminal]:
+    """A shell in an empty directory. Afterwards, apps and volumes are removed."""
+    terminal = Terminal(manual_cluster, tmp_path)
+    run_hidden(terminal, HiddenCommand(TRUST_INGRESS, repeat=True))
+    yield terminal
+    run_hidden(terminal, HiddenCommand(REMOVE_APPS, repeat=False))
+    for node in manual_cluster.hosts:
+        eventually(partial(remove_volumes, manual_cluster, node), lambda left: not left)
+
+
+def remove_volumes(cluster: Cluster, node: str) -> list[str]:
+    if volumes := cluster.docker(node, "volume", "ls", "-q").split():
+        cluster.run(node, "volume", "rm", *volumes)  # fails until their containers are gone
+    return volumes
+
+
+def test_getting_started(
+    new_hosts: Cluster, tmp_path: Path, pytestconfig: pytest.Config
+) -> None:
+    (pages,) = (pages for pages in SEQUENCES if pages[0] == INSTALL)
+    follow(pages, Terminal(new_hosts, tmp_path), pytestconfig)
+
+
+@pytest.mark.parametrize(
+    "pages",
+    [pages for pages in SEQUENCES if pages[0] != INSTALL],
+    ids=lambda pages: "+".join(page.stem for page in pages),
+)
+def test_page(
+    pages: list[Path],
+    manual_cluster: Cluster,
+    terminal: Terminal,
+    tmp_path_factory: pytest.TempPathFactory,
+    pytestconfig: pytest.Config,
+) -> None:
+    files = (step for page in pages for step in read_steps(page) if isinstance(step, FileBlock))
+    if any(POSTGRES in file.text for file in files):
+        build_postgres(manual_cluster, tmp_path_factory.mktemp("postgres"))
+    follow(pages, terminal, pytestconfig)
+
+
+def follow(pages: list[Path], terminal: Terminal, config: pytest.Config) -> None:
+    differences: list[str] = []
+    for page in pages:
+        for step in read_steps(page):
+            if isinstance(step, FileBlock):
+                step.write(terminal.directory)
+            elif isinstance(step, HiddenCommand):
+                run_hidden(terminal, step)
+            elif (commands := run_block(terminal, step)) != step.commands:
+                if config.getoption("rewrite_manual"):
+                    rewrite_block(page, step, commands)
+                else:
+                    shown, printed = ("".join(map(str, c)) for c in (step.commands, commands))
+                    differences += unified_diff(
+                        shown.splitlines(True), printed.splitlines(True), page.name, "printed"
+                    )
+    if differences:
+        pytest.fail("".join(differences) + "If this is right, run with --rewrite-manual.")
+
+
+def run_hidden(terminal: Terminal, command: HiddenCommand) -> None:
+    status, output = eventually(
+        lambda: terminal.run(command.line), lambda result: result[0] == 0 or not command.repeat
+    )
+    assert status == 0, f"{command.line}\n{output}"
+
+
+def run_block(terminal: Terminal, block: ConsoleBlock) -> list[Command]:
+    """Return the block's commands, with the real output wherever the page's differs."""
+    commands = []
+    for command in block.commands:
+        status, output = terminal.run(command.line, command.node)
+        must_fail = block.fails and command is block.commands[-1]
+        assert (status != 0) == must_fail, f"status {status} of {command.line}\n{output}"
+        same = comparable(output) == comparable(command.output)
+        commands.append(command if same else replace(command, output=output))
+    return commands
