@@ -8,7 +8,7 @@ from tests.e2e.manual.pages import comparable
 @pytest.mark.parametrize(
     ("shown", "printed"),
     [
-        ("k3ai1fdrewtc   web.1   m1   5 seconds ago", "jzdvawjqxyzz web.1 w2 About a minute ago"),
+        ("k3ai1fdrewtc  web.1  m1  5 seconds ago", "jzdvawjqxyzz  web.1  w2  1 minute ago"),
         (" ✔ Service a  Started  5.9s\n ✔ Service b  Started  1.0s",
          " ✔ Service b  Started  12.3s\n ✔ Service a  Started  0.0s"),
         ("wrote 12 KiB at 2026-03-02 09:14 UTC", "wrote 1.2 MiB at 2027-01-01 00:00 UTC"),
