@@ -1,4 +1,4 @@
-"""Sends directories to the builder: first the list, then the files that it asks for."""
+"""Sends directories to the builder: the file list, then the requested files."""
 
 import asyncio
 import os
@@ -25,7 +25,7 @@ _KINDS = {stat.S_IFDIR: go_file_mode.DIRECTORY, stat.S_IFLNK: go_file_mode.SYMLI
 
 
 class FileService(filesync_pb2_grpc.FileSyncServicer):
-    """Serves `directories` by name. Files of the context that match `private` never leave."""
+    """Serves `directories` by name. Context files that match `private` are never sent."""
 
     def __init__(self, directories: Mapping[str, Path], private: Sequence[str]) -> None:
         self._directories = directories
@@ -40,7 +40,7 @@ class FileService(filesync_pb2_grpc.FileSyncServicer):
         if name == CONTEXT:
             filters.append(FileFilter(self._private))
         root, only = self._directories[name], _header(context, "followpaths")
-        # The builder may send many requests before it reads, so they are taken at all times.
+        # The builder may send many requests before it reads, so read them concurrently.
         wanted: asyncio.Queue[int | None] = asyncio.Queue()
         async with asyncio.TaskGroup() as group:
             reading = group.create_task(_read_requests(context, wanted), name="file requests")
@@ -71,7 +71,7 @@ async def _read_requests(context: Any, wanted: asyncio.Queue[int | None]) -> Non
 
 
 def _describe(root: Path, filters: Sequence[FileFilter], only: Sequence[str]) -> list[Any]:
-    """Return the list for the builder. As with buildx, all files belong to root."""
+    """Return the file list for the builder. As with buildx, root owns all files."""
     files = []
     for path, status in list_files(root, filters, only).items():
         mode = status.st_mode
@@ -93,12 +93,12 @@ def _describe(root: Path, filters: Sequence[FileFilter], only: Sequence[str]) ->
 
 
 def _attributes(path: str, status: os.stat_result) -> dict[str, bytes]:
-    """Return a file's capabilities, and its change time, which no program can set back."""
+    """Return a file's capabilities, and its ctime, which programs cannot reset."""
     found = {}
     if status.st_ctime_ns % 10**9:  # whole seconds are too coarse to show every change
         found[CHANGE_ID] = f"{status.st_ino}:{status.st_ctime_ns}".encode()
     if hasattr(os, "getxattr"):  # only Linux has it
-        with suppress(OSError):  # it has none, or the file system has no attributes
+        with suppress(OSError):  # no capabilities, or no xattr support
             found[CAPABILITY] = os.getxattr(path, CAPABILITY)
     return found
 
@@ -106,12 +106,12 @@ def _attributes(path: str, status: os.stat_result) -> dict[str, bytes]:
 async def _send(
     context: Any, root: Path, files: Sequence[Any], wanted: asyncio.Queue[int | None]
 ) -> None:
-    for each in files:
-        await context.write(_Packet(type=_Packet.PACKET_STAT, stat=each))
+    for file in files:
+        await context.write(_Packet(type=_Packet.PACKET_STAT, stat=file))
     await context.write(_Packet(type=_Packet.PACKET_STAT))
     while (number := await wanted.get()) is not None:
         if number >= len(files) or files[number].mode & sum(_KINDS.values()):
-            raise InvalidArgument(f"the builder asks for entry {number}, which is no file")
+            raise InvalidArgument(f"the builder requested entry {number}, which is not a file")
         async for data in read_chunks(root / files[number].path):
             await context.write(_Packet(type=_Packet.PACKET_DATA, ID=number, data=data))
         await context.write(_Packet(type=_Packet.PACKET_DATA, ID=number))
@@ -123,7 +123,7 @@ async def _send_error(context: Any, text: str) -> None:
 
 
 async def read_chunks(path: Path, offset: int = 0) -> AsyncIterator[bytes]:
-    """Yield a file's content. No descriptor stays open in between, so callers may just stop."""
+    """Yield a file's content. The file is closed between chunks, so callers may stop early."""
     while data := await asyncio.to_thread(_read_chunk, path, offset):
         yield data
         if len(data) < _CHUNK:

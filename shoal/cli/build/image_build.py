@@ -56,7 +56,9 @@ class ImageBuild:
         self._progress = Progress()
 
     async def run(self, images: Mapping[str, str], group: str) -> str:
-        """Return the image's id. `images` has those of the services that are its contexts.
+        """Build the image and return its ID.
+
+        `images` has the image IDs of services used as contexts.
 
         `group` is the value of `BUILD_GROUP`.
 
@@ -64,7 +66,7 @@ class ImageBuild:
             BuildFailed: for any reason.
         """
         try:
-            # Not in TMPDIR: the path of a socket has about 100 bytes at most.
+            # Not in TMPDIR: socket paths are limited to about 100 bytes.
             with tempfile.TemporaryDirectory(prefix="shoal-", dir="/tmp") as work:
                 return await self._build(Path(work), images, group)
         except grpc.aio.AioRpcError as error:
@@ -98,7 +100,8 @@ class ImageBuild:
                 chosen = request.FrontendAttrs["platform"]
                 self._report(BuildWarning(f"build.platforms: only {chosen} is built"))
             solving = control.Solve(request)
-            # The updates end with the build, so they are complete when its error is raised.
+            # The status stream ends with the build, so it is complete before any error is
+            # raised.
             async for update in control.Status(control_pb2.StatusRequest(Ref=self._id)):
                 for event in self._progress.events(update):
                     self._report(event)

@@ -1,4 +1,4 @@
-"""Finds what a build needs on this machine: contexts, the Dockerfile, secrets. Blocking."""
+"""Finds a build's local inputs: contexts, the Dockerfile and secrets. Blocking."""
 
 from pathlib import Path
 
@@ -14,14 +14,14 @@ from shoal.model.formats.text_encoding import decode_text
 def served_directories(settings: BuildSettings, work: Path) -> dict[str, Path]:
     """Return the directories that the builder may read, by name.
 
-    The Dockerfile is copied into `work`: its own directory may hold what is no part of a build.
+    The Dockerfile is copied into `work`, because its directory may contain unrelated files.
     """
     found = {directory_name(path): Path(path) for path in settings.local_contexts.values()}
     if not is_remote(settings.context):
         found[CONTEXT] = Path(settings.context)
     for path in found.values():
         if not path.is_dir():
-            raise InvalidArgument(f"the build context {path} is no directory")
+            raise InvalidArgument(f"the build context {path} is not a directory")
     if settings.has_local_dockerfile:
         content, name = read_dockerfile(settings), dockerfile_name(settings)
         copy = found[DOCKERFILE] = work / DOCKERFILE
@@ -51,7 +51,7 @@ def ignored_files(settings: BuildSettings) -> list[str]:
 
 
 def dockerfile_path(settings: BuildSettings) -> Path:
-    """Return where the Dockerfile is, if it is local and not inline."""
+    """Return the path of a local, non-inline Dockerfile."""
     path = Path(settings.context, settings.dockerfile or "Dockerfile")
     lower_case = path.parent / "dockerfile"
     is_replaced = path.name == "Dockerfile" and not path.exists() and lower_case.exists()

@@ -1,4 +1,4 @@
-"""Plans the builds of a project: their order, and the name under which each image runs."""
+"""Plans a project's builds: their order and their image names."""
 
 import graphlib
 from collections import defaultdict
@@ -26,13 +26,13 @@ _KEYS_WITHOUT_EFFECT_ON_IMAGE = ("tags", "cache_from", "cache_to")
 
 
 def plan_builds(project: Project, names: Iterable[str]) -> dict[str, BuildSettings]:
-    """Return the builds of services, and of those whose images they use, in order.
+    """Return the builds of the services and their dependencies, in build order.
 
     The order follows `additional_contexts`, then FROM and `--from`, then `depends_on`. Of the
     last two, a relation that would form a cycle is ignored.
 
     Raises:
-        InvalidArgument: a `build` is wrong.
+        InvalidArgument: a `build` section is invalid.
     """
     planner = _Planner(project)
     planner.add(names)
@@ -41,10 +41,10 @@ def plan_builds(project: Project, names: Iterable[str]) -> dict[str, BuildSettin
 
 
 def exposes_port(project: Project, name: str) -> bool:
-    """Whether the target stage of a service's Dockerfile, or one that it extends, has EXPOSE.
+    """Whether the Dockerfile's target stage or one of its bases has EXPOSE.
 
     Raises:
-        InvalidArgument: the `build` is wrong.
+        InvalidArgument: the `build` section is invalid.
     """
     settings = build_settings(project, name)
     if (dockerfile := _parsed_dockerfile(settings)) is None:
@@ -71,7 +71,7 @@ class _Planner:
                 self._producers[_full_name(image)].append(name)
 
     def add(self, names: Iterable[str]) -> None:
-        """Add the builds of services, and of those that are their `additional_contexts`."""
+        """Add the builds of the services and of their `additional_contexts`."""
         waiting = list(names)
         while waiting:
             if (name := waiting.pop(0)) in self._builds:
@@ -83,12 +83,12 @@ class _Planner:
                 if "build" not in self._services.get(other, ()):
                     raise WrongValue(
                         ("services", name, "build", "additional_contexts"),
-                        f"{other} is no service with `build`: name an image as"
+                        f"{other} is not a service with `build`: name an image as"
                         " docker-image://NAME",
                     )
 
     def add_base_images(self) -> None:
-        """Make each build use the new image of every service whose image it names.
+        """Make builds that reference another service's image use its new build.
 
         That image becomes a context, so that `--pull` does not look for it in a registry.
         """
@@ -100,7 +100,7 @@ class _Planner:
                     self._use_build_of(name, image, context)
 
     def in_order(self) -> dict[str, BuildSettings]:
-        """Return the builds. Each comes after those that it needs."""
+        """Return the builds in dependency order."""
         for name, service in self._services.items():
             for other in service.get("depends_on", ()):
                 self._order(other, name)
@@ -115,7 +115,9 @@ class _Planner:
         producers = self._producers.get(_full_name(image), [])
         if name in producers:  # it extends an image, and keeps that image's name
             return
-        for other in [each for each in producers if _has_context(self._services[each])][-1:]:
+        for other in [
+            producer for producer in producers if _has_context(self._services[producer])
+        ][-1:]:
             self.add([other])
             if self._order(other, name) and context:
                 settings = self._builds[name]
@@ -123,7 +125,7 @@ class _Planner:
                 self._builds[name] = replace(settings, additional_contexts=contexts)
 
     def _order(self, first: str, second: str) -> bool:
-        """Put one service before another, unless that forms a cycle; return whether it is."""
+        """Order `first` before `second`; return False if that would form a cycle."""
         waiting, seen = [first], {first}
         while waiting:
             found = set(self._needs.get(waiting.pop(), ())) - seen
@@ -134,7 +136,7 @@ class _Planner:
         return second not in seen
 
     def _with_own_name(self, name: str) -> BuildSettings:
-        """Add a tag for the service alone if another build gets its image's name, too."""
+        """Add a service-specific tag if a different build uses the same image name."""
         settings = self._builds[name]
         others = self._producers[_full_name(settings.tags[0])]
         recipe = _recipe(self._services[name])
@@ -146,7 +148,7 @@ class _Planner:
 
 
 def _named_images(settings: BuildSettings) -> Iterator[tuple[str, str]]:
-    """Yield the images that a build uses, each with the name of a context that may replace it.
+    """Yield each image a build uses, and the context name that can replace it.
 
     That name is empty if the context would also replace a stage.
     """
@@ -178,20 +180,23 @@ def _parsed_dockerfile(settings: BuildSettings) -> Dockerfile | None:
 
 
 def _has_context(service: Mapping[str, Any]) -> bool:
-    """Whether a service can be built here. A checkout may lack those that it only pulls."""
+    """Whether a service can be built here.
+
+    A checkout may lack the context of a pulled image.
+    """
     context = service["build"].get("context", "")
     return is_remote(context) or Path(context).is_dir()
 
 
 def _recipe(service: Mapping[str, Any]) -> object:
-    """Return what decides the content of a service's image."""
+    """Return the settings that determine a service's image content."""
     keys = service["build"].items()
     build = {key: value for key, value in keys if key not in _KEYS_WITHOUT_EFFECT_ON_IMAGE}
     return build, service.get("platform")
 
 
 def _full_name(image: str) -> str:
-    """Return the one spelling of an image name; an invalid one as it is."""
+    """Normalize an image name; return an invalid name unchanged."""
     try:
         return parse_reference(image).tagged().full
     except InvalidArgument:

@@ -11,7 +11,7 @@ _CANCELLED = "context canceled"
 
 
 class Progress:
-    """The progress of one build. `last_lines` is output of the last step that has failed."""
+    """The progress of one build. `last_lines` is the output of the last failed step."""
 
     def __init__(self) -> None:
         self.last_lines: Sequence[str] = ()
@@ -25,8 +25,10 @@ class Progress:
         """Yield the events of a `StatusResponse`."""
         for log in update.logs:
             yield from self._output(self._number(log.vertex), log.msg)
-        for each in update.statuses:
-            yield Transfer(self._number(each.vertex), each.name, each.current, each.total)
+        for status in update.statuses:
+            yield Transfer(
+                self._number(status.vertex), status.name, status.current, status.total
+            )
         for warning in update.warnings:
             yield BuildWarning(warning.short.decode(errors="replace"))
         for vertex in update.vertexes:
@@ -44,7 +46,7 @@ class Progress:
         *lines, rest = (self._unfinished.get(number, b"") + data).split(b"\n")
         self._unfinished[number] = rest[-_MAX_LINE:]
         for line in lines:
-            # Of a progress bar that redraws its line, only the last state counts.
+            # Keep only the last state of a progress bar that redraws its line.
             text = line.rstrip(b"\r").rpartition(b"\r")[2].decode(errors="replace")
             self._lines[number].append(text)
             yield Output(number, text)

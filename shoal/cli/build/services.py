@@ -1,8 +1,8 @@
 """Builds the images of a project's services.
 
-They are built one after the other, and as one group: `--no-cache` renews a step that they have
-in common only once. Otherwise the next deploy would use one of two results for both, and
-restart a service for it.
+They are built sequentially and as one group, so `--no-cache` rebuilds a shared step only once.
+Otherwise the next deploy would use one of the two results for both images, and restart a
+service.
 """
 
 from collections.abc import Callable, Iterable
@@ -21,7 +21,7 @@ from shoal.common.random_values import new_hex_id
 
 
 class BuiltImage(Struct, frozen=True):
-    """An image on the host. `exposed_ports` are such as `80/tcp`."""
+    """A built image. `exposed_ports` have the form `80/tcp`."""
 
     name: str
     id: str
@@ -45,10 +45,10 @@ async def build_services(
     no_cache: bool = False,
     pull: bool = False,
 ) -> dict[str, BuiltImage]:
-    """Build those of the named services that have `build`, and return their images.
+    """Build the named services that have `build`, and return their images.
 
     Raises:
-        InvalidArgument: a `build` is wrong; nothing was built.
+        InvalidArgument: a `build` section is invalid; nothing was built.
         BuildFailed: with the last lines of the step.
     """
     wanted = [name for name in names if "build" in project.services[name]]

@@ -1,4 +1,4 @@
-"""A service's `build`, checked: each key takes effect or is refused with a sentence. Pure."""
+"""Validates a service's `build`: each key is applied or rejected with a reason. Pure."""
 
 import csv
 from collections.abc import Mapping, Sequence
@@ -58,7 +58,7 @@ class BuildSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def local_contexts(self) -> dict[str, str]:
-        """The additional contexts that are directories of this machine."""
+        """The additional contexts that are local directories."""
         return {name: c for name, c in self.additional_contexts.items() if c.startswith("/")}
 
     @property
@@ -92,14 +92,17 @@ def build_settings(project: Project, name: str) -> BuildSettings:
             parse_reference(tag)
     platform = service.get("platform") or project.environment.get("DOCKER_DEFAULT_PLATFORM")
     if platform and settings.platforms and platform not in settings.platforms:
-        raise WrongValue((*place, "platforms"), f"must include {platform}, which is to run")
+        raise WrongValue(
+            (*place, "platforms"),
+            f"must include {platform}, the platform that the service runs on",
+        )
     return replace(
         settings, tags=tags, platforms=(platform,) if platform else settings.platforms
     )
 
 
 def image_names(project: Project, name: str) -> tuple[str, ...]:
-    """Return the names that the project gives the image of a service with `build`."""
+    """Return the image name and tags of a service with `build`."""
     service = project.services.get(name) or project.inactive_services[name]
     own = service.get("image") or built_image_name(project.name, name)
     return (own, *service["build"].get("tags", ()))
@@ -109,7 +112,8 @@ def _refusals(settings: BuildSettings) -> dict[str, tuple[bool, str]]:
     return {
         "additional_contexts": (
             any(
-                each.startswith("oci-layout:") for each in settings.additional_contexts.values()
+                context.startswith("oci-layout:")
+                for context in settings.additional_contexts.values()
             ),
             "OCI layouts are not supported: load the image, and write docker-image://NAME",
         ),
@@ -118,7 +122,7 @@ def _refusals(settings: BuildSettings) -> dict[str, tuple[bool, str]]:
             "use either this or `dockerfile`",
         ),
         "entitlements": (
-            any(each != HOST_NETWORK for each in settings.entitlements),
+            any(entitlement != HOST_NETWORK for entitlement in settings.entitlements),
             f"only {HOST_NETWORK} is supported",
         ),
         "isolation": (settings.isolation not in ("", "default"), "Linux has only `default`"),

@@ -13,7 +13,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.validate.container_settings import HOST_GATEWAY
 
 CONTEXT, DOCKERFILE = "context", "dockerfile"
-"""The builder's names of two directories of the client."""
+"""The builder's names for two of the client's directories."""
 
 _GATEWAY_LABEL = "org.mobyproject.buildkit.worker.moby.host-gateway-ip"
 
@@ -30,13 +30,13 @@ def dockerfile_name(settings: BuildSettings) -> str:
 
 
 def choose_platform(wanted: Sequence[str], worker: Any) -> str:
-    """Return the one platform to build for: of several, the host's own."""
+    """Return the platform to build for: the host's own if several are listed."""
     if len(wanted) < 2:
         return "".join(wanted)
     own = [worker.platforms[0].OS, worker.platforms[0].Architecture]
-    for each in wanted:
-        if each.lower().split("/")[:2] == own:
-            return each
+    for platform in wanted:
+        if platform.lower().split("/")[:2] == own:
+            return platform
     raise InvalidArgument(
         f"build.platforms lacks the host's {'/'.join(own)}, and an image is built for only one:"
         " choose it with the service's `platform`"
@@ -46,16 +46,16 @@ def choose_platform(wanted: Sequence[str], worker: Any) -> str:
 def solve_request(
     settings: BuildSettings, images: Mapping[str, str], worker: Any, machine: str
 ) -> Any:
-    """Return the request without ids and caches. `images` has ids by the names of services."""
+    """Return the request, without IDs and caches. `images` maps service names to image IDs."""
     options = {
         "filename": dockerfile_name(settings),
         "target": settings.target,
         "platform": choose_platform(settings.platforms, worker),
         "image-resolve-mode": "pull" if settings.pull else "",
         "force-network-mode": settings.network,
-        "add-hosts": ",".join(_host(each, worker) for each in settings.extra_hosts),
+        "add-hosts": ",".join(_host(entry, worker) for entry in settings.extra_hosts),
         "shm-size": settings.shm_size,
-        "ulimit": ",".join(_ulimit(*each) for each in settings.ulimits.items()),
+        "ulimit": ",".join(_ulimit(*ulimit) for ulimit in settings.ulimits.items()),
         "no-cache": ",".join(settings.no_cache_filter),
     }
     attributes = {

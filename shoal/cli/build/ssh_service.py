@@ -1,4 +1,4 @@
-"""Forwards SSH agents to a build. Key files get an agent of their own, so no key leaves."""
+"""Forwards SSH agents to a build. Key files get a local agent, so keys are never sent."""
 
 import asyncio
 import contextlib
@@ -41,7 +41,7 @@ class SshService(ssh_pb2_grpc.SSHServicer):
         with contextlib.closing(writer):
             async with asyncio.TaskGroup() as group:
                 asking = group.create_task(_to_agent(context, writer), name="to the SSH agent")
-                with contextlib.suppress(ConnectionError):  # the command sees the end
+                with contextlib.suppress(ConnectionError):  # the build command sees EOF
                     while data := await reader.read(CHUNK):
                         await context.write(ssh_pb2.BytesMessage(data=data))
                 asking.cancel()
@@ -68,7 +68,7 @@ async def ssh_agents(
     """Yield the socket for each `ID[=SOCKET|KEY,...]` of `build.ssh`.
 
     Raises:
-        FailedPrecondition: no agent runs, or a key cannot be used.
+        FailedPrecondition: no agent is running, or a key is unusable.
     """
     async with contextlib.AsyncExitStack() as stack:
         sockets = {}
@@ -98,7 +98,7 @@ async def _start_agent(stack: contextlib.AsyncExitStack, socket: Path, keys: lis
         await agent.stdout.readline()  # it prints its address once it listens
     variables = {**os.environ, "SSH_AUTH_SOCK": str(socket), "SSH_ASKPASS_REQUIRE": "never"}
     for key in keys:
-        # From standard input, ssh-add also takes a key that others may read, as buildx does.
+        # On stdin, ssh-add also accepts a key that others can read, as buildx does.
         content = await asyncio.to_thread(read_file, Path(key), key)
         async with child_process(
             "ssh-add", "-", env=variables, **options | {"stdin": PIPE}
@@ -106,6 +106,6 @@ async def _start_agent(stack: contextlib.AsyncExitStack, socket: Path, keys: lis
             await adding.communicate(content)
         if adding.returncode:
             raise FailedPrecondition(
-                f"build.ssh: {key} is no private key without a passphrase: add the key to your"
-                " agent with ssh-add, and leave out the path"
+                f"build.ssh: {key} is not a private key without a passphrase: add the key to"
+                " your agent with ssh-add, and leave out the path"
             )

@@ -1,7 +1,8 @@
-"""The client with which the verbs of `shoal` reach a host, from that host or from a laptop.
+"""The API client of `shoal` commands, for local and remote hosts.
 
-`endpoint` finds the address as the docker CLI does. `relay` makes a local unix socket of a
-remote address (`ssh`, `tls`), so `api.Client` knows one transport. A verb starts at `command`.
+`endpoint` resolves the host's URL as the docker CLI does. `relay` exposes a remote endpoint
+(`ssh`, `tls`) as a local unix socket, so `api.Client` needs only one transport. Commands start
+in `command`.
 """
 
 DEFAULT_SOCKET = "/run/shoal/docker.sock"

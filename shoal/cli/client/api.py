@@ -1,7 +1,7 @@
 """Requests to a host: JSON calls, streams and hijacked connections.
 
-A response with an error status raises the matching `ClusterError` with the host's sentence; a
-lost connection raises `Unavailable`. Deadlines are the caller's.
+An error response raises the matching `ClusterError` with the host's message; a lost connection
+raises `Unavailable`. Callers set their own timeouts.
 """
 
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
@@ -27,8 +27,8 @@ class Client:
     """The API of one host. Paths are not percent-encoded; a body is bytes, chunks or JSON.
 
     Attributes:
-        url: the host's address as the user gave it.
-        socket: a unix socket of this machine that leads to it.
+        url: the host's URL as the user gave it.
+        socket: a local unix socket that connects to it.
     """
 
     def __init__(self, url: str, socket: str) -> None:
@@ -57,7 +57,7 @@ class Client:
             return msgspec.json.decode(content, type=kind)
         except msgspec.MsgspecError as error:
             raise Internal(
-                f"cannot read the answer of {self.url} to {path}: {error}"
+                f"cannot read the response of {self.url} to {path}: {error}"
             ) from error
 
     async def send(
@@ -119,7 +119,7 @@ def _request(method: str, target: str, body: object, headers: Iterable[Header]) 
 
 
 async def _check_status(response: Response) -> None:
-    """Raise the host's error, with all of its refusals."""
+    """Raise the error in a response, including all of its refusals."""
     if response.is_error:
         body = parse_error(response.status, await response.read())
         raise error_from_status(response.status, "\n".join(body.refusals) or body.message)

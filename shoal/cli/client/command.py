@@ -1,4 +1,4 @@
-"""What every verb that talks to a host begins with: its flags, and a connected client."""
+"""Shared setup for commands that call a host: connection flags and a client."""
 
 import argparse
 import asyncio
@@ -20,7 +20,7 @@ from shoal.cli.client.version_check import check_version
 
 
 def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add `-H` and `--context`. A verb may add them to its sub-commands, too."""
+    """Add `-H` and `--context`. Commands may also add them to subcommands."""
     group = parser.add_mutually_exclusive_group()
     group.add_argument(
         "-H",
@@ -35,7 +35,7 @@ def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
         dest="docker_context",
         metavar="NAME",
         default=argparse.SUPPRESS,
-        help="a docker context that leads to a manager",
+        help="a docker context that points to a manager",
     )
 
 
@@ -45,8 +45,8 @@ def run_with_client(
     *,
     needs_manager: bool = True,
 ) -> int:
-    """Connect, check the version, and run the verb. Ctrl-C and SIGTERM cancel it."""
-    if isinstance(sys.stdout, io.TextIOWrapper):  # the locale may lack a message's letters
+    """Connect, check the version, and run the command. Ctrl-C and SIGTERM cancel it."""
+    if isinstance(sys.stdout, io.TextIOWrapper):  # the locale may not encode every character
         sys.stdout.reconfigure(errors="backslashreplace")
     flags = vars(arguments)
     endpoint = find_endpoint(
@@ -81,7 +81,7 @@ async def connect(endpoint: Endpoint) -> AsyncIterator[Client]:
 
 @contextmanager
 def first_error() -> Iterator[None]:
-    """Raise the first of the errors that task groups collect in the block."""
+    """Unwrap an exception group raised in the block, and raise its first error."""
     try:
         yield
     except ExceptionGroup as group:
@@ -98,7 +98,7 @@ async def _local_socket(endpoint: Endpoint) -> AsyncIterator[str]:
         yield endpoint.path
         return
     async with AsyncExitStack() as stack:
-        # Not in TMPDIR: the path of a socket has about 100 bytes at most.
+        # Not in TMPDIR: socket paths are limited to about 100 bytes.
         directory = Path(stack.enter_context(TemporaryDirectory(prefix="shoal-", dir="/tmp")))
         if isinstance(endpoint, SshEndpoint):
             dial = await stack.enter_async_context(ssh_dialer(endpoint, directory))

@@ -1,7 +1,7 @@
-"""`shoal dial-stdio`: joins standard input and output to this host's socket.
+"""`shoal dial-stdio`: connects standard input and output to this host's socket.
 
-A client runs it over SSH for each connection, so it imports little. `docker system dial-stdio`
-would lead to a Docker Engine where there is one.
+A client runs it over SSH for each connection, so it keeps imports minimal. `docker system
+dial-stdio` would connect to a Docker Engine if one is installed.
 """
 
 import argparse
@@ -24,7 +24,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> int:
     with open_socket(arguments.socket) as connection:
         threading.Thread(target=_send_input, args=(connection,), daemon=True).start()
-        with contextlib.suppress(ConnectionResetError):  # the client sees the output end
+        with contextlib.suppress(ConnectionResetError):  # the client sees EOF
             while data := connection.recv(_CHUNK):
                 sys.stdout.buffer.write(data)
                 sys.stdout.buffer.flush()
@@ -32,16 +32,16 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def open_socket(path: str) -> socket.socket:
-    """Connect to a host's unix socket; Unavailable says what helps."""
+    """Connect to a host's unix socket, or raise Unavailable with advice."""
     connection = socket.socket(socket.AF_UNIX)
     try:
         connection.connect(path)
     except OSError as error:
         connection.close()
         advice = (
-            "It is for root and the group shoal: usermod --append --groups shoal USER"
+            "Access requires root or the group shoal: usermod --append --groups shoal USER"
             if isinstance(error, PermissionError)
-            else "Does Shoal run there (systemctl status shoal)? For another host, set"
+            else "Is Shoal running (systemctl status shoal)? For another host, set"
             " DOCKER_HOST=ssh://USER@HOST"
         )
         reason = (error.strerror or str(error)).lower()
@@ -50,7 +50,8 @@ def open_socket(path: str) -> socket.socket:
 
 
 def _send_input(connection: socket.socket) -> None:
-    with contextlib.suppress(OSError):  # the host has closed; its last output still counts
+    # the host closed the connection; its output is still read
+    with contextlib.suppress(OSError):
         while data := os.read(sys.stdin.fileno(), _CHUNK):
             connection.sendall(data)
         connection.shutdown(socket.SHUT_WR)

@@ -1,4 +1,4 @@
-"""Reads what the docker CLI keeps in `~/.docker`: contexts, proxies and logins."""
+"""Reads the docker CLI's configuration in `~/.docker`: contexts, proxies and logins."""
 
 import base64
 import hashlib
@@ -50,7 +50,7 @@ class _ContextFile(Struct, frozen=True):
 
 
 class Context(Struct, frozen=True, kw_only=True):
-    """An address that `docker context create` has given a name."""
+    """An endpoint saved by `docker context create`."""
 
     host: str
     certificates: Path
@@ -58,7 +58,7 @@ class Context(Struct, frozen=True, kw_only=True):
 
 
 class DockerConfig:
-    """The user's configuration directory. One that does not exist is empty."""
+    """The user's Docker configuration directory. A missing one counts as empty."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -89,7 +89,7 @@ class DockerConfig:
         return {name: url for key, url in given.items() if url for name in (key, key.upper())}
 
     async def credentials(self, address: str) -> RegistryAuth | None:
-        """Return what `docker login` has stored for a registry, by its name or URL."""
+        """Return the `docker login` credentials for a registry name or URL."""
         registry = registry_of(address).lower()
         helpers = {"default": self._file.creds_store, **self._file.cred_helpers}
         if helper := helper_for(registry, helpers):

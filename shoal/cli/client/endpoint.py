@@ -1,4 +1,4 @@
-"""Which host a command means: flags, then the environment, then the current docker context."""
+"""Selects the host to connect to: flags, then environment, then the docker context."""
 
 import re
 from collections.abc import Mapping
@@ -17,14 +17,17 @@ _HOST = re.compile(r"[\w:][\w.:%-]*")
 
 
 class UnixEndpoint(Struct, frozen=True, kw_only=True):
-    """A socket of this machine."""
+    """A local unix socket."""
 
     url: str
     path: str
 
 
 class SshEndpoint(Struct, frozen=True, kw_only=True):
-    """A host's socket over SSH. What is empty is left to `~/.ssh/config` and to the host."""
+    """A host's socket over SSH.
+
+    Empty fields use the defaults of `~/.ssh/config` and the host.
+    """
 
     url: str
     host: str
@@ -32,7 +35,7 @@ class SshEndpoint(Struct, frozen=True, kw_only=True):
     port: int | None
     path: str
     is_docker: bool = False
-    """It means the host's Docker Engine, not its Shoal."""
+    """Connect to the host's Docker Engine instead of Shoal."""
 
 
 class TlsEndpoint(Struct, frozen=True, kw_only=True):
@@ -70,9 +73,9 @@ def _parse(url: str, certificates: Path, *, skip_verify: bool) -> Endpoint:
         parts = urlsplit(url if "://" in url else f"tcp://{url}")
         host, port = parts.hostname or "", parts.port
     except ValueError as error:
-        raise InvalidArgument(f"the host's address is not {_FORMS}: {error}") from error
+        raise InvalidArgument(f"the host URL is not {_FORMS}: {error}") from error
     if parts.password is not None:
-        raise InvalidArgument("the host's address cannot have a password: ssh asks for it")
+        raise InvalidArgument("the host URL cannot have a password: ssh prompts for it")
     path = unquote(parts.path).rstrip("/")
     if _HOST.fullmatch(host) and not parts.query and unquote(url).isprintable():
         if parts.scheme == "ssh":
@@ -88,4 +91,4 @@ def _parse(url: str, certificates: Path, *, skip_verify: bool) -> Endpoint:
                 certificates=certificates,
                 skip_verify=skip_verify,
             )
-    raise InvalidArgument(f"the host's address {url!r} is not {_FORMS}")
+    raise InvalidArgument(f"the host URL {url!r} is not {_FORMS}")

@@ -1,4 +1,4 @@
-"""A local socket whose connections lead to a remote host, with half-close."""
+"""Relays connections from a local socket to a remote host, with half-close."""
 
 import asyncio
 import contextlib
@@ -78,7 +78,7 @@ class _Connections(TaskOwner):
 
 
 async def _send(reader: asyncio.StreamReader, remote: RemoteConnection) -> None:
-    with contextlib.suppress(OSError):  # a host that stops reading may still answer
+    with contextlib.suppress(OSError):  # a host that stops reading may still respond
         try:
             while data := await reader.read(CHUNK):
                 await remote.write(data)

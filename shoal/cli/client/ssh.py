@@ -1,7 +1,7 @@
 """Connections to a host's socket through the user's `ssh`, which runs `shoal dial-stdio` there.
 
-So keys, agents, jump hosts and `~/.ssh/config` work as always. All connections of a command
-share one login: a password or a touch of the key is asked for once.
+Keys, agents, jump hosts and `~/.ssh/config` therefore work as usual. A command's connections
+share one login, so ssh prompts for a password or key touch only once.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ _NO_SUCH_COMMAND = 127
 
 @asynccontextmanager
 async def ssh_dialer(endpoint: SshEndpoint, directory: Path) -> AsyncIterator[Dial]:
-    """Stay logged in for the length of the block. `directory` must be private."""
+    """Keep an SSH login open during the block. `directory` must be private."""
     if which("ssh") is None:
         raise FailedPrecondition(f"{endpoint.url} needs the program ssh: install OpenSSH")
     ssh = ["ssh", "-S", str(directory / "ssh"), *(f"-o{option}" for option in _OPTIONS)]
@@ -52,14 +52,14 @@ async def ssh_dialer(endpoint: SshEndpoint, directory: Path) -> AsyncIterator[Di
 
 
 def _remote_command(endpoint: SshEndpoint) -> list[str]:
-    if endpoint.is_docker:  # the account's DOCKER_HOST may lead to Shoal by now
+    if endpoint.is_docker:  # the account's DOCKER_HOST may already point to Shoal
         path = endpoint.path or "/var/run/docker.sock"
         return ["docker", "-H", f"unix://{path}", "system", "dial-stdio"]
     return ["shoal", "dial-stdio", *([endpoint.path] if endpoint.path else [])]
 
 
 async def _log_in(endpoint: SshEndpoint, command: Sequence[str]) -> None:
-    """Make an empty connection, in the terminal's session, where ssh can ask questions."""
+    """Open an empty connection in the terminal's session, so ssh can prompt."""
     with TemporaryFile() as errors:  # no pipe: a jump host's process would keep it open
         process = await asyncio.create_subprocess_exec(
             *command, stdin=DEVNULL, stdout=PIPE, stderr=errors

@@ -1,4 +1,4 @@
-"""Connections to a host's API on TCP, which always takes a client certificate."""
+"""Connects to a host's API over TCP, which always requires a client certificate."""
 
 import asyncio
 import contextlib
@@ -20,11 +20,11 @@ _CONNECT_SECONDS = 30
 
 
 async def tls_dialer(endpoint: TlsEndpoint) -> Dial:
-    """Check that both sides accept each other's certificate, and return how to connect."""
+    """Verify mutual TLS with the host, and return a dial function."""
     context = _context(endpoint)
     connect = partial(asyncio.open_connection, endpoint.host, endpoint.port, ssl=context)
     try:
-        # With TLS 1.3 a client learns that it is refused only when it reads.
+        # With TLS 1.3, a client only detects rejection when it reads.
         async with asyncio.timeout(_CONNECT_SECONDS):
             await Client("the host", connect).fetch(Request("GET", "/_ping"))
     except (Unavailable, OSError) as error:

@@ -1,4 +1,4 @@
-"""Checks that a host serves this command's version of `/shoal/`, or says what to install."""
+"""Checks that a host serves this CLI's version of the `/shoal/` API."""
 
 import asyncio
 
@@ -19,12 +19,12 @@ class _EngineVersion(SwarmJSON, frozen=True, kw_only=True):
 
 
 async def check_version(client: Client) -> None:
-    """Raise FailedPrecondition for a Docker Engine, and for a Shoal that is too old or new."""
+    """Raise FailedPrecondition for a Docker Engine or an incompatible Shoal."""
     try:
         async with asyncio.timeout(_ANSWER_SECONDS):
             served = await client.get(VERSIONS_PATH, ApiVersions)
     except TimeoutError as error:
-        raise Unavailable(f"{client.url} has not answered for {_ANSWER_SECONDS} s") from error
+        raise Unavailable(f"{client.url} has not responded for {_ANSWER_SECONDS} s") from error
     except NotFound as error:
         raise FailedPrecondition(await _why_not_served(client)) from error
     if API_VERSION not in served.versions:

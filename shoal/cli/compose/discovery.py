@@ -21,11 +21,11 @@ _OVERRIDES = (
     *("docker-compose.override.yml", "docker-compose.override.yaml"),
 )
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
-"""Wider than Compose's rule, because `docker stack deploy` may have given the name."""
+"""More permissive than Compose, because the name may come from `docker stack deploy`."""
 
 
 class Discovered(msgspec.Struct, frozen=True, kw_only=True):
-    """Where a project is. `files` is empty if it has no compose file."""
+    """A project's location. `files` is empty if it has no compose file."""
 
     name: str
     directory: Path
@@ -34,7 +34,10 @@ class Discovered(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def discover(options: ProjectOptions, reader: FileReader) -> Discovered:
-    """Find a project. The first `.env` may name files elsewhere, whose `.env` is read, too."""
+    """Find a project.
+
+    The first `.env` may point to files elsewhere, whose `.env` is also read.
+    """
     files = _paths(options, options.files)
     start = _directory(options, files)
     shell = {"PWD": str(options.directory), **options.environment}
@@ -54,8 +57,8 @@ def discover(options: ProjectOptions, reader: FileReader) -> Discovered:
     )
     if not _NAME.fullmatch(name):
         raise InvalidArgument(
-            f"{name or directory.name!r} cannot be the name of an app: give one with --name, of"
-            " letters, digits, - and _, that starts with a letter or digit"
+            f"{name or directory.name!r} is not a valid app name: set one with --name, using"
+            " letters, digits, - and _, and starting with a letter or digit"
         )
     variables["COMPOSE_PROJECT_NAME"] = name
     return Discovered(name=name, directory=directory, files=files, variables=variables)
@@ -63,7 +66,7 @@ def discover(options: ProjectOptions, reader: FileReader) -> Discovered:
 
 def split_list(text: str, separator: str = ",") -> list[str]:
     """Return the items of a variable such as COMPOSE_PROFILES."""
-    return [each.strip() for each in text.split(separator) if each.strip()]
+    return [item.strip() for item in text.split(separator) if item.strip()]
 
 
 def _paths(options: ProjectOptions, names: Sequence[str]) -> list[Path]:
@@ -77,7 +80,7 @@ def _paths(options: ProjectOptions, names: Sequence[str]) -> list[Path]:
 
 def _directory(options: ProjectOptions, files: Sequence[Path]) -> Path:
     if options.project_directory is None:
-        return next((each.parent for each in files if each != Path(STDIN)), options.directory)
+        return next((file.parent for file in files if file != Path(STDIN)), options.directory)
     directory = Path(os.path.normpath(options.directory / options.project_directory))
     if not directory.is_dir():
         raise InvalidArgument(f"the project directory {directory} does not exist")
@@ -87,7 +90,7 @@ def _directory(options: ProjectOptions, files: Sequence[Path]) -> Path:
 def _env_files(options: ProjectOptions, directory: Path, reader: FileReader) -> list[Path]:
     named = options.env_files or split_list(options.environment.get("COMPOSE_ENV_FILES", ""))
     if named:
-        return [options.directory / each for each in named]
+        return [options.directory / name for name in named]
     is_disabled = parse_bool(options.environment.get("COMPOSE_DISABLE_ENV_FILE") or "false")
     if is_disabled is None:
         raise InvalidArgument("COMPOSE_DISABLE_ENV_FILE must be true or false")
@@ -95,7 +98,7 @@ def _env_files(options: ProjectOptions, directory: Path, reader: FileReader) -> 
 
 
 def _search(start: Path, warnings: list[str]) -> list[Path]:
-    """Return the compose file of a directory or the nearest above it, and its override."""
+    """Find the compose file and its override in a directory or its parents."""
     for directory in (start, *start.parents):
         if found := _first_of(directory, _FILES, warnings):
             if directory != start:
@@ -113,7 +116,10 @@ def _first_of(directory: Path, names: Sequence[str], warnings: list[str]) -> lis
 
 def _name_in(files: Sequence[Path], variables: Mapping[str, str], reader: FileReader) -> str:
     named = [
-        each for file in files for each in reader.documents(file) if each.content.get("name")
+        document
+        for file in files
+        for document in reader.documents(file)
+        if document.content.get("name")
     ]
     if not named:
         return ""

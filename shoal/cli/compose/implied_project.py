@@ -14,7 +14,7 @@ from shoal.model.errors import NotFound
 SERVICE = "web"
 _DOCKERFILES = ("Dockerfile", "dockerfile", "Containerfile")
 _STATIC_IMAGE = "caddy:2-alpine"
-# The image exposes four ports, and EXPOSE cannot take any back, so only its files are used.
+# The image exposes four ports and EXPOSE cannot be undone, so only its files are copied.
 _STATIC_DOCKERFILE = """\
 ARG SERVER
 FROM $SERVER AS server
@@ -25,7 +25,8 @@ EXPOSE 8080
 CMD ["caddy", "file-server", "--root", "/site", "--listen", ":8080", "--access-log"]
 """
 FALLBACK_IMAGE = "busybox"
-# Its server would run what is in cgi-bin, knows few media types, and ignores SIGTERM as PID 1.
+# Its server would execute files in cgi-bin, knows few media types, and ignores SIGTERM as PID
+# 1.
 _FALLBACK_DOCKERFILE = f"""\
 FROM {FALLBACK_IMAGE}
 COPY <<END /etc/httpd.conf
@@ -92,7 +93,7 @@ def implied_project(found: Discovered) -> Project:
 
 
 def with_fallback_server(project: Project, failed_step: str) -> Project | None:
-    """Return a static site with another server if the usual one's image is what has failed."""
+    """Switch a static site to the fallback server if the default image failed."""
     service = project.services[SERVICE] if project.is_implied else {"build": {}}
     if (
         service["build"].get("args") != {"SERVER": _STATIC_IMAGE}
@@ -105,8 +106,8 @@ def with_fallback_server(project: Project, failed_step: str) -> Project | None:
 
 
 def with_published_ports(project: Project, exposed: Iterable[str]) -> Project:
-    """Publish each port that the built image exposes, such as `80/tcp`, under its number."""
-    ports = short_syntax.ports([f"{each.partition('/')[0]}:{each}" for each in sorted(exposed)])
+    """Publish each exposed port, such as `80/tcp`, on the same port number."""
+    ports = short_syntax.ports([f"{port.partition('/')[0]}:{port}" for port in sorted(exposed)])
     services = {SERVICE: project.services[SERVICE] | {"ports": ports}}
     return replace(project, document=project.document | {"services": services})
 

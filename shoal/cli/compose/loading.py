@@ -1,4 +1,4 @@
-"""Reads a project: finds its files, merges them, and resolves what depends on this machine."""
+"""Loads a project: finds and merges its files, and resolves local paths and variables."""
 
 from typing import Any
 
@@ -23,7 +23,7 @@ def load_project(options: ProjectOptions) -> Project:
     """Read a project. This blocks while it reads files.
 
     Raises:
-        InvalidArgument: a file is missing or wrong; with its name and the line.
+        InvalidArgument: a file is missing or invalid; includes its name and line.
         NotFound: there is nothing to deploy, or no service of a given name.
     """
     reader = FileReader(options.directory, LocalFiles(options.stdin))
@@ -53,14 +53,16 @@ def _with_written(project: Project, found: Discovered, reader: FileReader) -> Pr
 def _resolve(
     merged: dict[str, Any], found: Discovered, options: ProjectOptions, reader: FileReader
 ) -> Project:
-    services = {name: with_defaults(each) for name, each in merged.get("services", {}).items()}
+    services = {
+        name: with_defaults(service) for name, service in merged.get("services", {}).items()
+    }
     if not services:
         names = ", ".join(map(reader.name, found.files))
         raise InvalidArgument(f"no services in {names}: define them under the key `services:`")
     profiles = options.profiles or split_list(found.variables.get("COMPOSE_PROFILES", ""))
     active = {
-        name: with_env_and_label_files(name, each, found.variables, reader)
-        for name, each in active_services(services, profiles, options.services).items()
+        name: with_env_and_label_files(name, service, found.variables, reader)
+        for name, service in active_services(services, profiles, options.services).items()
     }
     document = merged | {"name": found.name, "services": active}
     if document.pop("version", None) is not None:
@@ -71,12 +73,12 @@ def _resolve(
             del document[kind]
     for_builds = {
         secret["source"]
-        for each in services.values()
-        for secret in each.get("build", {}).get("secrets", ())
+        for service in services.values()
+        for secret in service.get("build", {}).get("secrets", ())
     }
     reader.warnings += symlink_warnings(document, found.directory)
     unset = [
-        f"the variable {name} is not set: using an empty text"
+        f"the variable {name} is not set: using an empty string"
         for name in sorted(reader.interpolator.unset)
     ]
     return Project(
@@ -86,8 +88,12 @@ def _resolve(
         files=files_for_manager(document, found.directory),
         warnings=tuple(dict.fromkeys((*reader.warnings, *unset))),
         environment=found.variables,
-        inactive_services={name: each for name, each in services.items() if name not in active},
+        inactive_services={
+            name: service for name, service in services.items() if name not in active
+        },
         build_secrets={
-            name: each for name, each in merged.get("secrets", {}).items() if name in for_builds
+            name: secret
+            for name, secret in merged.get("secrets", {}).items()
+            if name in for_builds
         },
     )

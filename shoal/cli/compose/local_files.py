@@ -1,4 +1,4 @@
-"""The files of a project on this machine."""
+"""Reads a project's local files."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ _MAX_SIZE = 4 << 20
 
 
 def read_file(path: Path, name: str) -> bytes:
-    """Return the content of a small file or pipe. `name` is what messages call it.
+    """Return the content of a small file or pipe. `name` is used in error messages.
 
     Raises:
         InvalidArgument: it cannot be read, or is too large.
@@ -29,7 +29,7 @@ def _within_limit(content: bytes, name: str) -> bytes:
 
 
 class LocalFiles:
-    """Each text is read once: it may be a pipe."""
+    """Reads each file only once, because it may be a pipe."""
 
     def __init__(self, stdin: bytes) -> None:
         self._stdin = stdin
@@ -43,5 +43,5 @@ class LocalFiles:
         return self._texts[path]
 
     def has(self, path: Path) -> bool:
-        """A directory named `.env` is a Python environment."""
+        """Whether a file exists. A directory named `.env` is a Python virtualenv."""
         return path.exists() and not path.is_dir()

@@ -1,4 +1,4 @@
-"""Identifies a project across clones, so that a manager can tell it from a namesake."""
+"""Identifies a project across clones, so managers can detect app name collisions."""
 
 import os
 import re
@@ -11,7 +11,7 @@ _GIT_SECONDS = 5
 
 
 def project_origin(directory: Path) -> ProjectOrigin:
-    """Return where the project is. This blocks while it runs git."""
+    """Return the project's directory and repository. This blocks while it runs git."""
     repository = ""
     if remote := _git(directory, "remote", "get-url", "origin"):
         prefix = _git(directory, "rev-parse", "--show-prefix")
@@ -35,7 +35,10 @@ def repository_name(remote: str) -> str:
 
 
 def _git(directory: Path, *words: str) -> str:
-    """Return the output; empty without git or a remote, and then the directory decides."""
+    """Return git's output; empty without git or a remote.
+
+    The directory then identifies the project.
+    """
     if not any(os.path.lexists(folder / ".git") for folder in (directory, *directory.parents)):
         return ""  # on a Mac without git, the command would open an installer
     try:

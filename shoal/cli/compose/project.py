@@ -1,4 +1,4 @@
-"""A Compose project that was read, and the options that say where to find it."""
+"""A loaded Compose project, and the options for finding it."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -10,12 +10,13 @@ from shoal.model.apps.compose_files import WrittenProject
 
 
 class ProjectOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """What the command line and the shell say about a project.
+    """Project options from the command line and the environment.
 
     Attributes:
         directory: the absolute working directory, to which the other paths are relative.
         files: `-f`; `-` stands for `stdin`.
-        services: those that the user has named. They must exist, and their profiles are active.
+        services: the services named by the user. They must exist, and their profiles are
+            active.
     """
 
     directory: Path
@@ -39,9 +40,9 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
         environment: the shell's variables, and those of `.env`.
         inactive_services: those whose profiles are not active, by name; not in `document`.
         build_secrets: definitions of the secrets that builds use; managers never get them.
-        private_files: patterns of files that no build gets, whatever `.dockerignore` says.
+        private_files: patterns of files never sent to a build, regardless of `.dockerignore`.
         is_implied: there is no compose file, only a Dockerfile or a static site.
-        written: what managers keep of its files, for the dashboard's editor.
+        written: the source files that managers store for the dashboard's editor.
     """
 
     name: str

@@ -28,7 +28,10 @@ def files_for_manager(document: Mapping[str, Any], directory: Path) -> dict[str,
 def stand_ins(
     document: Mapping[str, Any], files: Mapping[str, bytes], directory: Path
 ) -> dict[str, bytes]:
-    """Return what specs show of the services' files: a profile, or that one is a program."""
+    """Return the file content that affects specs.
+
+    That is a seccomp profile, or a stand-in that shows whether the file is a program.
+    """
     return {
         path: files[path] if "security_opt" in place else stand_in(files[path])
         for place, path in _service_files(document, directory)
@@ -37,27 +40,27 @@ def stand_ins(
 
 
 def symlink_warnings(document: Mapping[str, Any], directory: Path) -> Iterator[str]:
-    """Name the binds that become configs although their files are outside the project."""
+    """Warn about binds that become configs but resolve outside the project."""
     for _, source in _config_binds(document, directory):
         if leaves_project(directory, source):
             yield (
-                f"{source} leads out of the project through a symlink: the content of"
+                f"{source} points outside the project through a symlink: the content of"
                 f" {real_source(directory, source)} is sent to the cluster"
             )
 
 
 def _secrets_and_configs(document: Mapping[str, Any]) -> Iterator[tuple[KeyPath, str]]:
     for kind in ("secrets", "configs"):
-        for name, each in document.get(kind, {}).items():
-            if sum(key in each for key in ("file", "environment", "content")) > 1:
+        for name, definition in document.get(kind, {}).items():
+            if sum(key in definition for key in ("file", "environment", "content")) > 1:
                 raise WrongValue((kind, name), "use only one of file, environment and content")
-            if "environment" in each:
+            if "environment" in definition:
                 raise WrongValue(
                     (kind, name, "environment"),
-                    f"the variable {each['environment']} is not set: add it to .env",
+                    f"the variable {definition['environment']} is not set: add it to .env",
                 )
-            if "file" in each and not each.get("external"):
-                yield (kind, name, "file"), each["file"]
+            if "file" in definition and not definition.get("external"):
+                yield (kind, name, "file"), definition["file"]
 
 
 def _service_files(
@@ -73,7 +76,7 @@ def _service_files(
 def _config_binds(
     document: Mapping[str, Any], directory: Path
 ) -> Iterator[tuple[KeyPath, str]]:
-    """Yield the read-only binds of files that fit into a config; others travel as images."""
+    """Yield read-only file binds that fit in a config; others are sent as images."""
     for bind in relative_binds(document):
         path = directory / bind.source
         is_readable = os.path.isfile(path) and os.access(path, os.R_OK)

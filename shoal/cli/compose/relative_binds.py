@@ -1,4 +1,4 @@
-"""The bind mounts of a project's folder, and where their sources are on this machine."""
+"""Bind mounts relative to the project directory, and their local source paths."""
 
 import os
 import posixpath
@@ -45,7 +45,7 @@ def relative_devices(document: Mapping[str, Any]) -> Iterator[str]:
 
 
 def binds_folder_by_path(document: Mapping[str, Any], directory: Path) -> bool:
-    """Whether a bind has an absolute source in the project's folder, which nodes may lack."""
+    """Whether a bind uses an absolute path into the project. Nodes may not have that path."""
     return any(
         mount["type"] == "bind" and folder_path(mount["source"], str(directory))
         for service in document["services"].values()
@@ -88,6 +88,6 @@ def real_source(directory: Path, source: str) -> Path:
 
 
 def leaves_project(directory: Path, source: str) -> bool:
-    """Whether a symlink leads out of the project, or out of the parent that `../` names."""
+    """Whether a symlink points outside the project, or the parent `../` names."""
     boundary = os.path.commonpath((directory, os.path.normpath(directory / source)))
     return not real_source(directory, source).is_relative_to(os.path.realpath(boundary))

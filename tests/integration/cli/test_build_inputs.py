@@ -42,7 +42,7 @@ def settings_of(directory: Path, build: str) -> BuildSettings:
         ("secrets: [a]", "define a under"),
         ("secrets: [{source: a, uid: '1'}]", "set uid in the Dockerfile"),
         ("tags: ['a,b']", "invalid reference"),
-        ("additional_contexts: [a=service:db]", "db is no service"),
+        ("additional_contexts: [a=service:db]", "db is not a service"),
         ("additional_contexts: [a=service:Web]", "cycle: Web -> Web"),
     ],
 )
@@ -161,7 +161,7 @@ async def test_a_builder_can_use_a_key_but_not_read_it(work: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("entry", "sentence"), [("default", "SSH_AUTH_SOCK"), ("a={}/key.pub", "no private key")]
+    ("entry", "sentence"), [("default", "SSH_AUTH_SOCK"), ("a={}/key.pub", "not a private key")]
 )
 async def test_ssh_without_a_key(work: Path, entry: str, sentence: str) -> None:
     with pytest.raises(FailedPrecondition, match=sentence):

@@ -49,7 +49,7 @@ def test_parts_of_an_ssh_address(tmp_path: Path, written: str, host: str) -> Non
     "url", ["ssh://", "ssh://-v", "ssh://a:x", "ssh://u:hidden@a", "http://a", "/a", "u@a"]
 )
 def test_wrong_addresses_are_refused(tmp_path: Path, url: str) -> None:
-    with pytest.raises(InvalidArgument, match="the host's address") as refusal:
+    with pytest.raises(InvalidArgument, match="the host URL") as refusal:
         find_endpoint(url, "", {"DOCKER_CONFIG": str(tmp_path)})
     assert "hidden" not in str(refusal.value)
 

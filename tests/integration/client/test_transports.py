@@ -83,7 +83,7 @@ async def use(url: str, config: Path) -> None:
 
 async def test_unix_socket(api: Path, tmp_path: Path) -> None:
     await use(f"unix://{api}", tmp_path)
-    with pytest.raises(ClusterError, match=r"no such file.*Does Shoal run"):
+    with pytest.raises(ClusterError, match=r"no such file.*Is Shoal running"):
         await use(f"unix://{api}x", tmp_path)
 
 
