@@ -1,1 +1,1 @@
-"""The `shoal` command, for what the stock `docker` CLI has no command for."""
+"""The `shoal` command, for tasks that the `docker` CLI does not cover."""

@@ -1,4 +1,4 @@
-"""`shoal access add|update|ls|rm|ca`: the people who may use a cluster from outside."""
+"""`shoal access add|update|ls|rm|ca`: manages users with remote access to the cluster."""
 
 import argparse
 import os
@@ -21,20 +21,21 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the sub-commands."""
     add_connection_arguments(parser)
     parser.set_defaults(secret_kind="")
     commands = parser.add_subparsers(metavar="COMMAND", required=True)
     add = commands.add_parser("add", help="add a user, with a certificate or a password")
-    update = commands.add_parser("update", help="give a new role, password or certificate")
+    update = commands.add_parser("update", help="change a user's role, password or certificate")
     for command in (add, update):
         _add_user_arguments(command)
     listing = commands.add_parser("ls", help="list the users")
     listing.add_argument("--json", action="store_true", help="print JSON")
-    remove = commands.add_parser("rm", help="remove users, and end their sessions at once")
+    remove = commands.add_parser("rm", help="remove users and end their sessions immediately")
     remove.add_argument("names", metavar="NAME", nargs="+")
     root = commands.add_parser("ca", help="print the CA that signs the dashboard's certificate")
-    provider = commands.add_parser("oidc", help="log in to the dashboard with OpenID Connect")
+    provider = commands.add_parser(
+        "oidc", help="configure dashboard sign-in with OpenID Connect"
+    )
     oidc.add_arguments(provider)
     actions = {add: _add, update: _update, listing: _list, remove: _remove, root: _print_ca}
     for command, action in (*actions.items(), (provider, oidc.configure)):
@@ -45,23 +46,36 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _add_user_arguments(parser: argparse.ArgumentParser) -> None:
     add, roles = parser.add_argument, [role.value for role in api.Role]
     add("name", metavar="NAME")
-    add("--role", type=str.lower, choices=roles, help="a new user is a viewer by default")
+    add("--role", type=str.lower, choices=roles, help="default for a new user: viewer")
     add(
         "--password",
         "--password-stdin",
         dest="secret_kind",
         action="store_const",
         const="password",
-        help="ask for a password for the dashboard, or read it from the standard input",
+        help="prompt for a dashboard password, or read it from standard input",
     )
-    add("--certificate", action="store_true", help="make one; `add` does without --password")
-    add("--days", type=int, help=f"how long the certificate lasts ({api.CERTIFICATE_DAYS})")
-    add("--dir", type=Path, help="where its files go (~/.shoal/access/HOST/NAME)")
-    add("--address", metavar="HOST", default="", help="a manager's name from outside")
+    add(
+        "--certificate",
+        action="store_true",
+        help="issue a client certificate (default for `add` without --password)",
+    )
+    add(
+        "--days",
+        type=int,
+        help=f"certificate validity in days (default: {api.CERTIFICATE_DAYS})",
+    )
+    add("--dir", type=Path, help="certificate directory (default: ~/.shoal/access/HOST/NAME)")
+    add(
+        "--address",
+        metavar="HOST",
+        default="",
+        help="a manager's external DNS name or IP address",
+    )
 
 
 def run(arguments: argparse.Namespace) -> int:
-    """Ask for a secret before the event loop takes Ctrl-C over, then run the sub-command."""
+    """Prompt for a secret before the event loop handles Ctrl-C, then run."""
     kind = arguments.secret_kind
     arguments.secret = read_secret(kind, confirm=kind == "password") if kind else ""
     return run_with_client(arguments, arguments.action)
@@ -83,7 +97,7 @@ def _wants_certificate(arguments: argparse.Namespace) -> bool:
 
 
 async def _save(client: Client, path: str, arguments: argparse.Namespace) -> int:
-    """Print only the `docker` command to the standard output, so that a shell can run it."""
+    """Save the user. Only the `docker` command goes to stdout, so that a shell can run it."""
     key = new_key_pem() if _wants_certificate(arguments) else b""
     directory = (arguments.dir or Path.home() / ".shoal/access").absolute()
     if key:
@@ -107,7 +121,7 @@ async def _save(client: Client, path: str, arguments: argparse.Namespace) -> int
         files = {"ca": user.ca.encode(), "cert": user.certificate.encode(), "key": key}
         fields = [f"host={URL.build(scheme='tcp', host=host, port=user.port)}"]
         fields += [f"{n}={_write(directory / f'{n}.pem', data)}" for n, data in files.items()]
-        print(f"Give them the files in {directory}, and this command:", file=sys.stderr)
+        print(f"Give the user the files in {directory}, and this command:", file=sys.stderr)
         context = f"shoal-{user.name.replace('@', '-')}"
         print(f"docker context create {context} --docker {shlex.quote(','.join(fields))}")
     return 0
@@ -164,7 +178,7 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
 async def _print_ca(client: Client, _: argparse.Namespace) -> int:
     if not (root := (await client.get(api.ACCESS_PATH, api.AccessStatus)).ca):
         raise FailedPrecondition(
-            "there is no CA before `shoal dashboard` or `shoal access add`"
+            "there is no CA yet: run `shoal dashboard` or `shoal access add` first"
         )
     print(root, end="")
     return 0

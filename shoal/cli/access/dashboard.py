@@ -1,4 +1,4 @@
-"""`shoal dashboard`: switches the dashboard on, and prints an address for one login."""
+"""`shoal dashboard`: enables the dashboard and prints a one-time sign-in link."""
 
 import argparse
 import asyncio
@@ -21,20 +21,32 @@ from shoal.model.errors import ClusterError
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the verb's flags."""
     add_connection_arguments(parser)
     add = parser.add_argument
     add("switch", nargs="?", choices=("on", "off"), help="off also ends all sessions")
-    add("--user", metavar="NAME", default="", help="log in as this user of `shoal access`")
-    add("--address", metavar="HOST", default="", help="this manager's name from outside")
-    add("--port", type=int, help=f"move it to this port of the managers ({api.DEFAULT_PORT})")
-    add("--no-open", action="store_true", help="start no browser")
-    add("--no-tunnel", action="store_true", help="with ssh://, print the manager's own address")
-    add("--json", action="store_true", help="print JSON, and start no browser")
+    add("--user", metavar="NAME", default="", help="sign in as this user (see `shoal access`)")
+    add(
+        "--address",
+        metavar="HOST",
+        default="",
+        help="this manager's external DNS name or IP address",
+    )
+    add(
+        "--port",
+        type=int,
+        help=f"serve the dashboard on this manager port (default: {api.DEFAULT_PORT})",
+    )
+    add("--no-open", action="store_true", help="do not open a browser")
+    add(
+        "--no-tunnel",
+        action="store_true",
+        help="with ssh://, print the manager's URL instead of tunnelling",
+    )
+    add("--json", action="store_true", help="print JSON; implies --no-open")
 
 
 def run(arguments: argparse.Namespace) -> int:
-    """Run the verb; with a tunnel, until Ctrl-C."""
+    """Run the command. With a tunnel, it runs until Ctrl-C."""
     return run_with_client(arguments, _off if arguments.switch == "off" else _on)
 
 
@@ -56,7 +68,7 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
         return 0
     async with tcp_relay(invitation.port, partial(_dial, client)) as port:
         _show(invitation, "127.0.0.1", port, arguments)
-        print(f"Tunnelling through {client.url}; Ctrl-C ends it.", file=sys.stderr)
+        print(f"Tunnelling through {client.url}; press Ctrl-C to stop.", file=sys.stderr)
         await asyncio.Event().wait()
     return 0
 
@@ -77,10 +89,15 @@ def _show(invitation: api.Invitation, host: str, port: int, flags: argparse.Name
         shown = {"url": url, **msgspec.structs.asdict(invitation)}
         print(msgspec.json.encode(shown).decode(), flush=True)
         return
-    print(f"This address logs you in once, within {api.CODE_MINUTES} minutes:\n\n  {url}\n")
-    print("The browser will warn of the certificate. Go on if its SHA-256 fingerprint is\n")
+    print(
+        f"This sign-in link works once and expires in {api.CODE_MINUTES} minutes:\n\n  {url}\n"
+    )
+    print(
+        "The browser will warn about the certificate. Continue if its SHA-256 fingerprint is\n"
+    )
     print(f"  {invitation.fingerprint}", flush=True)
     # Without a desktop Python would start a text browser, which cannot run the page.
     has_desktop = any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
     if not flags.no_open and (has_desktop or sys.platform != "linux"):
-        threading.Thread(target=webbrowser.open, args=(url,)).start()  # it may wait for the end
+        # may block until the browser exits
+        threading.Thread(target=webbrowser.open, args=(url,)).start()

@@ -12,7 +12,7 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add a flag for each field of `OidcSettings`."""
-    parser.description = "Flags replace the whole configuration; without any it is shown."
+    parser.description = "Flags replace the whole configuration. Without flags, it is printed."
     add = parser.add_argument
     add("switch", nargs="?", choices=("off",), help="remove the provider, and end its sessions")
     add("--issuer", metavar="URL", type=str.strip)
@@ -22,10 +22,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         dest="secret_kind",
         action="store_const",
         const="client secret",
-        help="ask for it, or read it from the standard input; not for a public client",
+        help="prompt for the secret, or read it from standard input; omit for a public client",
     )
     for role in api.Role:
-        text = "a group, a verified mail address, or '*'; may be repeated"
+        text = "a group, a verified email address, or '*'; may be repeated"
         add(f"--{role}", dest=f"{role}s", metavar="WHO", action="append", help=text)
     add(
         "--trust-email",
@@ -33,13 +33,18 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="accept email addresses that the provider does not mark as verified; safe only if"
         " users cannot choose their own address",
     )
-    add("--groups-claim", metavar="NAME", help="the claim that lists groups (groups)")
-    add("--scope", dest="scopes", action="append", help="instead of profile, email and groups")
+    add("--groups-claim", metavar="NAME", help="the claim that lists groups (default: groups)")
+    add(
+        "--scope",
+        dest="scopes",
+        action="append",
+        help="scope to request (default: profile, email and groups)",
+    )
     add("--ca", metavar="FILE", help="trust this CA for the provider")
 
 
 async def configure(client: Client, arguments: argparse.Namespace) -> int:
-    """Carry the flags out, then show the configuration."""
+    """Apply the flags, then print the configuration."""
     flags = vars(arguments) | {"client_secret": arguments.secret}
     given = {name: flags[name] for name in api.OidcSettings.__struct_fields__ if flags[name]}
     if arguments.switch and given:
@@ -64,12 +69,12 @@ def _print(status: api.AccessStatus) -> None:
     if (spec := status.oidc) is None:
         print("OIDC is off.")
         return
-    print(f"People log in at {spec.issuer}, for the client {spec.client_id}.")
+    print(f"Users sign in at {spec.issuer}, with the client ID {spec.client_id}.")
     for role in api.Role:
         print(f"  {role}: {', '.join(getattr(spec, f'{role}s')) or 'nobody'}")
     if spec.trust_email:
-        print("Email addresses count even if the provider has not verified them.")
-    print("The provider must allow a redirect URI for each address that people use, such as")
+        print("Email addresses are accepted even if the provider has not verified them.")
+    print("The provider must allow a redirect URI for each dashboard URL in use, such as")
     for host in status.addresses:
         origin = URL.build(scheme="https", host=host, port=status.port)
         print(f"  {origin}{api.OIDC_CALLBACK_PATH}")

@@ -1,1 +1,1 @@
-"""The verb that configures, lists and silences alerts."""
+"""`shoal alerts`: configures, lists and silences alerts."""

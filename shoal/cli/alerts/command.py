@@ -24,11 +24,12 @@ from shoal.model.errors import FailedPrecondition, Unavailable
 
 _NO_CHANNEL = "no alerts are sent: add a channel with `shoal alerts add KIND URL`"
 _SETTINGS = {
-    "delay": "how long a problem must last to be told, and be gone to be resolved",
-    "repeat": "between reminders; 0 for none",
-    "heartbeat": "between calls of a heartbeat address",
+    "delay": "how long a problem must last before an alert fires, or be absent before it"
+    " resolves",
+    "repeat": "interval between reminders; 0 disables them",
+    "heartbeat": "interval between requests to a heartbeat URL",
 }
-_MATCH = "an alert's id, a service, a host, a kind of problem, or all"
+_MATCH = "an alert ID, a service, a node, a problem kind, or all"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -42,38 +43,51 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         made.set_defaults(action=action)
         return made
 
-    for each in (parser, command("ls", _list, "list alerts, silences and channels", "list")):
-        each.add_argument("-a", "--all", action="store_true", help="resolved alerts too")
-        each.add_argument("--json", action="store_true", help="print JSON")
-    _add_channel_arguments(command("add", _add, "add a channel, or replace one"))
+    for list_parser in (
+        parser,
+        command("ls", _list, "list alerts, silences and channels", "list"),
+    ):
+        list_parser.add_argument(
+            "-a", "--all", action="store_true", help="include resolved alerts"
+        )
+        list_parser.add_argument("--json", action="store_true", help="print JSON")
+    _add_channel_arguments(command("add", _add, "add or replace a channel"))
     command("rm", _remove, "remove a channel").add_argument("name", metavar="NAME")
     test = command("test", _test, "send a test message to channels")
     test.add_argument("names", metavar="NAME", nargs="*", help="default: all")
-    silence = command("silence", _silence, "hold messages back for a while")
+    silence = command("silence", _silence, "suppress notifications temporarily")
     silence.add_argument("match", metavar="WHAT", help=_MATCH)
     silence.add_argument("--for", dest="duration", default="1h", help="default: 1h")
-    silence.add_argument("--comment", default="", help="why, for the others")
+    silence.add_argument("--comment", default="", help="the reason, shown to other users")
     command("unsilence", _unsilence, "end a silence").add_argument(
         "match", metavar="WHAT", help=_MATCH
     )
     settings = command("set", _set, "change or show the settings")
     for name, text in _SETTINGS.items():
         settings.add_argument(f"--{name}", metavar="DURATION", help=text)
-    settings.add_argument("--link", metavar="URL", help="the dashboard's address in messages")
+    settings.add_argument(
+        "--link", metavar="URL", help="the dashboard URL to use in notifications"
+    )
 
 
 def _add_channel_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("kind", type=channel_kind, choices=list(map(str, ChannelKind)))
-    add("url", metavar="URL", help="https://..., or for mail smtp://HOST[:PORT] or smtps://...")
-    add("--name", default="", help="default: its kind")
-    add("--severity", default="warning", help="the least: warning (default), error or critical")
+    add(
+        "url", metavar="URL", help="https://..., or for email smtp://HOST[:PORT] or smtps://..."
+    )
+    add("--name", default="", help="default: the channel kind")
+    add(
+        "--severity",
+        default="warning",
+        help="minimum severity: warning (default), error or critical",
+    )
     add("--user", default="", help="log in as this user")
     add(
         "--password-stdin",
         "--token-stdin",
         action="store_true",
-        help="read the user's password, or else a bearer or bot token, from standard input",
+        help="read the password (with --user), or a bearer or bot token, from standard input",
     )
     add("--ca", metavar="FILE", help="also trust this CA")
     add(
@@ -81,10 +95,10 @@ def _add_channel_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="ADDRESS",
         action="append",
         default=[],
-        help="mail: may be repeated; Telegram: the chat id",
+        help="email: a recipient, may be repeated; Telegram: the chat ID",
     )
-    add("--from", metavar="ADDRESS", dest="sender", default="", help="mail: the sender")
-    add("--no-tls", action="store_true", help="mail: use plain text, even to log in")
+    add("--from", metavar="ADDRESS", dest="sender", default="", help="email: the sender")
+    add("--no-tls", action="store_true", help="email: disable TLS, even for authentication")
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -100,15 +114,15 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
         return 0
     rows = [
         (
-            one.id,
-            one.state,
-            one.severity,
-            local_time(one.since),
-            ",".join(one.sent_to) or "-",
-            one.title,
+            alert.id,
+            alert.state,
+            alert.severity,
+            local_time(alert.since),
+            ",".join(alert.sent_to) or "-",
+            alert.title,
         )
-        for one in status.alerts
-        if arguments.all or one.resolved_at is None
+        for alert in status.alerts
+        if arguments.all or alert.resolved_at is None
     ]
     if rows:
         print_table(("ALERT", "STATE", "SEVERITY", "SINCE", "SENT TO", "TITLE"), rows)
@@ -123,7 +137,7 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _print_unreported(client: Client, status: AlertsStatus, *, has_table: bool) -> None:
-    """A problem becomes an alert only after the delay, and only if there is a channel."""
+    """Print problems without an alert: the delay has not passed, or there is no channel."""
     active = {alert.cause for alert in status.alerts if alert.resolved_at is None}
     problems = await client.get(PROBLEMS_PATH, list[Problem])
     rows = [
@@ -164,7 +178,7 @@ async def _test(client: Client, arguments: argparse.Namespace) -> int:
     if not channels:
         raise FailedPrecondition(_NO_CHANNEL)
     code = 0
-    for name in arguments.names or [one.name for one in channels]:
+    for name in arguments.names or [channel.name for channel in channels]:
         try:
             await client.send("POST", f"{CHANNELS_PATH}/{name}/test")
         except Unavailable as error:
@@ -199,20 +213,23 @@ async def _set(client: Client, arguments: argparse.Namespace) -> int:
 
 
 def _print_silences(status: AlertsStatus) -> None:
-    rows = [(one.match, local_time(one.until), one.by, one.comment) for one in status.silences]
+    rows = [
+        (silence.match, local_time(silence.until), silence.by, silence.comment)
+        for silence in status.silences
+    ]
     print_table(("SILENCED", "UNTIL", "BY", "COMMENT"), rows)
 
 
 def _print_channels(status: AlertsStatus) -> None:
     rows = [
         (
-            one.name,
-            one.kind,
-            "-" if one.kind == ChannelKind.HEARTBEAT else one.severity,
-            one.destination,
-            one.error,
+            channel.name,
+            channel.kind,
+            "-" if channel.kind == ChannelKind.HEARTBEAT else channel.severity,
+            channel.destination,
+            channel.error,
         )
-        for one in status.channels
+        for channel in status.channels
     ]
     if rows:
         print_table(("CHANNEL", "KIND", "SEVERITY", "TO", "LAST ERROR"), rows)

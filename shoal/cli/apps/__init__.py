@@ -1,5 +1,5 @@
-"""The verbs for apps: `deploy`, `history`, `rollback`, `ps`, `logs` and `exec`.
+"""App commands: `deploy`, `history`, `rollback`, `ps`, `logs` and `exec`.
 
-They read the project, build, and show what happens. Managers convert and decide
-(`shoal.model.api.apps`).
+They load the project, build images and show progress. Conversion and planning run on the
+managers (`shoal.model.api.apps`).
 """

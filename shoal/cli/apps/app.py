@@ -15,7 +15,7 @@ from shoal.model.errors import FailedPrecondition
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = parser.add_subparsers(dest="action", metavar="COMMAND", required=True)
-    meaning = "remove an app with its history; its volumes stay"
+    meaning = "remove an app and its history; keeps its volumes"
     remove = commands.add_parser("rm", help=meaning, description=meaning)
     remove.add_argument("app", type=app_name, metavar="APP")
     add_yes_argument(remove)
@@ -33,8 +33,8 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
         plan = await client.get(f"{path}/removal", AppRemoval)
         if not has_terminal():
             raise FailedPrecondition(
-                f"removing app {app} deletes its services and history: there is no terminal to"
-                " ask on, so confirm with --yes"
+                f"removing app {app} deletes its services and history: there is no terminal"
+                " for a prompt, so confirm with --yes"
             )
         await confirm([f"App {app}:", *_summary(plan, "remove", "keep")], f"Remove {app}?")
     removal = await client.call("DELETE", path, AppRemoval)

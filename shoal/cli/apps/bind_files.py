@@ -1,4 +1,4 @@
-"""Sends the files of a deploy's binds, with a row of the display for each path."""
+"""Uploads the files of a deploy's bind mounts, with a progress row for each path."""
 
 import asyncio
 import sys
@@ -45,7 +45,7 @@ _QUIET_SECONDS, _REFRESH_SECONDS = 0.5, 5.0
 
 
 class _Part(Struct, kw_only=True):
-    """The tracked or the untracked files of a root."""
+    """Either the tracked or the untracked files of a bind root."""
 
     scan: Scan
     is_untracked: bool
@@ -65,7 +65,7 @@ class _Part(Struct, kw_only=True):
 
 
 class BindFiles:
-    """The files of one deploy: `read` comes before the plan, `upload` after it."""
+    """The bind mount files of one deploy. Call `read` before planning, `upload` after."""
 
     def __init__(self, client: Client, project: Project, display: Display) -> None:
         self._client = client
@@ -79,7 +79,7 @@ class BindFiles:
         return any(part.needs_upload for part in self._parts)
 
     async def read(self, request: DeployRequest) -> dict[str, LocalBind]:
-        """Return what the folder has at the paths that the manager asks for, with digests."""
+        """Scan and hash the local paths that the manager requests."""
         document, directory = self._project.document, self._project.directory
         all_are_relative = not binds_folder_by_path(document, directory)
         for root in await self._roots(request):
@@ -91,7 +91,8 @@ class BindFiles:
         for scan in self._scans:
             for notice in scan_notices(scan):
                 self._display.note(notice)
-            if scan.root.is_new:  # a running database would fail the reading less clearly
+            # before hashing, which a running database fails with a vaguer error
+            if scan.root.is_new:
                 await asyncio.to_thread(_refuse_data_in_use, scan)
         for scan in self._scans:
             with self._failure_shown(scan):
@@ -99,7 +100,7 @@ class BindFiles:
         return self._binds()
 
     async def upload(self) -> dict[str, LocalBind]:
-        """Upload what the cluster lacks. Return the same as `read`, with the images."""
+        """Upload missing content. Return the result of `read`, with the images added."""
         sent = [part for part in self._parts if part.needs_upload]
         for part in sent:
             with self._failure_shown(part.scan):
@@ -110,7 +111,10 @@ class BindFiles:
         return self._binds()
 
     async def _roots(self, request: DeployRequest) -> list[BindRoot]:
-        """Even a file that fits into a config may be in a volume from an earlier deploy."""
+        """Fetch the bind roots.
+
+        Even a file that fits in a config may be in a volume from an earlier deploy.
+        """
         project = self._project
         binds = list(relative_binds(project.document))
         sources = [b.source for b in binds if not (b.read_only and b.source in project.files)]
@@ -168,7 +172,7 @@ class BindFiles:
 
     async def _upload(self, part: _Part) -> None:
         async def body() -> AsyncIterator[bytes]:
-            """An error aborts the request before the archive's end, so no image is made."""
+            """Stream the archive. An error aborts it early, so no image is created."""
             archive = part.archive()
             async for chunk in self._chunks(part, archive, is_upload=True):
                 yield chunk
@@ -193,7 +197,10 @@ class BindFiles:
     async def _chunks(
         self, part: _Part, archive: Archive, *, is_upload: bool
     ) -> AsyncIterator[bytes]:
-        """Read in a thread. The bar changes rarely, since a log gets a line for each change."""
+        """Read chunks in a thread.
+
+        Progress is throttled because plain output prints every update.
+        """
         clock, total = asyncio.get_running_loop().time, part.content.size
         chunks = archive.chunks(with_headers=is_upload)
         shown_at, shown_cells = clock(), -1
@@ -243,7 +250,7 @@ class BindFiles:
 
 
 def _refuse_data_in_use(scan: Scan) -> None:
-    """Refuse to copy a volume's first data while a container may write to it."""
+    """Refuse to seed a volume from a directory that a container may write to."""
     root, path = scan.root, scan.source.path
     has_untracked = any(not entry.is_directory for entry in scan.untracked)
     if not root.volume or root.is_written or not (has_untracked or scan.git_files):

@@ -1,4 +1,4 @@
-"""The notices of a deploy about the files of binds. The manager says what each bind becomes."""
+"""Deploy notices about bind mount files. Notices about conversion come from the manager."""
 
 import posixpath
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -57,7 +57,7 @@ def _left_out(scan: Scan) -> str:
 
 
 def _is_data_repository(scan: Scan, name: str) -> bool:
-    """Nobody misses the repository of the project or of a submodule."""
+    """Return whether this is a repository other than the project's or a submodule's."""
     prefix = name.removesuffix(".git")
     return not any(tracked.startswith(prefix) for tracked in scan.git_files or ())
 

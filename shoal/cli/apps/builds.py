@@ -1,4 +1,4 @@
-"""Builds the images of a deploy, with a row of the display for each."""
+"""Builds the images of a deploy, with a progress row for each."""
 
 from collections.abc import Sequence
 
@@ -44,7 +44,7 @@ async def build_images(
 
 
 class _Rows:
-    """Shows the events of builds, which run one after the other."""
+    """Shows the progress events of sequential builds."""
 
     def __init__(self, display: Display) -> None:
         self._display = display

@@ -1,4 +1,4 @@
-"""`shoal deploy`: from a folder to an app that answers."""
+"""`shoal deploy`: builds and deploys a project, and waits until the app responds."""
 
 import argparse
 import os
@@ -34,35 +34,51 @@ from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.ingress.api import INGRESS_PATH, IngressStatus
 
 _SWITCHES = {
-    "--no-deps": "leave out what the named services depend on",
-    "--remove-orphans": "remove the app's services that the project no longer has",
+    "--no-deps": "do not deploy the dependencies of the named services",
+    "--remove-orphans": "remove services that are no longer in the project",
     "--force-recreate": "replace tasks even if nothing has changed",
     "--no-cache": "build without the cache",
-    "--pull": "build from the newest base images",
+    "--pull": "always pull the latest base images",
 }
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add_list = partial(add, action="append", default=[])
-    add("services", nargs="*", metavar="SERVICE", help="only these, and what they depend on")
+    add(
+        "services",
+        nargs="*",
+        metavar="SERVICE",
+        help="deploy only these and their dependencies",
+    )
     add_list("-f", "--file", help="a compose file, or - for standard input; several are merged")
-    add("-p", "--name", default="", metavar="APP", help="default: the project's or folder's")
+    add(
+        "-p", "--name", default="", metavar="APP", help="default: the project or directory name"
+    )
     add_list(
         "--domain",
         metavar="[SERVICE=]DOMAIN",
         help="serve the app at https://DOMAIN; later deploys keep it until --domain none",
     )
     add_list("--host", dest="domain", help=argparse.SUPPRESS)  # the older spelling
-    add("--email", default="", help="get certificates from Let's Encrypt, under its terms")
+    add("--email", default="", help="get certificates from Let's Encrypt and accept its terms")
     mode = parser.add_mutually_exclusive_group()
-    mode.add_argument("--dry-run", action="store_true", help="only say what would change")
-    mode.add_argument("--watch", action="store_true", help="then follow develop.watch")
-    add_list("--profile", help="also the services of this profile")
+    mode.add_argument(
+        "--dry-run", action="store_true", help="show the changes without applying them"
+    )
+    mode.add_argument(
+        "--watch", action="store_true", help="after deploying, watch files (develop.watch)"
+    )
+    add_list("--profile", help="enable the services of this profile")
     add_list(
         "--env-file", metavar="FILE", help="variables for the compose file, instead of .env"
     )
-    add("--project-directory", type=Path, metavar="PATH", help="default: the first file's")
+    add(
+        "--project-directory",
+        type=Path,
+        metavar="PATH",
+        help="default: the first compose file's directory",
+    )
     for flag, meaning in _SWITCHES.items():
         add(flag, action="store_true", help=meaning)
     add_rollout_arguments(parser)
@@ -124,7 +140,7 @@ async def _build_and_apply(
     with open_display(f"Deploying {project.name}", arguments.progress) as display:
         files = BindFiles(rollout.client, project, display)
         request = replace(request, binds=await files.read(request))
-        if request.unbuilt or files.needs_upload:  # refusals should not wait for those
+        if request.unbuilt or files.needs_upload:  # validate before the slow build and upload
             plan = await _plan(rollout.client, project, request)
             await rollout.confirm_risks(plan.risks, display)
         built = await build_images(
@@ -139,7 +155,7 @@ async def _build_and_apply(
             exposed = built[implied_project.SERVICE].exposed_ports
             project = implied_project.with_published_ports(project, exposed)
             if not exposed:
-                display.note("The image has no EXPOSE, so the app gets no address.")
+                display.note("The image has no EXPOSE, so the app publishes no port.")
         images = {service: image.name for service, image in built.items()}
         request = replace(request, document=project.document, images=images, unbuilt=())
         request = replace(request, binds=await files.upload())
@@ -153,7 +169,7 @@ def _publishes_exposed_ports(project: Project) -> bool:
 
 
 async def _plan(client: Client, project: Project, request: DeployRequest) -> Plan:
-    plan_builds(project, request.unbuilt)  # refuses a wrong `build`
+    plan_builds(project, request.unbuilt)  # rejects an invalid `build`
     return await client.call("POST", f"{APPS_PATH}/{project.name}/plan", Plan, body=request)
 
 
@@ -172,7 +188,7 @@ async def _dry_run(client: Client, project: Project, arguments: argparse.Namespa
         print(printable(risk.warning))
     has_domain = any(WIRE_DOMAIN_KEY in service for service in project.services.values())
     if has_domain and not (await client.get(INGRESS_PATH, IngressStatus)).configured:
-        print("The ingress would be switched on, and take ports 80 and 443 of every host.")
+        print("The ingress would be enabled and use ports 80 and 443 on every node.")
     print("This was a dry run: nothing was built or changed.")
     return 1 if any(change.unplaced or change.obstacles for change in plan.changes) else 0
 
@@ -193,7 +209,9 @@ async def _deploy_and_watch(
         target = await find_target(client, f"{project.name}/{service}")
         replicas = await list_replicas(client, target)
         live = {
-            each.container_id: each.name for each in replicas if each.is_wanted and each.is_live
+            replica.container_id: replica.name
+            for replica in replicas
+            if replica.is_wanted and replica.is_live
         }
         return Running(target.services[0].image, live)
 

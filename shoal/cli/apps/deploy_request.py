@@ -1,4 +1,4 @@
-"""Makes the request of a deploy from a project and the command line."""
+"""Builds a deploy request from a project and the command line."""
 
 import argparse
 import asyncio
@@ -19,7 +19,7 @@ from shoal.model.formats.registry_auth import RegistryAuth
 
 
 def services_to_deploy(project: Project, arguments: argparse.Namespace) -> list[str]:
-    """Return the named services with what they depend on, or all."""
+    """Return the named services and their dependencies, or all services."""
     names = list(dict.fromkeys(arguments.services or project.services))
     pending = [] if arguments.no_deps else names.copy()
     while pending:
@@ -33,14 +33,14 @@ def services_to_deploy(project: Project, arguments: argparse.Namespace) -> list[
 async def deploy_request(
     project: Project, arguments: argparse.Namespace, warn: Callable[[str], None]
 ) -> DeployRequest:
-    """Return the request as it is before any image is built."""
+    """Return the deploy request, without built images yet."""
     services = {name: project.services[name] for name in services_to_deploy(project, arguments)}
-    images = [str(each["image"]) for each in services.values() if "image" in each]
+    images = [str(service["image"]) for service in services.values() if "image" in service]
     return DeployRequest(
         document=project.document,
         files=project.files,
         written=project.written,
-        unbuilt=tuple(name for name, each in services.items() if "build" in each),
+        unbuilt=tuple(name for name, service in services.items() if "build" in service),
         credentials=await credentials_for(images, warn),
         services=tuple(arguments.services),
         no_deps=arguments.no_deps,
@@ -55,10 +55,10 @@ async def deploy_request(
 async def credentials_for(
     images: Iterable[str], warn: Callable[[str], None]
 ) -> dict[str, RegistryAuth]:
-    """Return the user's logins for the registries of these images, and for no others."""
+    """Return the user's credentials for these images' registries only."""
     registries = set()
     for image in images:
-        with contextlib.suppress(InvalidArgument):  # the manager refuses it, with its place
+        with contextlib.suppress(InvalidArgument):  # the manager reports it with its location
             registries.add(parse_reference(image).domain)
     config, found = DockerConfig.load(os.environ), {}
     for registry in sorted(registries):
@@ -66,12 +66,12 @@ async def credentials_for(
             if auth := await config.credentials(registry):
                 found[registry] = auth
         except ClusterError as error:  # public images need none
-            warn(f"Going on without a login for {registry}: {error}")
+            warn(f"Continuing without credentials for {registry}: {error}")
     return found
 
 
 async def last_exposed_ports(client: Client, project: Project) -> list[str]:
-    """Return the ports of the last build of a project without a compose file."""
+    """Return the exposed ports of the last build, if there is no compose file."""
     path = f"/images/{project.name}-{implied_project.SERVICE}/json"
     try:
         image = await client.get(path, dict[str, Any])

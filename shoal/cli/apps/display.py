@@ -1,4 +1,4 @@
-"""Shows progress on standard error: redrawn in place on a terminal, else a line per change."""
+"""Shows progress on stderr: redrawn in place on a terminal, otherwise line by line."""
 
 import os
 import sys
@@ -21,24 +21,24 @@ _MAX_WIDTH = 120
 
 
 class Display(Protocol):
-    """A row for each object, which kind and name identify."""
+    """A progress display with one row per object, keyed by kind and name."""
 
     def update(self, progress: Progress) -> None: ...
 
     def output(self, name: str, line: str) -> None:
-        """Show a line that a build prints."""
+        """Show a line of build output."""
 
     def note(self, text: str) -> None:
-        """Show a sentence that stays."""
+        """Print a notice that stays on the screen."""
 
     def paused(self) -> AbstractContextManager[None]:
-        """Leave the terminal to a question."""
+        """Pause the display for a prompt."""
 
 
 def say(text: str) -> None:
-    """Print text from anywhere on standard error, without its control characters.
+    """Print untrusted text on stderr, without control characters.
 
-    If the reader has gone, as `head` does, the text is dropped: a deploy must not stop halfway.
+    If the pipe is closed (`| head`), the text is dropped: a deploy must not stop halfway.
     """
     try:
         for line in text.split("\n"):
@@ -70,7 +70,7 @@ def open_display(title: str, mode: str) -> Iterator[Display]:
 
 
 class PlainDisplay:
-    """For logs of CI and for pipes."""
+    """Line-by-line progress, for CI logs and pipes."""
 
     def __init__(self) -> None:
         self._last: dict[tuple[str, str], Progress] = {}
@@ -101,7 +101,10 @@ class _Row(NamedTuple):
 
 
 class TerminalDisplay:
-    """Looks like `docker compose up`. A thread of rich draws it, from copies of the state."""
+    """Progress in the style of `docker compose up`.
+
+    A rich thread draws it from copies of the state.
+    """
 
     def __init__(self, title: str, console: Console, clock: Clock) -> None:
         self.has_ended = False
@@ -127,7 +130,7 @@ class TerminalDisplay:
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        self.live.stop()  # leaves the rows so far on the screen
+        self.live.stop()  # keeps the current rows on the screen
         self._rows = {}
         self.live.update(self)
         yield

@@ -1,4 +1,4 @@
-"""`shoal exec`: runs a command in a task of a service, on whichever host that is."""
+"""`shoal exec`: runs a command in a task of a service, on any node."""
 
 import argparse
 import asyncio
@@ -43,16 +43,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--interactive",
         action=argparse.BooleanOptionalAction,
         default=True,
-        help="pass on standard input (the default)",
+        help="attach standard input (default)",
     )
     add(
         "-t",
         "--tty",
         action="store_true",
         default=None,
-        help="with a terminal (the default in one)",
+        help="allocate a TTY (default in a terminal)",
     )
-    add("-T", "--no-tty", dest="tty", action="store_false", help="without a terminal")
+    add("-T", "--no-tty", dest="tty", action="store_false", help="do not allocate a TTY")
     add_connection_arguments(parser)
     add("target", type=target_name, metavar="APP/SERVICE[.REPLICA]")
     add(
@@ -74,9 +74,9 @@ async def _execute(client: Client, arguments: argparse.Namespace) -> int:
     config = {
         "Cmd": arguments.program or ["sh"],
         "Env": [
-            each if "=" in each else f"{each}={os.environ[each]}"
-            for each in arguments.env
-            if "=" in each or each in os.environ
+            variable if "=" in variable else f"{variable}={os.environ[variable]}"
+            for variable in arguments.env
+            if "=" in variable or variable in os.environ
         ],
         "User": arguments.user,
         "WorkingDir": arguments.workdir,
@@ -116,19 +116,19 @@ async def run_in_container(client: Client, container: str, command: Sequence[str
 async def _exit_code(client: Client, path: str) -> int:
     code = (await client.get(f"{path}/json", _Ended)).exit_code
     if code is None:
-        raise Unavailable("the connection has ended, and the command may still run")
+        raise Unavailable("the connection was closed; the command may still be running")
     return code
 
 
 async def _find_container(client: Client, name: str) -> str:
     target = await find_target(client, name)
     if len(target.services) > 1:
-        choices = ", ".join(f"{name.rstrip('/')}/{each.name}" for each in target.services)
-        raise InvalidArgument(f"say which service: {choices}")
+        choices = ", ".join(f"{name.rstrip('/')}/{service.name}" for service in target.services)
+        raise InvalidArgument(f"specify which service: {choices}")
     live = [replica for replica in await list_replicas(client, target) if replica.is_live]
     if not live:
         raise FailedPrecondition(
-            f"no task of {name} runs: see shoal ps --all {shlex.quote(name)}"
+            f"no task of {name} is running: see shoal ps --all {shlex.quote(name)}"
         )
     return max(live, key=lambda each: (each.is_wanted, each.state == "running")).container_id
 
@@ -144,12 +144,12 @@ async def _print_output(reader: asyncio.StreamReader, frames: LineSplitter | Non
 async def _receive(reader: asyncio.StreamReader) -> bytes:
     try:
         return await reader.read(_CHUNK)
-    except ConnectionError:  # the command has ended with unread input
+    except ConnectionError:  # the command exited with unread input
         return b""
 
 
 async def _send_input(writer: asyncio.StreamWriter) -> None:
-    # Not through the writer: when a write fails, asyncio drops the output that is unread.
+    # Bypass the writer: when a write fails, asyncio drops unread output.
     loop = asyncio.get_running_loop()
     with writer.get_extra_info("socket").dup() as connection, contextlib.suppress(OSError):
         try:
@@ -162,7 +162,8 @@ async def _send_input(writer: asyncio.StreamWriter) -> None:
 async def _read_input() -> bytes:
     """Read standard input without making it non-blocking, which the shell would inherit."""
     loop, readable = asyncio.get_running_loop(), asyncio.Event()
-    if select.select([_STDIN], [], [], 0)[0]:  # true of files, which the loop cannot watch
+    # always true for files, which the loop cannot watch
+    if select.select([_STDIN], [], [], 0)[0]:
         await asyncio.sleep(0)
     else:
         loop.add_reader(_STDIN, readable.set)
@@ -181,7 +182,7 @@ def _window() -> tuple[int, int]:
 async def _follow_window(client: Client, path: str) -> None:
     resized = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGWINCH, resized.set)
-    with contextlib.suppress(ClusterError):  # the command has just ended
+    with contextlib.suppress(ClusterError):  # the command has just exited
         while await resized.wait():
             resized.clear()
             height, width = map(str, _window())

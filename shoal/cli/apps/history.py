@@ -1,4 +1,4 @@
-"""`shoal history`: the versions of an app that `shoal rollback` can return to."""
+"""`shoal history`: lists the app versions available to `shoal rollback`."""
 
 import argparse
 
@@ -15,7 +15,7 @@ from shoal.model.api.apps import APPS_PATH, HistoryEntry
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("app", type=app_name, metavar="APP")
-    parser.add_argument("--json", action="store_true", help="as JSON, with times and images")
+    parser.add_argument("--json", action="store_true", help="print JSON, with times and images")
     add_connection_arguments(parser)
 
 
@@ -33,13 +33,13 @@ async def _list_versions(client: Client, arguments: argparse.Namespace) -> int:
         ("VERSION", "CREATED", "BY", "STATE", "CHANGES"),
         (
             (
-                str(each.version),
-                ago(each.created_at, now),
-                each.source,
-                f"{each.state} (current)" if each.current else each.state,
-                "; ".join(each.changes),
+                str(entry.version),
+                ago(entry.created_at, now),
+                entry.source,
+                f"{entry.state} (current)" if entry.current else entry.state,
+                "; ".join(entry.changes),
             )
-            for each in entries
+            for entry in entries
         ),
     )
     return 0

@@ -1,4 +1,4 @@
-"""Prints how the services of an app stand, and what a deploy would change."""
+"""Prints an app's service status and a deploy's planned changes."""
 
 from collections.abc import Iterable
 from datetime import datetime
@@ -22,7 +22,9 @@ def ago(then: datetime, now: datetime) -> str:
 
 
 def addresses(services: Iterable[ServiceStatus]) -> str:
-    return ", ".join(address for each in services for address in (*each.urls, *each.ports))
+    return ", ".join(
+        address for service in services for address in (*service.urls, *service.ports)
+    )
 
 
 def print_services(services: Iterable[ServiceStatus]) -> None:
@@ -30,19 +32,19 @@ def print_services(services: Iterable[ServiceStatus]) -> None:
         ("SERVICE", "REPLICAS", "STATE", "IMAGE", "ADDRESSES"),
         (
             (
-                each.name,
-                f"{each.running}/{each.desired}",
-                each.state,
-                each.image.partition("@")[0],
-                addresses([each]),
+                service.name,
+                f"{service.running}/{service.desired}",
+                service.state,
+                service.image.partition("@")[0],
+                addresses([service]),
             )
-            for each in services
+            for service in services
         ),
     )
 
 
 def print_changes(changes: Iterable[PlannedChange]) -> None:
-    rows = ((each.kind, each.name, each.action, _effects(each)) for each in changes)
+    rows = ((change.kind, change.name, change.action, _effects(change)) for change in changes)
     print_table(("KIND", "NAME", "ACTION", "DETAILS"), rows)
 
 

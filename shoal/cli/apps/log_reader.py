@@ -17,7 +17,10 @@ _QUERY = {"stdout": "1", "stderr": "1", "timestamps": "1", "details": "1"}
 
 
 class LogLine(NamedTuple):
-    """A line without its end. The rest of a very long line has no task and no time."""
+    """A log line without its newline.
+
+    The continuation of a very long line has no task or timestamp.
+    """
 
     task_id: str
     timestamp: bytes
@@ -27,7 +30,7 @@ class LogLine(NamedTuple):
 async def read_log(
     client: Client, service: ServiceStatus, query: Query, task_id: str = ""
 ) -> AsyncIterator[list[LogLine]]:
-    """Yield lines as they arrive; raise Unavailable at the end if a host's are missing."""
+    """Stream log lines. Raise Unavailable at the end if a node's logs are missing."""
     container = (await service_spec(client, service)).task_template.container_spec
     splitter = LineSplitter(terminal=container is not None and container.tty)
     path = f"/tasks/{task_id}/logs" if task_id else f"/services/{service.id}/logs"
@@ -42,14 +45,14 @@ async def read_log(
 
 
 async def read_kept_logs(client: Client, service: str, since: str) -> AsyncIterator[LogPage]:
-    """Yield the lines of a service's ended tasks, also of removed ones, the oldest first."""
+    """Yield the logs of a service's exited or removed tasks, oldest first."""
     query = {"service": service, "ended": "1", "limit": str(MAX_LIMIT)}
     after = since or "1"
     while after:
         try:
             page = await client.get("/shoal/v1/logs", LogPage, query={**query, "after": after})
         except NotFound:
-            return  # an earlier version keeps none
+            return  # older versions do not retain logs
         yield page
         after = page.next
 

@@ -1,4 +1,4 @@
-"""`shoal logs`: the output of an app's tasks on all hosts, each line with its task's name."""
+"""`shoal logs`: prints an app's logs from all nodes, prefixed with task names."""
 
 import argparse
 import asyncio
@@ -25,12 +25,12 @@ _COLORS = (36, 33, 32, 35, 34, 96, 93, 92, 95, 94)
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("target", type=target_name, metavar="APP[/SERVICE[.REPLICA]]")
-    add("-a", "--all", action="store_true", help="also removed tasks; --since implies it")
-    add("-f", "--follow", action="store_true", help="go on with new lines and new tasks")
+    add("-a", "--all", action="store_true", help="include removed tasks (implied by --since)")
+    add("-f", "--follow", action="store_true", help="follow log output, including new tasks")
     add("-n", "--tail", type=_line_count, default="all", metavar="N", help="lines per task")
     add("--since", default="", metavar="TIME", help="such as 10m or 2026-01-02T13:00:00Z")
-    add("-t", "--timestamps", action="store_true", help="show the time of each line")
-    add("--no-log-prefix", action="store_true", help="leave out the names of tasks")
+    add("-t", "--timestamps", action="store_true", help="show timestamps")
+    add("--no-log-prefix", action="store_true", help="do not print task names")
     add_connection_arguments(parser)
 
 
@@ -68,7 +68,7 @@ async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _show_removed(client: Client, arguments: argparse.Namespace) -> bool:
-    """Return whether the hosts keep lines of a service or a replica that is gone."""
+    """Print the logs of a removed service or replica. Return whether any exist."""
     app, _, rest = arguments.target.partition("/")
     name = rest.partition(".")[0]
     printer = _LogPrinter(client, Target([], rest if "." in rest else ""), [], arguments)
@@ -77,11 +77,15 @@ async def _show_removed(client: Client, arguments: argparse.Namespace) -> bool:
 
 
 def _replaced_tasks(replicas: Sequence[Replica]) -> set[str]:
-    """Return the tasks that have ended, except the last one of a slot in which none runs."""
-    started = [each for each in replicas if each.container_id]
+    """Return exited tasks, except the latest of a slot with no running task."""
+    started = [replica for replica in replicas if replica.container_id]
     started.sort(key=lambda each: (each.is_live, each.since))
-    current = {each.name: each for each in started}
-    return {each.task_id for each in started if not each.is_live and current[each.name] != each}
+    current = {replica.name: replica for replica in started}
+    return {
+        replica.task_id
+        for replica in started
+        if not replica.is_live and current[replica.name] != replica
+    }
 
 
 class _LogPrinter:
@@ -108,12 +112,16 @@ class _LogPrinter:
         self._width = max(map(len, self._names.values()), default=0)
 
     async def print_service(self, service: ServiceStatus, query: Query) -> int:
-        """Return the exit status. A log that fails does not end those of other services."""
+        """Print a service's log and return the exit status.
+
+        A failure does not stop other services' logs.
+        """
         try:
             await self.print_kept(service.id, service.name)
             async for lines in read_log(self._client, service, query):
                 if unknown := {line.task_id for line in lines} - self._names.keys():
-                    self._names |= dict.fromkeys(unknown, service.name)  # if it is gone again
+                    # in case the task is already removed
+                    self._names |= dict.fromkeys(unknown, service.name)
                     self._learn_names(await list_replicas(self._client, Target([service])))
                 self._print(lines)
         except ClusterError as error:
@@ -122,7 +130,7 @@ class _LogPrinter:
         return 0
 
     async def print_kept(self, service: str, name: str) -> None:
-        """Print the lines of tasks that managers no longer list, if they are asked for."""
+        """With --all or --since, print logs of tasks that managers no longer list."""
         arguments = self._arguments
         if not (arguments.all or arguments.since):
             return

@@ -17,9 +17,14 @@ from shoal.model.api.apps import APPS_PATH, AppStatus
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("target", nargs="?", type=target_name, metavar="APP[/SERVICE]")
     parser.add_argument(
-        "-a", "--all", action="store_true", help="also ended tasks, and apps without services"
+        "-a",
+        "--all",
+        action="store_true",
+        help="include exited tasks and apps without services",
     )
-    parser.add_argument("--json", action="store_true", help="the apps or services as JSON")
+    parser.add_argument(
+        "--json", action="store_true", help="print the apps or services as JSON"
+    )
     add_connection_arguments(parser)
 
 
@@ -57,10 +62,10 @@ async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
     print_table(
         ("TASK", "HOST", "STATE", "SINCE", "ERROR"),
         (
-            (each.name, each.host, each.state, ago(each.since, now), each.error)
-            for each in replicas
-            if (each.is_wanted and each.state != "complete")
-            or each.state == "running"
+            (replica.name, replica.host, replica.state, ago(replica.since, now), replica.error)
+            for replica in replicas
+            if (replica.is_wanted and replica.state != "complete")
+            or replica.state == "running"
             or arguments.all
         ),
     )

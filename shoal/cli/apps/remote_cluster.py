@@ -1,4 +1,4 @@
-"""The cluster of `shoal.common.deploy_checks`, reached over its API."""
+"""Implements the cluster interface of `shoal.common.deploy_checks` over the API."""
 
 from shoal.cli.apps.targets import app_status, service_spec
 from shoal.cli.client.api import Client

@@ -1,4 +1,4 @@
-"""Says how a deploy or rollback has ended: the addresses, or what failed and what stands."""
+"""Reports the result of a deploy or rollback: URLs, or failures and the current state."""
 
 import asyncio
 import sys
@@ -18,25 +18,25 @@ from shoal.model.api.apps import AppStatus, ServiceFailure, ServiceStatus, Verdi
 from shoal.model.errors import ClusterError, NotFound
 
 _LOG_LINES = 20
-_LOOK_SECONDS = 30
+_QUERY_SECONDS = 30
 
 
 async def report(rollout: Rollout, work: Awaitable[Verdict]) -> int:
-    """Await the work, say how it has ended, also if it is cancelled, and return the status."""
+    """Await the rollout, report its result (even if cancelled), return the status."""
     try:
         with first_error():
             verdict = await work
     except asyncio.CancelledError:
         say("\nInterrupted.")
         if rollout.has_begun:
-            say("Services that were changed go on updating; the same command does the rest.")
-        await _print_what_stands(rollout)
+            say("Updates in progress continue; run the command again to finish.")
+        await _print_current_state(rollout)
         raise
     except ClusterError as error:
         say(f"shoal: {error}")
         if isinstance(error, BuildFailed):
             _quote(error.last_lines)
-        await _print_what_stands(rollout)
+        await _print_current_state(rollout)
         return 1
     if verdict.succeeded:
         print(printable(verdict.summary))
@@ -50,7 +50,11 @@ async def report(rollout: Rollout, work: Awaitable[Verdict]) -> int:
 
 
 def _print_addresses(status: AppStatus) -> None:
-    rows = [(each.name, at) for each in status.services for at in (*each.urls, *each.ports)]
+    rows = [
+        (service.name, at)
+        for service in status.services
+        for at in (*service.urls, *service.ports)
+    ]
     width = max((len(name) for name, _ in rows), default=0)
     for name, address in rows:
         print(f"  {name:{width}}  {printable(address)}")
@@ -63,26 +67,28 @@ def _print_status(status: AppStatus) -> None:
         sys.stdout.flush()
 
 
-async def _print_what_stands(rollout: Rollout) -> None:
+async def _print_current_state(rollout: Rollout) -> None:
     if not rollout.has_begun:
         say(f"Nothing of {rollout.app} was changed.")
         return
     try:
-        async with asyncio.timeout(_LOOK_SECONDS):
+        async with asyncio.timeout(_QUERY_SECONDS):
             _print_status(await app_status(rollout.client, rollout.app))
     except NotFound:
         say(f"{rollout.app} has no services.")
     except (ClusterError, TimeoutError):
-        say(f"What stands now is not known: see shoal ps {rollout.app}")
+        say(f"The current state is unknown: see shoal ps {rollout.app}")
 
 
 async def _print_failure(client: Client, failure: ServiceFailure, status: AppStatus) -> None:
     place = f" on {failure.node}" if failure.node else ""
     say(f"\n{failure.service}{place}: {failure.message}")
-    service = next((each for each in status.services if each.name == failure.service), None)
+    service = next(
+        (candidate for candidate in status.services if candidate.name == failure.service), None
+    )
     if service is not None:
         try:
-            async with asyncio.timeout(_LOOK_SECONDS):
+            async with asyncio.timeout(_QUERY_SECONDS):
                 await _print_last_output(client, service, failure.task_id)
         except (ClusterError, TimeoutError) as error:
             say(f"  (cannot read its log: {str(error) or 'no answer'})")
@@ -91,10 +97,12 @@ async def _print_failure(client: Client, failure: ServiceFailure, status: AppSta
 
 
 async def _print_last_output(client: Client, service: ServiceStatus, task_id: str) -> None:
-    """Quote log and health check of a task; without an id, of one that runs."""
+    """Print a task's log and last health check. Without an ID, use a running task."""
     replicas = await list_replicas(client, Target([service]))
     meant = (
-        each for each in replicas if (each.task_id == task_id if task_id else each.is_live)
+        candidate
+        for candidate in replicas
+        if (candidate.task_id == task_id if task_id else candidate.is_live)
     )
     replica = next(meant, None)
     if replica is None or not replica.container_id:
@@ -104,7 +112,7 @@ async def _print_last_output(client: Client, service: ServiceStatus, task_id: st
     container = await client.get(f"/containers/{replica.container_id}/json", dict[str, Any])
     checks = (container["State"].get("Health") or {}).get("Log")
     if checks and checks[-1].get("ExitCode"):
-        say(f"Its last health check ended with status {checks[-1]['ExitCode']}.")
+        say(f"Its last health check exited with status {checks[-1]['ExitCode']}.")
         _quote(checks[-1].get("Output", "").splitlines()[-_LOG_LINES:])
 
 

@@ -1,4 +1,4 @@
-"""`shoal rollback`: returns an app to one of its last versions."""
+"""`shoal rollback`: rolls an app back to an earlier version."""
 
 import argparse
 
@@ -21,7 +21,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=_version,
         default=0,
         metavar="VERSION",
-        help="a number of `shoal history` (default: the last one that did not fail)",
+        help="a version from `shoal history` (default: the last one that did not fail)",
     )
     add_rollout_arguments(parser)
     add_connection_arguments(parser)
@@ -30,7 +30,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _version(text: str) -> int:
     number = parse_integer(text.lower().removeprefix("v"))
     if number is None or number < 1:
-        raise argparse.ArgumentTypeError(f"{text!r} is no number that shoal history lists")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a version number: see shoal history")
     return number
 
 
@@ -45,8 +45,10 @@ async def _main(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _roll_back(rollout: Rollout, arguments: argparse.Namespace) -> Verdict:
     history = await rollout.client.get(f"{APPS_PATH}/{rollout.app}/history", list[HistoryEntry])
-    meant = (each for each in history if arguments.version in (0, each.version))
-    logins = await credentials_for((one for each in meant for one in each.images.values()), say)
+    meant = (entry for entry in history if arguments.version in (0, entry.version))
+    logins = await credentials_for(
+        (image for entry in meant for image in entry.images.values()), say
+    )
     request = RollbackRequest(
         version=arguments.version, timeout=arguments.timeout, credentials=logins
     )

@@ -45,7 +45,7 @@ def test_a_verb_without_a_command_refuses_one(
 ) -> None:
     with pytest.raises(SystemExit):
         cli.main(["sandbox", "ls", "--", "true"])
-    assert "nothing is expected after --, but there is true" in capsys.readouterr().err
+    assert "unexpected argument after --: true" in capsys.readouterr().err
     assert seen == []
 
 
