@@ -1,4 +1,4 @@
-"""The manual says what is there: settings, labels, commands with their flags, files, tests."""
+"""The manual matches the product: settings, labels, commands, flags, files, links and tests."""
 
 import ast
 import re
@@ -9,17 +9,18 @@ from pathlib import Path
 
 import pytest
 
+from scripts import cli_reference
 from shoal.common.host.config import HostConfig
 from shoal.model import run_options, shoal_labels
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = (ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").rglob("*.md")))
-MANUAL = [page for page in PAGES if page.parent != ROOT / "docs" / "design"]
+DOCS = ROOT / "docs"
+PAGES = (ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted(DOCS.rglob("*.md")))
+MANUAL = [page for page in PAGES if page.parent != DOCS / "design"]
 _LINK = re.compile(r"\]\((?!https?:)([^)#]*)(?:#([^)]*))?\)")
 _FILE = re.compile(r"`((?:agent|manager|shoal|tests|scripts|deploy|docs)/[\w./-]*\w)[`:]")
-_COMMAND = re.compile(r"(?:`|^    )(docker [^`|]+?)(?:`|\s{2,}#|$)", re.MULTILINE)
-_FLAG = re.compile(r"\s(--[a-z][a-z-]*)")
-_GROUPS = {
+_FLAG = re.compile(r"\s(--[a-z][a-z0-9-]*)")
+_COMMAND_GROUPS = {
     "service",
     "node",
     "swarm",
@@ -30,67 +31,112 @@ _GROUPS = {
     "context",
     "plugin",
     "volume",
+    "secret",
+    "config",
 }
 
 
-def name(page: Path) -> str:
+def page_id(page: Path) -> str:
     return str(page.relative_to(ROOT))
 
 
-def test_the_reference_has_every_setting_and_label() -> None:
-    text = (ROOT / "docs" / "reference.md").read_text()
-    settings = set(HostConfig.__struct_fields__) - {"address_guessed"}  # no setting of people
+def test_reference_lists_every_setting() -> None:
+    text = (DOCS / "reference" / "host-toml.md").read_text()
+    settings = set(HostConfig.__struct_fields__) - {"address_guessed"}  # internal
+    assert [setting for setting in settings if f"`{setting}`" not in text] == []
+
+
+def test_reference_lists_every_label() -> None:
+    text = (DOCS / "reference" / "labels.md").read_text()
     labels = {*shoal_labels.OF_SERVICES, *shoal_labels.OF_PAYLOADS}
-    assert [one for one in settings if f"`{one}`" not in text] == []
-    assert [one for one in labels if f"`{one}" not in text] == []
-    assert [one for one in run_options._FLAGS if f"`{one}`" not in text] == []
+    assert [label for label in labels if f"`{label}" not in text] == []
+    assert [flag for flag in run_options._FLAGS if f"`{flag}`" not in text] == []
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name)
-def test_what_pages_name_is_there(page: Path) -> None:
+def test_cli_reference_matches_the_parsers() -> None:
+    is_current = cli_reference.PAGE.read_text() == cli_reference.page_text()
+    assert is_current, "run `make cli-reference`"
+
+
+def test_index_links_to_every_page() -> None:
+    index = DOCS / "README.md"
+    linked = {DOCS / target for target, _ in _LINK.findall(index.read_text())}
+    pages = {page for page in MANUAL if DOCS in page.parents and page.parent != DOCS / "adr"}
+    assert pages - linked == {index}
+
+
+@pytest.mark.parametrize("page", PAGES, ids=page_id)
+def test_links_and_file_paths_exist(page: Path) -> None:
     text = page.read_text()
-    gone = [file for file in _FILE.findall(text) if not (ROOT / file).exists()]
+    missing = [file for file in _FILE.findall(text) if not (ROOT / file).exists()]
     for target, anchor in _LINK.findall(text):
-        found = (page.parent / target).resolve() if target else page
-        if not found.exists() or (anchor and anchor not in anchors(found)):
-            gone.append(f"{target}#{anchor}")
-    assert gone == []
+        linked = (page.parent / target).resolve() if target else page
+        if not linked.exists() or (anchor and anchor not in anchors(linked)):
+            missing.append(f"{target}#{anchor}")
+    assert missing == []
 
 
 def anchors(page: Path) -> set[str]:
-    """As GitHub makes them of headings."""
+    """Return the anchors that GitHub generates for the page's headings."""
     titles = re.findall(r"^#+ (.*)$", page.read_text(), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
-def test_each_promise_has_its_test() -> None:
-    text = (ROOT / "docs" / "promises.md").read_text()
+def test_each_guarantee_names_an_existing_test() -> None:
+    text = (DOCS / "concepts" / "guarantees.md").read_text()
     named = re.findall(r"`(tests/[\w/]+\.py)::(\w+)`", text)
     assert named
-    for file, function in named:
-        tree = ast.parse((ROOT / file).read_text())
-        assert function in {getattr(node, "name", "") for node in tree.body}, (
-            f"{file} {function}"
-        )
+    missing = [
+        f"{file}::{function}"
+        for file, function in named
+        if function not in top_level_names(ROOT / file)
+    ]
+    assert missing == []
 
 
-@pytest.mark.skipif(shutil.which("docker") is None, reason="the docker CLI is not here")
-@pytest.mark.parametrize("page", MANUAL, ids=name)
-def test_the_docker_cli_knows_each_command(page: Path) -> None:
-    for command in _COMMAND.findall(page.read_text()):
-        asked, _, _ = command.partition("$(")
-        words = asked.split()[1:]
-        if not words or words[0] == "run" or "..." in command:  # what follows is a program's
+def top_level_names(file: Path) -> set[str]:
+    return {getattr(node, "name", "") for node in ast.parse(file.read_text()).body}
+
+
+def commands(page: Path, program: str) -> list[str]:
+    """Return the program's commands in inline code, code blocks and console sessions."""
+    text = re.sub(r"\\\n", " ", page.read_text())
+    start = r"`|^ {3,4}|^\w*\$ |^"
+    end = r"`|\s{2,}#|\s\||\s&&|$"
+    return re.findall(rf"(?:{start})({program} [^`|\n]+?)(?:{end})", text, re.MULTILINE)
+
+
+@pytest.mark.skipif(shutil.which("docker") is None, reason="the docker CLI is not installed")
+@pytest.mark.parametrize("page", MANUAL, ids=page_id)
+def test_docker_commands_use_existing_flags(page: Path) -> None:
+    for command in commands(page, "docker"):
+        own_part, _, _ = command.partition("$(")
+        words = own_part.split()[1:]
+        # The flags after `docker run IMAGE` belong to the container's program.
+        if not words or words[0] == "run" or "..." in command:
             continue
-        depth = 2 if words[0] in _GROUPS else 1
-        told = usage(*words[:depth])
-        assert [flag for flag in _FLAG.findall(asked) if flag not in told] == [], command
+        depth = 2 if words[0] in _COMMAND_GROUPS else 1
+        known = docker_help(*words[:depth])
+        assert [flag for flag in _FLAG.findall(own_part) if flag not in known] == [], command
 
 
 @cache
-def usage(*words: str) -> str:
-    """What the CLI says of a command, and the flags that all have."""
+def docker_help(*words: str) -> str:
+    """Return a docker command's help text, plus the global flags that the manual uses."""
     command = ["docker", *words, "--help"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return f"{done.stdout} --host --tlsverify"
+
+
+@pytest.mark.parametrize("page", MANUAL, ids=page_id)
+def test_shoal_commands_use_existing_flags(page: Path) -> None:
+    reference = cli_reference.PAGE.read_text()
+    sections = {text.split()[0]: text for text in reference.split("\n## shoal ")[1:]}
+    for command in commands(page, "shoal"):
+        own_part, _, _ = command.partition(" -- ")
+        verb = own_part.split()[1]
+        if verb not in sections or verb == "exec":  # its last arguments are another program's
+            continue
+        known = {*re.findall(r"--[a-z0-9-]+", sections[verb]), "--context", "--help"}
+        assert set(_FLAG.findall(own_part)) <= known, command

@@ -92,7 +92,8 @@ def two(images: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clus
 
 
 def test_prometheus_finds_the_hosts_and_answers_the_board(two: Cluster, tmp_path: Path) -> None:
-    example = (ROOT / "docs/metrics.md").read_text().split("```")[1].removeprefix("yaml")
+    guide = (ROOT / "docs/guides/metrics.md").read_text()
+    example = guide.partition("```yaml")[2].partition("```")[0]
     settings, address = tmp_path / "prometheus.yml", f"127.0.0.1:{free_port()}"
     settings.write_text(
         example.replace("/run/shoal", str(two.run_directory("m1"))).replace("15s", "3s")

@@ -1,1 +1,4 @@
-"""Converts a Compose document to the specs of an app. Pure. See docs/compose.md."""
+"""Converts a Compose document to the specs of an app. Pure.
+
+See docs/reference/compose-keys.md.
+"""

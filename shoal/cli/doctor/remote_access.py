@@ -36,7 +36,9 @@ def certificates(host: CheckedHost) -> Iterable[Finding]:
         files = read_tls_files(host.config)
         files.context()
     except InvalidArgument as error:
-        yield problem(f"nobody can use the API on TCP: {error}", "docs/access.md says how")
+        yield problem(
+            f"nobody can use the API on TCP: {error}", "see docs/guides/users-and-roles.md"
+        )
         return
     key = Path(host.config.tlskey)
     yield judge_secret(str(key), key.stat().st_mode)
@@ -46,7 +48,7 @@ def certificates(host: CheckedHost) -> Iterable[Finding]:
     if not _has_names(files.chain[0]):
         yield warning(
             f"{files.names[1]} names no host: `docker` refuses it",
-            "make one with a subjectAltName, as docs/access.md does",
+            "create one with a subjectAltName: see docs/guides/users-and-roles.md",
         )
 
 

@@ -18,7 +18,7 @@ from shoal.model.errors import InvalidArgument
 from tests.integration.compose.sample_projects import ELEMENTS, loaded, outcome
 from tests.tools import tool
 
-MANUAL = Path(__file__).parents[3] / "docs" / "compose.md"
+MANUAL = Path(__file__).parents[3] / "docs" / "reference" / "compose-keys.md"
 ACCEPTED = (ELEMENTS / "of_stacks.yaml", ELEMENTS / "beyond_stacks.yaml")
 REFUSED = ELEMENTS / "refused.yaml"
 _CHOSEN_NAMES = re.compile(r"\w+|services\.\*\.(depends_on|networks|ulimits)")
@@ -57,7 +57,7 @@ def result(project: Project) -> AppSpec | str:
 
 def in_manual(*results: str) -> set[str]:
     found = set()
-    for title, prefix in (("Top-level elements", ""), ("Elements of a service", _SERVICE)):
+    for title, prefix in (("Top-level keys", ""), ("Service keys", _SERVICE)):
         table = MANUAL.read_text().partition(f"## {title}")[2].partition("\n## ")[0]
         for names, said in re.findall(r"^\| (`.*?) \| (\w+) \|", table, re.MULTILINE):
             if said in results:
