@@ -1,4 +1,4 @@
-"""`shoal upgrade`: the nodes' versions, whether another one fits, and the format's rise."""
+"""`shoal upgrade`: shows node versions, checks compatibility, raises the store format."""
 
 import argparse
 import asyncio
@@ -24,16 +24,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
     actions = parser.add_subparsers(dest="action", metavar="ACTION")
     for name, text in (
-        ("status", "show each node's version, and the format; the default"),
-        ("finish", "raise the format to what all managers have; there is no way back"),
+        ("status", "show each node's version and the store format (default)"),
+        (
+            "finish",
+            "raise the store format to the newest that all managers support; irreversible",
+        ),
     ):
         add_connection_arguments(actions.add_parser(name, help=text, description=text))
-    text = "say whether this host may install a version"
+    text = "check whether this host can install a version"
     check = actions.add_parser("check", help=text, description=text)
     check.add_argument("version", metavar="VERSION", help="such as 0.3.0")
     check.add_argument("--format", type=int, default=releases.STATE_FORMAT, metavar="NUMBER",
-                       help="the newest format that it reads")  # fmt: skip
-    check.add_argument("--etcd", metavar="VERSION", help="the etcd that it brings")
+                       help="the newest store format that the version reads")  # fmt: skip
+    check.add_argument("--etcd", metavar="VERSION", help="the etcd version that it ships with")
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -48,7 +51,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 def check_host(config: HostConfig, version: str, newest: Format | None = None) -> None:
-    """Raise FailedPrecondition if a version does not fit this host's data or its cluster."""
+    """Raise FailedPrecondition if a version does not suit the host's data or cluster."""
     check_release(config, version, newest)
     last = load_last_start(config)
     if last is not None and releases.series(last.version) != releases.series(version):
@@ -58,7 +61,7 @@ def check_host(config: HostConfig, version: str, newest: Format | None = None) -
 
 
 async def _peer_versions(config: HostConfig) -> dict[str, str]:
-    """Return what the running host knows: a manager of all nodes, a worker of its manager."""
+    """Return peer versions: all nodes on a manager, its manager on a worker."""
     socket = f"{config.run}/docker.sock"
     found: dict[str, str] = {}
     try:
@@ -121,7 +124,7 @@ async def _finish(client: Client, _: argparse.Namespace) -> int:
         try:
             status = await client.get(releases.UPGRADE_PATH, UpgradeStatus)
         except Unavailable:
-            continue  # this manager's own member restarts
+            continue  # this manager's etcd member is restarting
     print(f"The cluster has format {status.format.text}, the newest that all managers have.")
     return 0
 

@@ -1,1 +1,1 @@
-"""Moving in from Docker Swarm and out again: see docs/design/migrate.md."""
+"""Migration from and to Docker Swarm: see docs/design/migrate.md."""

@@ -1,4 +1,4 @@
-"""Connects to the Docker Engines that `--from` names, and checks that they are one Swarm."""
+"""Connects to the Docker Engines in `--from` and checks that they form one Swarm."""
 
 import fcntl
 import os
@@ -42,16 +42,17 @@ async def connect_clusters(
                 managers.append(client)
         if not managers:
             raise FailedPrecondition(
-                f"{urls[0]} is no manager of a Swarm, or a locked one: name one with --from"
+                f"{urls[0]} is not a Swarm manager, or is locked: name a manager with --from"
             )
-        nodes = {one.id for one in await read(managers[0], "/nodes", list[Node])}
+        nodes = {swarm_node.id for swarm_node in await read(managers[0], "/nodes", list[Node])}
         if own.node_id in nodes:
             raise FailedPrecondition(
-                f"{managers[0].url} leads to this Shoal cluster itself: --from names the Swarm"
+                f"{managers[0].url} points to this Shoal cluster itself: --from must name"
+                " the Swarm"
             )
         for stranger in engines.keys() - nodes:
             raise FailedPrecondition(
-                f"{engines[stranger].url} is no host of the Swarm of {managers[0].url}"
+                f"{engines[stranger].url} is not a node of the Swarm of {managers[0].url}"
             )
         with _only_import(min(nodes)):
             yield Clusters(swarm=managers[0], shoal=shoal, engines=engines, renamed=renamed)
@@ -74,14 +75,14 @@ async def _connect(stack: AsyncExitStack, url: str) -> Client:
 
 @contextmanager
 def _only_import(swarm: str) -> Iterator[None]:
-    """A second command would take the work of the first for an interrupted one."""
+    """Lock the import: a second run would mistake the first for an interrupted one."""
     path = Path(gettempdir(), f"shoal-import-{os.getuid()}-{quote(swarm, safe='')}.lock")
     with os.fdopen(os.open(path, os.O_CREAT | os.O_NOFOLLOW, 0o600)) as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
             raise Conflict(
-                "another `shoal import` of this Swarm runs on this machine"
+                "another `shoal import` of this Swarm is running on this machine"
             ) from error
         try:
             yield

@@ -22,10 +22,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=Path,
         default=Path("shoal-export"),
         metavar="DIRECTORY",
-        help="where the files go (%(default)s)",
+        help="output directory (default: %(default)s)",
     )
-    add("--stack", action="append", default=[], metavar="NAME", help="only this stack or app")
-    add("--force", action="store_true", help="replace files that are there")
+    add(
+        "--stack",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="export only this stack or app",
+    )
+    add("--force", action="store_true", help="overwrite existing files")
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -48,9 +54,12 @@ async def _export(client: Client, arguments: argparse.Namespace) -> int:
     for note in result.notes:
         print(f"note: {printable(note)}")
     if result.secrets:
-        print("No API tells a secret. Write these files:")
+        print("Secrets cannot be read through the API. Write these files:")
         print(*(f"  {directory / path}" for path in sorted(result.secrets)), sep="\n")
-    print("Push or load the images that no registry has. On the Swarm, in this order:")
+    print(
+        "Push or load any images that are not in a registry. Then run on the Swarm, in"
+        " this order:"
+    )
     for stack, file in result.stacks.items():
         print(
             " ",
@@ -62,12 +71,12 @@ async def _export(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _refuse_masked(client: Client, inventory: Inventory, result: Export) -> None:
-    """Deploying masked files would replace passwords by the mask, and configs by nothing."""
+    """Refuse a masked export: it would deploy wrong passwords and empty configs."""
     has_mask = any(MASKED.encode() in content for content in result.files.values())
     if not has_mask and all(config.spec.data for config in inventory.configs.values()):
         return
     try:
-        await client.get("/swarm", object)  # only for admins, who get nothing masked
+        await client.get("/swarm", object)  # admin only; admins get unmasked values
     except PermissionDenied as error:
         raise PermissionDenied(
             f"values of this export are masked for your role ({MASKED}), so its files would not"
@@ -76,12 +85,12 @@ async def _refuse_masked(client: Client, inventory: Inventory, result: Export) -
 
 
 def _write(result: Export, directory: Path, *, force: bool) -> None:
-    """For the user alone: environments and configs hold passwords."""
+    """Write the files with owner-only access: they can contain passwords."""
     for name in result.files:
         if not force and (directory / name).exists():
             raise FailedPrecondition(f"{directory / name} exists: add --force to replace it")
     for folder in sorted(
-        {(directory / one).parent for one in (*result.files, *result.secrets)}
+        {(directory / path).parent for path in (*result.files, *result.secrets)}
     ):
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     for name, content in result.files.items():

@@ -1,4 +1,4 @@
-"""What keeps a group from moving, and what its owner should know before it does. Pure."""
+"""Finds the problems that block a group's migration, and warnings for the user. Pure."""
 
 from collections.abc import Iterable, Iterator, Set
 
@@ -35,8 +35,8 @@ def obstacles(survey: Survey, group: Group) -> Iterator[str]:
                 " with --back --discard"
             )
     for member in group.pending:
-        yield from (f"{member.name}: {one}" for one in _of_service(survey, member))
-        yield from (f"{member.name}: {one}" for one in _of_placement(survey, member))
+        yield from (f"{member.name}: {problem}" for problem in _of_service(survey, member))
+        yield from (f"{member.name}: {problem}" for problem in _of_placement(survey, member))
     yield from unfinished_jobs(survey.swarm, "the Swarm", group.pending)
     yield from object_obstacles(survey, group.needs)
     targets: dict[tuple[str, str], VolumeCopy] = {}
@@ -44,13 +44,16 @@ def obstacles(survey: Survey, group: Group) -> Iterator[str]:
         title = title_of(survey, copy)
         yield from access_obstacles(survey, group, copy)
         if copy.new_node not in survey.shoal.nodes:
-            yield f"{title} has no host in Shoal: join that host, or add --node OLD=NEW"
+            yield f"{title} has no node in Shoal: join that host, or add --node OLD=NEW"
         elif (other := targets.setdefault((copy.new_name, copy.new_node), copy)) != copy:
-            yield f"{title} and {title_of(survey, other)} would go to one host: change --node"
+            yield (
+                f"{title} and {title_of(survey, other)} would be copied to the same"
+                " node: change --node"
+            )
 
 
 def unfinished_jobs(cluster: Inventory, where: str, members: Iterable[Member]) -> Iterator[str]:
-    """Half a run can neither go on in the other cluster nor be repeated unasked."""
+    """Report unfinished jobs, which cannot be resumed elsewhere or safely rerun."""
     for member in members:
         job = cluster.services.get(member.name) if is_job(member.spec) else None
         if job and any(task.is_unfinished for task in cluster.tasks.get(job.id, ())):
@@ -58,16 +61,20 @@ def unfinished_jobs(cluster: Inventory, where: str, members: Iterable[Member]) -
 
 
 def access_obstacles(survey: Survey, group: Group, copy: VolumeCopy) -> Iterator[str]:
-    """Say why the Swarm's volume cannot be read or written when the group has stopped."""
+    """Yield reasons why a Swarm volume is inaccessible once the group stops."""
     title, engine = title_of(survey, copy), survey.engines.get(copy.node)
     if copy.node not in survey.swarm.nodes:
-        yield f"{title}: that host has left the Swarm"
+        yield f"{title}: that node has left the Swarm"
     elif engine is None:
         address = survey.swarm.nodes[copy.node].status.addr
         yield f"{title} needs that host's Docker: add --from ssh://root@{address}"
-    for one in engine.containers if engine else ():
-        if one.is_live and one.uses(copy.name) and one.service not in group.names:
-            yield f"container {one.name} uses {title}: stop it"
+    for container in engine.containers if engine else ():
+        if (
+            container.is_live
+            and container.uses(copy.name)
+            and container.service not in group.names
+        ):
+            yield f"container {container.name} uses {title}: stop it"
 
 
 def object_obstacles(survey: Survey, needs: Needs) -> Iterator[str]:
@@ -102,13 +109,16 @@ def _of_service(survey: Survey, member: Member) -> Iterator[str]:
 
 
 def _of_placement(survey: Survey, member: Member) -> Iterator[str]:
-    """A task that its volume's host does not suit would start elsewhere, without its data."""
+    """Yield placement problems.
+
+    A task that cannot run on its volume's node would start elsewhere, without its data.
+    """
     refusals = {key: _refusal(survey, member, node) for key, node in survey.shoal.nodes.items()}
-    hosts = sorted({one.new_node for one in member.progress.volumes} & refusals.keys())
+    hosts = sorted({copy.new_node for copy in member.progress.volumes} & refusals.keys())
     if member.progress.running:
-        yield from (f"its volumes go to {refusals[one]}" for one in hosts if refusals[one])
+        yield from (f"its volumes go to {refusals[host]}" for host in hosts if refusals[host])
         if not hosts and all(refusals.values()):
-            yield f"no host of Shoal suits it, for example {min(refusals.values())}"
+            yield f"no Shoal node can run it, for example {min(refusals.values())}"
     if member.phase is None and any(
         ".Task.Slot" in m.source for m in named_volumes(member.spec)
     ):
@@ -119,20 +129,23 @@ def _of_placement(survey: Survey, member: Member) -> Iterator[str]:
 
 def _refusal(survey: Survey, member: Member, node: Node) -> str:
     if not node.is_ready or node.spec.availability != "active":
-        return f"{node.name}, which takes no tasks"
+        return f"{node.name}, which accepts no tasks"
     unmet = unmet_constraint(member.spec, node, new_labels(survey, node))
     return unmet and f"{node.name}, which does not meet {unmet} in Shoal"
 
 
 def notes(survey: Survey, group: Group) -> Iterator[str]:
     for member in group.pending:
-        yield from (f"{member.name}: {one}" for one in _notes_of_service(survey, member))
+        yield from (f"{member.name}: {note}" for note in _notes_of_service(survey, member))
     networks = group.needs.networks
     for engine in survey.engines.values():
-        for one in engine.containers:
-            shared = one.network_settings.networks.keys() & networks
-            if shared and one.is_live and not one.service:
-                yield f"container {one.name} stays, and loses its peers on {min(shared)}"
+        for container in engine.containers:
+            shared = container.network_settings.networks.keys() & networks
+            if shared and container.is_live and not container.service:
+                yield (
+                    f"container {container.name} is not migrated, and loses its peers on"
+                    f" {min(shared)}"
+                )
 
 
 def _notes_of_service(survey: Survey, member: Member) -> Iterator[str]:
@@ -140,15 +153,15 @@ def _notes_of_service(survey: Survey, member: Member) -> Iterator[str]:
     for port in ingress_ports(member.progress.ports) if is_job(member.spec) else ():
         yield f"the Swarm keeps port {port.published_port} open until you remove the job there"
     for path in _unnamed_volumes(survey, member):
-        yield f"LOSES {path}, a volume without a name, as at any update"
-    names = [one.name for one in member.progress.volumes]
+        yield f"LOSES {path}, an anonymous volume, as on any update"
+    names = [copy.name for copy in member.progress.volumes]
     if len(set(names)) < len(names) and not member.phase and not last_hosts(survey, member.old):
-        yield "has no task, and several hosts may have its volume: remove the stale ones"
+        yield "has no task, and several nodes may have its volume: remove the stale copies"
     for mount in container_of(member.old.spec).mounts:
         if mount.source in DOCKER_SOCKETS:
-            yield f"gets {DEFAULT_SOCKET} in the place of Docker's socket"
+            yield f"gets {DEFAULT_SOCKET} instead of Docker's socket"
         elif mount.type == "bind":
-            yield f"{mount.source} is not copied: its hosts in Shoal need that path"
+            yield f"{mount.source} is not copied: its nodes in Shoal need that path"
     for mount in named_volumes(member.spec):
         driver = mount.volume_options and mount.volume_options.driver_config
         if driver and (driver.options or driver.name not in ("", "local")):
@@ -157,7 +170,7 @@ def _notes_of_service(survey: Survey, member: Member) -> Iterator[str]:
 
 
 def _unnamed_volumes(survey: Survey, member: Member) -> Iterator[str]:
-    kept = {one.target.rstrip("/") for one in named_volumes(member.spec)}
+    kept = {mount.target.rstrip("/") for mount in named_volumes(member.spec)}
     for engine in survey.engines.values():
         for container in engine.containers:
             for point in container.mounts if container.service == member.name else ():
@@ -166,14 +179,14 @@ def _unnamed_volumes(survey: Survey, member: Member) -> Iterator[str]:
 
 
 def replaceable_secrets(survey: Survey, needs: Needs) -> set[str]:
-    """Return Shoal's unused ones: an earlier attempt may have had a wrong value."""
-    containers = (container_of(one.spec) for one in survey.shoal.services.values())
-    used = {secret.secret_name for one in containers for secret in one.secrets}
+    """Return Shoal's unused secrets: an earlier attempt may have set a wrong value."""
+    containers = (container_of(service.spec) for service in survey.shoal.services.values())
+    used = {secret.secret_name for container in containers for secret in container.secrets}
     return (survey.shoal.secrets.keys() & needs.secrets) - used
 
 
 def spare_objects(survey: Survey, needs: Needs, unfilled: Set[str]) -> tuple[Needs, list[str]]:
-    """Return what else Shoal lacks and can have, and why it cannot have the rest."""
+    """Return unused Swarm objects to copy, and why the others cannot be copied."""
     swarm, shoal = survey.swarm, survey.shoal
     networks = {
         name: list(object_obstacles(survey, Needs(networks=[name])))
@@ -186,6 +199,6 @@ def spare_objects(survey: Survey, needs: Needs, unfilled: Set[str]) -> tuple[Nee
         secrets=sorted(secrets - unfilled),
     )
     return spare, [
-        *(one for refusals in networks.values() for one in refusals),
+        *(refusal for refusals in networks.values() for refusal in refusals),
         *(f"secret {name}: not filled in" for name in sorted(secrets & unfilled)),
     ]

@@ -1,4 +1,4 @@
-"""Which services move together: those that share a network or a volume. Pure."""
+"""Groups services that must migrate together: they share a network or a volume. Pure."""
 
 from collections.abc import Sequence
 
@@ -16,7 +16,7 @@ from shoal.model.spec.service import ServiceSpec
 
 
 class Member(Struct, frozen=True, kw_only=True):
-    """A service of the Swarm with its spec for Shoal. It has no phase until it is stopped."""
+    """A Swarm service with its spec for Shoal. It has no phase until it is stopped."""
 
     old: Service
     spec: ServiceSpec
@@ -33,7 +33,7 @@ class Member(Struct, frozen=True, kw_only=True):
 
 
 class Needs(Struct, frozen=True, kw_only=True):
-    """The names of objects that have to be in Shoal."""
+    """The names of the objects that must exist in Shoal."""
 
     networks: Sequence[str] = []
     configs: Sequence[str] = []
@@ -47,37 +47,43 @@ class Group(Struct, frozen=True):
 
     @property
     def names(self) -> list[str]:
-        return [one.name for one in self.members]
+        return [member.name for member in self.members]
 
     @property
     def pending(self) -> list[Member]:
-        return [one for one in self.members if one.phase is not Phase.MOVED]
+        return [member for member in self.members if member.phase is not Phase.MOVED]
 
     @property
     def begun(self) -> list[Member]:
-        return [one for one in self.members if one.phase is not None]
+        return [member for member in self.members if member.phase is not None]
 
     @property
     def copied(self) -> list[VolumeCopy]:
-        """The volumes that Shoal may have written to. They are never copied over."""
+        """The volumes that Shoal may have written to. They are never overwritten."""
         return sorted(
-            {v for one in self.members if one.is_copied for v in one.progress.volumes}
+            {v for member in self.members if member.is_copied for v in member.progress.volumes}
         )
 
     @property
     def uncopied(self) -> list[VolumeCopy]:
         return sorted(
-            {v for one in self.members for v in one.progress.volumes} - {*self.copied}
+            {v for member in self.members for v in member.progress.volumes} - {*self.copied}
         )
 
     @property
     def needs(self) -> Needs:
-        containers = [container_of(one.spec) for one in self.pending]
-        networks = {n.target for one in self.pending for n in one.spec.task_template.networks}
+        containers = [container_of(member.spec) for member in self.pending]
+        networks = {
+            n.target for member in self.pending for n in member.spec.task_template.networks
+        }
         return Needs(
             networks=sorted(networks - PREDEFINED_IDS.keys()),
-            configs=sorted({one.config_name for each in containers for one in each.configs}),
-            secrets=sorted({one.secret_name for each in containers for one in each.secrets}),
+            configs=sorted(
+                {config.config_name for container in containers for config in container.configs}
+            ),
+            secrets=sorted(
+                {secret.secret_name for container in containers for secret in container.secrets}
+            ),
         )
 
 
@@ -99,12 +105,12 @@ def _member(survey: Survey, service: Service) -> Member:
 
 
 def groups_of(survey: Survey, names: Sequence[str]) -> list[Group]:
-    """Return the groups of these services and stacks, or all."""
+    """Return the groups containing these services and stacks, or all groups."""
     found: list[tuple[set[object], list[Member]]] = []
     for service in survey.swarm.services.values():
         members = [_member(survey, service)]
         ties = _ties(members[0])
-        for other in [each for each in found if each[0] & ties]:
+        for other in [candidate for candidate in found if candidate[0] & ties]:
             found.remove(other)
             ties, members = ties | other[0], members + other[1]
         found.append((ties, members))
@@ -117,17 +123,17 @@ def groups_of(survey: Survey, names: Sequence[str]) -> list[Group]:
 
 
 def group_with(survey: Survey, service: str) -> Group:
-    return next(one for one in groups_of(survey, [service]) if service in one.names)
+    return next(group for group in groups_of(survey, [service]) if service in group.names)
 
 
 def _ties(member: Member) -> set[object]:
-    networks = {one.target for one in member.spec.task_template.networks}
-    volumes = {one.source for one in named_volumes(member.spec) if "{{" not in one.source}
+    networks = {attachment.target for attachment in member.spec.task_template.networks}
+    volumes = {mount.source for mount in named_volumes(member.spec) if "{{" not in mount.source}
     return {
-        *(("network", one) for one in networks - PREDEFINED_IDS.keys()),
-        *(("volume", one) for one in volumes | {v.name for v in member.progress.volumes}),
+        *(("network", network) for network in networks - PREDEFINED_IDS.keys()),
+        *(("volume", volume) for volume in volumes | {v.name for v in member.progress.volumes}),
     }
 
 
 def _known_as(group: Group) -> set[str]:
-    return {*group.names, *(app_of(one.spec.labels) for one in group.members)} - {""}
+    return {*group.names, *(app_of(member.spec.labels) for member in group.members)} - {""}

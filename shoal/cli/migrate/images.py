@@ -1,4 +1,4 @@
-"""Gets an image into Shoal before its service stops: from its registry, or the Swarm."""
+"""Pulls an image into Shoal, or copies it from the Swarm, before its service stops."""
 
 import os
 import re
@@ -36,7 +36,7 @@ class _ProgressLine(Struct, frozen=True):
 
 
 class ImageSource(Struct, frozen=True, kw_only=True):
-    """The Swarm's node that has an image under `id`; without one, Shoal can get it itself."""
+    """The Swarm node that has the image `id`. Without a node, Shoal pulls the image."""
 
     name: Reference
     node: str = ""
@@ -45,7 +45,10 @@ class ImageSource(Struct, frozen=True, kw_only=True):
 
 
 async def find_image(clusters: Clusters, survey: Survey, service: Service) -> ImageSource:
-    """A name without a digest means what runs now, whatever a registry has under it."""
+    """Choose an image's source.
+
+    Without a digest, the running image wins over the registry's.
+    """
     name, copy = _name_of(service), await _in_swarm(clusters, survey, service)
     if copy and not name.digest:
         return copy
@@ -54,7 +57,7 @@ async def find_image(clusters: Clusters, survey: Survey, service: Service) -> Im
     except ClusterError as error:
         if copy:
             return copy
-        if is_job(service.spec):  # it may have run long ago, and must not hold its group up
+        if is_job(service.spec):  # it may have run long ago, and must not block its group
             return ImageSource(name=name, is_missing=True)
         raise FailedPrecondition(
             f"{service.name}: Shoal cannot get {name.familiar} ({error}): run `docker login`,"
@@ -75,9 +78,9 @@ async def _in_swarm(clusters: Clusters, survey: Survey, service: Service) -> Ima
     name = _name_of(service)
     tagged = replace(name, tag=name.tag or "imported", digest=None)
     for node, engine in survey.engines.items():
-        for one in engine.containers:
-            if one.is_live and one.service == service.name:
-                return ImageSource(name=tagged, node=node, id=one.image_id)
+        for container in engine.containers:
+            if container.is_live and container.service == service.name:
+                return ImageSource(name=tagged, node=node, id=container.image_id)
     for node, client in clusters.engines.items():
         with suppress(NotFound):
             image = await read(client, f"/images/{image_of(service.spec)}/json", _Image)
@@ -86,7 +89,10 @@ async def _in_swarm(clusters: Clusters, survey: Survey, service: Service) -> Ima
 
 
 async def bring_image(clusters: Clusters, source: ImageSource) -> str:
-    """Return the name with a digest, under which every host of Shoal gets just this image."""
+    """Copy or pull an image.
+
+    Return its name with a digest, so that all nodes run the same image.
+    """
     shoal, name = clusters.shoal, source.name
     if source.is_missing:
         return name.familiar
@@ -114,19 +120,19 @@ async def bring_image(clusters: Clusters, source: ImageSource) -> str:
 
 
 def _loaded_id(said: bytes) -> str:
-    """Docker with containerd's image store has other ids than Shoal."""
+    """Return the loaded image's ID. Docker's containerd image store uses other IDs."""
     found = re.search(rb"Loaded image ID: (sha256:[0-9a-f]{64})", said)
     return found[1].decode() if found else ""
 
 
 async def auth_headers(name: Reference) -> dict[str, str]:
-    """The Swarm does not tell the credentials of its services, so the user's own count."""
+    """Return the user's registry credentials: Swarm does not expose those of its services."""
     auth = await DockerConfig.load(os.environ).credentials(name.domain)
     return {"X-Registry-Auth": encode_auth(auth)} if auth else {}
 
 
 def check_progress(said: bytes) -> None:
-    """Raise the error that a stream of progress messages ends with, despite its status 200."""
+    """Raise the error in a progress stream, which has status 200 even on failure."""
     for line in msgspec.json.Decoder(_ProgressLine).decode_lines(said):
         if line.error:
             raise FailedPrecondition(line.error)

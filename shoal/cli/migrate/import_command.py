@@ -1,4 +1,4 @@
-"""`shoal import swarm`: shows the plan, and carries it out once the user agrees."""
+"""`shoal import swarm`: shows the plan and applies it after confirmation."""
 
 import argparse
 import asyncio
@@ -25,18 +25,20 @@ from shoal.model.formats.units import parse_duration
 
 _DOCKER = "unix:///var/run/docker.sock"
 _SWITCHES = {
-    ("-y", "--yes"): "carry the plan out without asking",
+    ("-y", "--yes"): "apply the plan without prompting",
     ("--dry-run",): "only show the plan",
-    ("--force",): "replace the files of volumes that Shoal has already",
-    ("--stay",): "do not go back to the Swarm if services fail to run",
-    ("--back",): "return services to the Swarm, with the files that they have now",
-    ("--discard",): "with --back: with the files that they had in the Swarm",
+    ("--force",): "overwrite volumes that already exist in Shoal",
+    ("--stay",): "do not roll back to the Swarm if services fail to start",
+    ("--back",): "move services back to the Swarm, with their current volume data",
+    (
+        "--discard",
+    ): "with --back: use the Swarm's old volume data, discarding changes made in Shoal",
 }
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
-    text = "move the services of a Docker Swarm here, with networks, configs and volumes"
+    text = "migrate the services of a Docker Swarm, with networks, configs and volumes"
     sources = parser.add_subparsers(metavar="SOURCE", required=True)
     swarm = sources.add_parser("swarm", help=text, description=text)
     add_connection_arguments(swarm)
@@ -47,7 +49,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         dest="urls",
         action="append",
         metavar="ADDRESS",
-        help=f"Docker on a manager ({_DOCKER}); again for each other host with volumes",
+        help=f"Docker on a Swarm manager (default: {_DOCKER}); repeat for each other node"
+        " with volumes",
     )
     add(
         "--node",
@@ -55,21 +58,21 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=_host_pair,
         default=[],
         metavar="OLD=NEW",
-        help="Shoal's host for one of the Swarm (default: that of its name or address)",
+        help="map a Swarm node to a Shoal node (default: match by name or IP address)",
     )
     add(
         "--secrets",
         type=Path,
         default=Path("swarm-secrets.env"),
         metavar="FILE",
-        help="the file of secrets to fill in (%(default)s)",
+        help="file with the secret values (default: %(default)s)",
     )
     add(
         "--timeout",
         type=_seconds,
         default="5m",
         metavar="TIME",
-        help="how long services may take to run (%(default)s)",
+        help="how long to wait for services to start (default: %(default)s)",
     )
     for flags, meaning in _SWITCHES.items():
         add(*flags, action="store_true", help=meaning)
@@ -78,7 +81,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def _host_pair(text: str) -> tuple[str, str]:
     old, _, new = text.partition("=")
     if not old or not new:
-        raise argparse.ArgumentTypeError(f"{text!r} is not OLD=NEW, the names of two hosts")
+        raise argparse.ArgumentTypeError(f"{text!r} is not OLD=NEW, the names of two nodes")
     return old, new
 
 
@@ -86,14 +89,14 @@ def _seconds(text: str) -> float:
     with suppress(ValueError):
         if (nanoseconds := parse_duration(f"{text}s" if text.isdecimal() else text)) > 0:
             return nanoseconds / 1e9
-    raise argparse.ArgumentTypeError(f"{text!r} is no length of time, such as 90s or 10m")
+    raise argparse.ArgumentTypeError(f"{text!r} is not a duration, such as 90s or 10m")
 
 
 def run(arguments: argparse.Namespace) -> int:
     if arguments.discard and not arguments.back:
-        raise InvalidArgument("--discard is for --back")
+        raise InvalidArgument("--discard requires --back")
     if arguments.back and (arguments.force or arguments.stay):
-        raise InvalidArgument("--force and --stay are not for --back")
+        raise InvalidArgument("--force and --stay cannot be used with --back")
     return run_with_client(arguments, _run)
 
 
@@ -110,7 +113,7 @@ async def _run(shoal: Client, arguments: argparse.Namespace) -> int:
 async def _move_in(
     clusters: Clusters, survey: Survey, groups: Sequence[Group], arguments: argparse.Namespace
 ) -> None:
-    needs = Group([one for group in groups for one in group.members]).needs
+    needs = Group([member for group in groups for member in group.members]).needs
     unknown = {
         name
         for name in (needs.secrets if arguments.names else survey.swarm.secrets)
@@ -136,15 +139,15 @@ async def _move_in(
             f"Group {number} {state}", plan_text.move_rows(survey, plan, secrets.keys())
         )
     text += section("Also copied", plan_text.object_rows(survey, spare))
-    text += section("Left in the Swarm", (("unused", one) for one in left))
+    text += section("Left in the Swarm", (("unused", reason) for reason in left))
     print(text, end="", flush=True)
     plans = [plan for plan in plans if plan.group.pending or plan.obstacles]
     if not plans and spare == Needs():
         print("Nothing is left to move.")
-    elif await _agreed(arguments, [one for plan in plans for one in plan.obstacles]):
+    elif await _agreed(arguments, [obstacle for plan in plans for obstacle in plan.obstacles]):
         await mover.create_objects(needs)
         await mover.create_objects(spare)
-        with _advising("Repeat the command to go on, or add --back to return to the Swarm."):
+        with _advising("Repeat the command to continue, or add --back to return to the Swarm."):
             for plan in plans:
                 await mover.move(plan)
         print("The Swarm keeps its stopped services and their volumes. To return, add --back.")
@@ -162,12 +165,12 @@ async def _move_back(
         title = f"Group {number} is removed from Shoal and starts in the Swarm"
         print(section(title, plan_text.return_rows(plan)), end="", flush=True)
     if not plans:
-        print("Nothing has moved, so nothing goes back.")
-    elif await _agreed(arguments, [one for plan in plans for one in plan.obstacles]):
-        with _advising("Repeat the command to go on."):
+        print("Nothing has moved, so there is nothing to move back.")
+    elif await _agreed(arguments, [obstacle for plan in plans for obstacle in plan.obstacles]):
+        with _advising("Repeat the command to continue."):
             for plan in plans:
                 await go_back(clusters, plan, arguments.timeout)
-        members = [one for plan in plans for one in plan.group.begun]
+        members = [member for plan in plans for member in plan.group.begun]
         await wait_until_running(clusters.swarm, members, arguments.timeout)
         print(f"Back in the Swarm: {', '.join(one.name for one in members)}")
 
@@ -181,13 +184,13 @@ async def _agreed(arguments: argparse.Namespace, obstacles: Sequence[str]) -> bo
         return False
     if is_wanted or (not arguments.dry_run and sys.stdin.isatty() and await _asked()):
         return True
-    print("Nothing was changed. --yes carries the plan out.")
+    print("Nothing was changed. Add --yes to apply the plan.")
     return False
 
 
 async def _asked() -> bool:
-    """`input` would hold the event loop, and with it Ctrl-C."""
-    print("Go on? [y/N] ", end="", flush=True)
+    """Prompt for confirmation. `input` would block the event loop and Ctrl-C."""
+    print("Continue? [y/N] ", end="", flush=True)
     loop, typed = asyncio.get_running_loop(), asyncio.Event()
     loop.add_reader(sys.stdin, typed.set)
     try:

@@ -1,4 +1,4 @@
-"""What a cluster has, read through the Engine API: the same for Docker Swarm and for Shoal."""
+"""Reads the objects of a Docker Swarm or Shoal cluster through the Engine API."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -24,13 +24,13 @@ _ENDED = (*_UNWANTED, "complete", "failed", "rejected", "orphaned")
 
 
 class Version(SwarmJSON, frozen=True, kw_only=True):
-    """What an update has to name."""
+    """The object version that an update must specify."""
 
     index: int = 0
 
 
 class Service(SwarmJSON, frozen=True, kw_only=True):
-    """`endpoint` also has the ports that the cluster has chosen."""
+    """A service. `endpoint` includes the ports that the cluster assigned."""
 
     id: str
     spec: ServiceSpec
@@ -42,13 +42,13 @@ class Service(SwarmJSON, frozen=True, kw_only=True):
 
 
 class ContainerStatus(SwarmJSON, frozen=True, kw_only=True):
-    """Empty until a task has a container."""
+    """A task's container ID; empty until the container exists."""
 
     container_id: str = ""
 
 
 class Status(SwarmJSON, frozen=True, kw_only=True):
-    """Of a task or of a node."""
+    """The status of a task or a node."""
 
     state: str = ""
     err: str = ""
@@ -57,7 +57,7 @@ class Status(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Task(SwarmJSON, frozen=True, kw_only=True):
-    """A task of a global service has no slot."""
+    """A task. Tasks of global services have no slot."""
 
     id: str
     service_id: str = ""
@@ -77,13 +77,13 @@ class Task(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Labelled(SwarmJSON, frozen=True, kw_only=True):
-    """Something of which only the labels matter."""
+    """An object of which only the labels are read."""
 
     labels: Mapping[str, str] = field(default_factory=dict)
 
 
 class Description(SwarmJSON, frozen=True, kw_only=True):
-    """What a node says about itself."""
+    """A node's self-reported description."""
 
     hostname: str = ""
     platform: Platform = Platform()
@@ -91,7 +91,7 @@ class Description(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Node(SwarmJSON, frozen=True, kw_only=True):
-    """A host of either cluster."""
+    """A node of either cluster."""
 
     id: str
     version: Version = Version()
@@ -109,7 +109,7 @@ class Node(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Network(NetworkSpec, frozen=True, kw_only=True):
-    """A network is listed in the shape in which it is created."""
+    """A listed network, which has the same fields as a create request."""
 
     id: str = ""
 
@@ -122,11 +122,14 @@ class Payload(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Inventory(Struct, frozen=True, kw_only=True):
-    """Nodes go by id, all else by name; so do the networks in services' specs."""
+    """A cluster's objects: nodes keyed by ID, the rest by name.
+
+    Service specs also refer to networks by name.
+    """
 
     services: Mapping[str, Service] = {}
     tasks: Mapping[str, list[Task]] = {}
-    """By the id of their service, the oldest first."""
+    """Keyed by service ID, oldest first."""
     nodes: Mapping[str, Node] = {}
     networks: Mapping[str, Network] = {}
     configs: Mapping[str, Payload] = {}
@@ -142,16 +145,18 @@ def placement_of(spec: ServiceSpec) -> Placement:
 
 
 async def read(client: Client, path: str, kind: type[T], query: Query | None = None) -> T:
-    """Like `Client.get`, for answers in which Go writes null for what is empty."""
+    """Like `Client.get`, but accepts Go's null for empty values."""
     answer = await client.get(path, object, query=query)
     try:
         return msgspec.convert(fold_keys(answer, kind), kind)
     except msgspec.ValidationError as error:
-        raise Internal(f"cannot read the answer of {client.url} to {path}: {error}") from error
+        raise Internal(
+            f"cannot parse the response of {client.url} to {path}: {error}"
+        ) from error
 
 
 async def read_payloads(client: Client, path: str) -> dict[str, Payload]:
-    return {one.spec.name: one for one in await read(client, path, list[Payload])}
+    return {payload.spec.name: payload for payload in await read(client, path, list[Payload])}
 
 
 async def read_tasks(client: Client) -> dict[str, list[Task]]:
@@ -164,12 +169,14 @@ async def read_tasks(client: Client) -> dict[str, list[Task]]:
 async def read_inventory(client: Client) -> Inventory:
     services = await read(client, "/services", list[Service])
     networks = await read(client, "/networks", list[Network])
-    names = {one.id: one.name for one in networks}
+    names = {network.id: network.name for network in networks}
     for service in services:
-        for one in (*service.spec.task_template.networks, *service.spec.networks):
-            if one.target not in names:  # the cluster's `host` and `bridge` are not listed
-                names[one.target] = (
-                    await read(client, f"/networks/{one.target}", Network)
+        for attachment in (*service.spec.task_template.networks, *service.spec.networks):
+            if (
+                attachment.target not in names
+            ):  # the cluster's `host` and `bridge` are not listed
+                names[attachment.target] = (
+                    await read(client, f"/networks/{attachment.target}", Network)
                 ).name
     return Inventory(
         services={
@@ -177,9 +184,11 @@ async def read_inventory(client: Client) -> Inventory:
             for one in sorted(services, key=lambda one: one.name)
         },
         tasks=await read_tasks(client),
-        nodes={one.id: one for one in await read(client, "/nodes", list[Node])},
+        nodes={node.id: node for node in await read(client, "/nodes", list[Node])},
         networks={
-            one.name: one for one in networks if one.scope == "swarm" and not one.ingress
+            network.name: network
+            for network in networks
+            if network.scope == "swarm" and not network.ingress
         },
         configs=await read_payloads(client, "/configs"),
         secrets=await read_payloads(client, "/secrets"),
@@ -189,7 +198,8 @@ async def read_inventory(client: Client) -> Inventory:
 def _with_network_names(service: Service, names: Mapping[str, str]) -> Service:
     spec, template = service.spec, service.spec.task_template
     named = (
-        replace(one, target=names[one.target]) for one in template.networks or spec.networks
+        replace(attachment, target=names[attachment.target])
+        for attachment in template.networks or spec.networks
     )
     template = replace(template, networks=tuple(named))
     return replace(service, spec=replace(spec, task_template=template, networks=()))

@@ -1,4 +1,4 @@
-"""Moves one group to Shoal. Whatever can be done while it still runs is done first."""
+"""Migrates one group to Shoal, doing as much as possible before stopping it."""
 
 import sys
 from collections.abc import Mapping
@@ -24,11 +24,11 @@ from shoal.model.spec.network import IPAM
 
 
 class WentBack(FailedPrecondition):
-    """A move has failed, and its services are the Swarm's again."""
+    """A migration failed and its services were rolled back to the Swarm."""
 
 
 class Move(Struct, frozen=True):
-    """The plan of a group's move; `images` go by service."""
+    """The migration plan of a group; `images` is keyed by service."""
 
     group: Group
     images: dict[str, ImageSource]
@@ -36,7 +36,10 @@ class Move(Struct, frozen=True):
 
 
 class Mover(Struct, frozen=True, kw_only=True):
-    """`seconds` limits each wait. With `stay`, a group that does not run is left in Shoal."""
+    """Migrates groups. `seconds` is the timeout of each wait.
+
+    With `stay`, a group that fails to start is left in Shoal.
+    """
 
     clusters: Clusters
     secrets: Mapping[str, bytes]
@@ -46,19 +49,19 @@ class Mover(Struct, frozen=True, kw_only=True):
 
     async def plan(self, survey: Survey, group: Group) -> Move:
         plan = Move(group, {}, await self._obstacles(survey, group))
-        for one in group.pending:
+        for member in group.pending:
             try:
-                plan.images[one.name] = await find_image(self.clusters, survey, one.old)
+                plan.images[member.name] = await find_image(self.clusters, survey, member.old)
             except ClusterError as error:
                 plan.obstacles.append(str(error))
         return plan
 
     async def _obstacles(self, survey: Survey, group: Group) -> list[str]:
         targets = volumes.target_obstacles(self.clusters, survey, group, force=self.force)
-        return [*findings.obstacles(survey, group), *[one async for one in targets]]
+        return [*findings.obstacles(survey, group), *[obstacle async for obstacle in targets]]
 
     async def create_objects(self, needs: Needs) -> None:
-        """Give Shoal the node labels, networks, configs and secrets that it lacks."""
+        """Create the node labels, networks, configs and secrets missing in Shoal."""
         shoal, survey = self.clusters.shoal, await self.clusters.survey()
         for node in survey.shoal.nodes.values():
             if labels := new_labels(survey, node):
@@ -79,9 +82,10 @@ class Mover(Struct, frozen=True, kw_only=True):
 
     async def move(self, plan: Move) -> None:
         images = {
-            name: await bring_image(self.clusters, one) for name, one in plan.images.items()
+            name: await bring_image(self.clusters, source)
+            for name, source in plan.images.items()
         }
-        survey = await self.clusters.survey()  # tasks may have changed hosts since the plan
+        survey = await self.clusters.survey()  # tasks may have moved since the plan
         group = group_with(survey, plan.group.names[0])
         if _specs(group) != _specs(plan.group):
             raise Conflict(f"{', '.join(plan.group.names)} changed since the plan: start again")
@@ -90,19 +94,19 @@ class Mover(Struct, frozen=True, kw_only=True):
         swarm, pending = self.clusters.swarm, group.pending
         try:
             await self._stop_and_copy(survey, group)
-            for one in pending:
-                if one.name not in survey.shoal.services:
-                    await self._start(one, images[one.name])
+            for waiting in pending:
+                if waiting.name not in survey.shoal.services:
+                    await self._start(waiting, images[waiting.name])
             await services.wait_until_running(self.clusters.shoal, pending, self.seconds)
         except ClusterError as error:
-            # What an earlier command has started may have served for long: its owner decides.
-            if self.stay or any(one.is_copied for one in group.members):
+            # Do not undo an earlier run: its services may have been serving for a long time.
+            if self.stay or any(member.is_copied for member in group.members):
                 raise
             print(f"shoal: {error}", file=sys.stderr, flush=True)
             await self._undo(group)
             raise WentBack(
-                f"{', '.join(group.names)} went back to the Swarm; --stay leaves a failure in"
-                " Shoal to look at"
+                f"{', '.join(group.names)} went back to the Swarm; use --stay to leave"
+                " failed services in Shoal for debugging"
             ) from error
         await services.set_phase(swarm, pending, Phase.MOVED)
         print(f"Moved {', '.join(one.name for one in pending)}", flush=True)
@@ -110,13 +114,15 @@ class Mover(Struct, frozen=True, kw_only=True):
     async def _stop_and_copy(self, survey: Survey, group: Group) -> None:
         swarm, members = (
             self.clusters.swarm,
-            [one for one in group.members if not one.is_copied],
+            [member for member in group.members if not member.is_copied],
         )
-        for one in members:
-            if not is_job(one.spec):
-                print(f"Stopping {one.name} in the Swarm", flush=True)
+        for stopping in members:
+            if not is_job(stopping.spec):
+                print(f"Stopping {stopping.name} in the Swarm", flush=True)
         await services.set_phase(swarm, members, Phase.STOPPED)
-        await services.wait_until_stopped(swarm, [one.old for one in members], self.seconds)
+        await services.wait_until_stopped(
+            swarm, [member.old for member in members], self.seconds
+        )
         for copy in group.uncopied:
             docker, title = self.clusters.engines[copy.node], findings.title_of(survey, copy)
             target = volumes.in_shoal(self.clusters, survey, copy.new_name, copy.new_node)
@@ -147,12 +153,12 @@ class Mover(Struct, frozen=True, kw_only=True):
         was_started = any(name in survey.shoal.services for name in group.names)
         plan = await plan_return(self.clusters, survey, group, discard=not was_started)
         if plan.obstacles:
-            raise FailedPrecondition(f"cannot go back: {plan.obstacles[0]}")
+            raise FailedPrecondition(f"cannot roll back: {plan.obstacles[0]}")
         await go_back(self.clusters, plan, self.seconds)
 
 
 def _specs(group: Group) -> list[object]:
-    return [one.old.spec for one in group.members]
+    return [member.old.spec for member in group.members]
 
 
 async def _writer(docker: Client, volume: str) -> str:
@@ -161,8 +167,11 @@ async def _writer(docker: Client, volume: str) -> str:
 
 
 async def _unreported(volume: HostVolume) -> str:
-    """The scheduler leads a task to a volume only once the host has reported it."""
-    hosts = {one.node_id for one in await places_of(volume.client, volume.name)}
+    """Return "" once the node has reported the volume.
+
+    The scheduler needs that to place tasks there.
+    """
+    hosts = {place.node_id for place in await places_of(volume.client, volume.name)}
     return "" if volume.node in hosts else f"the managers to learn of {volume.title}"
 
 
@@ -175,11 +184,14 @@ async def _create(shoal: Client, kind: str, name: str, spec: object) -> None:
 
 
 async def _create_network(shoal: Client, network: Network) -> None:
-    """Keep the subnet if Shoal has it free: Docker does not say whether somebody chose it."""
+    """Create a network, keeping its subnet if it is free.
+
+    Docker does not report whether the user chose it.
+    """
     try:
         await _create(shoal, "network", network.name, network)
     except Unavailable:
         raise
     except ClusterError as error:
         await _create(shoal, "network", network.name, replace(network, ipam=IPAM()))
-        print(f"It has another subnet than in the Swarm ({error})", flush=True)
+        print(f"Its subnet differs from the one in the Swarm ({error})", flush=True)

@@ -1,4 +1,4 @@
-"""The plans of `shoal import` as its user reads them. Pure."""
+"""Formats the plans of `shoal import` for display. Pure."""
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
@@ -33,8 +33,8 @@ def host_rows(survey: Survey) -> Iterator[Row]:
 
 def move_rows(survey: Survey, plan: Move, filled: Container[str]) -> Iterator[Row]:
     yield from (
-        ("job", _job(one)) if is_job(one.spec) else ("service", _service(one))
-        for one in plan.group.members
+        ("job", _job(member)) if is_job(member.spec) else ("service", _service(member))
+        for member in plan.group.members
     )
     yield from object_rows(survey, plan.group.needs, filled)
     for image in plan.images.values():
@@ -46,8 +46,8 @@ def move_rows(survey: Survey, plan: Move, filled: Container[str]) -> Iterator[Ro
         new = survey.shoal.nodes.get(copy.new_node)
         title = title_of(survey, copy).removeprefix("volume ")
         yield "volume", f"{title} -> {new.name if new else '?'}, copied while stopped"
-    yield from (("note", one) for one in notes(survey, plan.group))
-    yield from (("PROBLEM", one) for one in plan.obstacles)
+    yield from (("note", note) for note in notes(survey, plan.group))
+    yield from (("PROBLEM", obstacle) for obstacle in plan.obstacles)
 
 
 def _job(member: Member) -> str:
@@ -80,7 +80,7 @@ def object_rows(survey: Survey, needs: Needs, filled: Container[str] = ()) -> It
     for kind, names, there in kinds:
         for name in names:
             is_new = kind == "secret" and name in filled
-            fate = "replaces Shoal's" if is_new else "as Shoal has it already"
+            fate = "replaces Shoal's" if is_new else "already in Shoal"
             yield kind, f"{name}, {fate}" if name in there else name
 
 
@@ -89,7 +89,9 @@ def return_rows(plan: Return) -> Iterator[Row]:
         if is_job(member.spec):
             yield "job", f"{member.name}, as it is in the Swarm; it does not run"
             continue
-        rules = "".join(f", constraint {one}" for one in data_constraints(plan.survey, member))
+        rules = "".join(
+            f", constraint {constraint}" for constraint in data_constraints(plan.survey, member)
+        )
         yield "service", f"{member.name}, with the spec that it had in the Swarm{rules}"
     for copy in plan.group.copied:
         files = "replaced by Shoal's" if copy in plan.sources else "WITHOUT what Shoal wrote"
@@ -97,4 +99,4 @@ def return_rows(plan: Return) -> Iterator[Row]:
     for copy, host in extra_copies(plan.group):
         title = title_of(plan.survey, replace(copy, node=host)).removeprefix("volume ")
         yield "volume", f"{title}, replaced by a copy, since its slot may start there"
-    yield from (("PROBLEM", one) for one in plan.obstacles)
+    yield from (("PROBLEM", obstacle) for obstacle in plan.obstacles)

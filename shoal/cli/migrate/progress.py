@@ -1,9 +1,9 @@
-"""How far a service has moved: a label of the Swarm's service, set by the update that stops it.
+"""Migration progress, stored in a Swarm service label by the update that stops it.
 
-So no file can be lost, and the command can be repeated from any machine. Pure. Specs are
-changed as plain JSON, since a newer Docker has fields that Shoal's types would drop.
+There is no state file to lose, and the command can be repeated from any machine. Pure. Specs
+are edited as plain JSON, since a newer Docker has fields that Shoal's types would drop.
 
-Any update would run a job again, so a config of the Swarm has the label in its place.
+Any update would rerun a job, so a job's label is stored on a Swarm config instead.
 """
 
 from collections.abc import Sequence
@@ -27,7 +27,7 @@ RawSpec = dict[str, Any]
 
 
 class Phase(StrEnum):
-    """In all but the first, Shoal's volumes have the data that counts."""
+    """A migration phase. After the first, Shoal's volumes hold the authoritative data."""
 
     STOPPED = "stopped"
     COPIED = "copied"
@@ -45,9 +45,10 @@ class VolumeCopy(Struct, frozen=True, kw_only=True, order=True):
 
 
 class Progress(Struct, frozen=True, kw_only=True):
-    """With what stopping takes from a service, and how many of its tasks ran.
+    """A service's phase, its settings before it was stopped, and its running task count.
 
-    `is_overwritten`: a way back has begun to replace the Swarm's files, and has not finished.
+    `is_overwritten`: a move back has started overwriting the Swarm's files and has not
+    finished.
     """
 
     phase: Phase = Phase.STOPPED
@@ -78,18 +79,22 @@ def labels_of(progress: Progress) -> dict[str, str]:
 
 
 def config_of(job: Service) -> str:
-    """Return the name of the config that has a job's label."""
+    """Return the name of the config that stores a job's label."""
     return f"{LABEL}-{job.id}"
 
 
 def with_job_labels(swarm: Inventory) -> Inventory:
-    """Give jobs the labels of their configs, and leave those configs out."""
+    """Copy the progress labels from configs to their jobs, and drop those configs."""
     services = dict(swarm.services)
     for name, service in swarm.services.items():
         if config := swarm.configs.get(config_of(service)):
             labels = {**service.spec.labels, **config.spec.labels}
             services[name] = replace(service, spec=replace(service.spec, labels=labels))
-    configs = {name: one for name, one in swarm.configs.items() if LABEL not in one.spec.labels}
+    configs = {
+        name: stored
+        for name, stored in swarm.configs.items()
+        if LABEL not in stored.spec.labels
+    }
     return replace(swarm, services=services, configs=configs)
 
 
@@ -117,7 +122,7 @@ def _with_size(
     spec.setdefault("EndpointSpec", {})["Ports"] = msgspec.to_builtins(list(ports))
     placement = spec["TaskTemplate"].setdefault("Placement", {})
     kept = [
-        one for one in placement.get("Constraints", ()) if one not in (NOWHERE, *constraints)
+        rule for rule in placement.get("Constraints", ()) if rule not in (NOWHERE, *constraints)
     ]
     placement["Constraints"] = [*kept, *constraints]
     return spec

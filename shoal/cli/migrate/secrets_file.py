@@ -1,6 +1,7 @@
-"""The file in which the user gives the Swarm's secrets, which no API tells.
+"""The file in which the user supplies the Swarm's secrets, which the API does not return.
 
-Values are taken as they stand: passwords are full of what YAML and dotenv would interpret.
+Values are read literally: passwords often contain characters that YAML and dotenv would
+interpret.
 """
 
 import os
@@ -16,8 +17,8 @@ _FROM_FILE = ":file"
 _AMBIGUOUS = re.compile(r"""\s.*|.*\s|".*"|'.*'""")
 _MAX_BYTES = 16 << 20
 _HEADER = """\
-# Docker Swarm does not tell its secrets. Fill them in, and delete this file after the import.
-#   NAME=value       the rest of the line as it stands: no quotes, no line break at its end
+# Docker Swarm does not expose its secrets. Fill them in, and delete this file after the import.
+#   NAME=value       the rest of the line, literally: no quotes, no line break at its end
 #   NAME:file=path   the bytes of a file; the path starts at this file's folder
 # A running task has its own: docker exec CONTAINER cat /run/secrets/TARGET > path
 """
@@ -51,7 +52,10 @@ def ask_secrets(
 
 
 def _parse(text: str, file: Path) -> dict[str, str]:
-    """Refuse a pasted key, of which only the first line would count."""
+    """Parse the file.
+
+    Reject a pasted multi-line key, which would be truncated to its first line.
+    """
     for number, line in enumerate(text.split("\n"), 1):
         if "=" not in line and line.strip() and not line.lstrip().startswith("#"):
             raise InvalidArgument(

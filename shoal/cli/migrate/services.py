@@ -1,4 +1,4 @@
-"""Changes the Swarm's services, and waits for the tasks of either cluster."""
+"""Updates Swarm services and waits for tasks in either cluster."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -18,7 +18,7 @@ _LIVE = ("assigned", "accepted", "preparing", "ready", "starting", "running")
 _POLL_SECONDS = 0.3
 _QUIET_SECONDS = 10
 _STEADY_SECONDS = 2
-"""A program that dislikes its secret or its files runs for a moment, too."""
+"""A program with a wrong secret or bad files also runs briefly before it exits."""
 
 
 async def _update(swarm: Client, path: str, change: Callable[[RawSpec], RawSpec]) -> None:
@@ -28,7 +28,7 @@ async def _update(swarm: Client, path: str, change: Callable[[RawSpec], RawSpec]
         try:
             await swarm.send("POST", f"{path}/update", body=change(now["Spec"]), query=query)
         except ClusterError as error:
-            if "out of sequence" not in str(error):  # Swarm itself writes to its services
+            if "out of sequence" not in str(error):  # Swarm also updates its services
                 raise
             await asyncio.sleep(_POLL_SECONDS)
         else:
@@ -36,13 +36,15 @@ async def _update(swarm: Client, path: str, change: Callable[[RawSpec], RawSpec]
 
 
 async def set_phase(swarm: Client, members: Sequence[Member], phase: Phase) -> None:
-    """Stop services in the Swarm, or keep them so."""
-    for one in members:
-        progress = one.progress.at(phase)
-        if is_job(one.spec):
-            await _label_config(swarm, config_of(one.old), labels_of(progress))
+    """Record the phase, and stop the Swarm services or keep them stopped."""
+    for member in members:
+        progress = member.progress.at(phase)
+        if is_job(member.spec):
+            await _label_config(swarm, config_of(member.old), labels_of(progress))
         else:
-            await _update(swarm, f"/services/{one.old.id}", partial(stopped, progress=progress))
+            await _update(
+                swarm, f"/services/{member.old.id}", partial(stopped, progress=progress)
+            )
 
 
 async def _label_config(swarm: Client, name: str, labels: dict[str, str]) -> None:
@@ -66,14 +68,14 @@ async def start(swarm: Client, member: Member, constraints: Sequence[str]) -> No
 
 
 async def wait(missing: Callable[[], Awaitable[str]], seconds: float) -> None:
-    """Return once `missing` names nothing any more."""
+    """Poll `missing` until it returns an empty string."""
     loop = asyncio.get_running_loop()
     begun, said = loop.time(), {""}
     while True:
         try:
             what = await missing()
-        except Unavailable as error:  # a change of the leader must not undo a move
-            what = f"an answer: {error}"
+        except Unavailable as error:  # a leader change must not roll back a migration
+            what = f"a response: {error}"
         if not what:
             return
         if loop.time() - begun > seconds:
@@ -85,8 +87,10 @@ async def wait(missing: Callable[[], Awaitable[str]], seconds: float) -> None:
 
 
 async def wait_until_running(client: Client, members: Sequence[Member], seconds: float) -> None:
-    """Wait for as many tasks as ran before; a task runs only once it is healthy."""
-    ids = {one.name: one.id for one in await read(client, "/services", list[Service])}
+    """Wait until as many tasks are running and healthy as before the move."""
+    ids = {
+        service.name: service.id for service in await read(client, "/services", list[Service])
+    }
     loop, since = asyncio.get_running_loop(), dict[str, float]()
 
     def is_steady(task: Task) -> bool:
@@ -115,10 +119,10 @@ async def wait_until_running(client: Client, members: Sequence[Member], seconds:
 async def wait_until_stopped(
     client: Client, services: Sequence[Service], seconds: float
 ) -> None:
-    """Tasks of hosts that are down do not count: nobody will report their end."""
+    """Wait for tasks to stop, ignoring nodes that are down and cannot report."""
 
     async def missing() -> str:
-        ready = {one.id for one in await read(client, "/nodes", list[Node]) if one.is_ready}
+        ready = {node.id for node in await read(client, "/nodes", list[Node]) if node.is_ready}
         tasks = await read_tasks(client)
         for service in services:
             for task in tasks.get(service.id, ()):
@@ -127,5 +131,5 @@ async def wait_until_stopped(
         return ""
 
     if services:
-        grace = max(longest_stop_time(one.spec) for one in services)
+        grace = max(longest_stop_time(service.spec) for service in services)
         await wait(missing, seconds + grace.total_seconds())

@@ -1,7 +1,7 @@
 """Writes a cluster as files for `docker stack deploy`. Pure.
 
-That command reads version 3.9 of the old Compose format, which refuses newer keys and wants
-other types for some values. Whatever it cannot say gets a note.
+That command reads the legacy Compose format 3.9, which rejects newer keys and expects other
+types for some values. Settings that it cannot express produce a note.
 """
 
 from collections.abc import Iterator, Sequence
@@ -45,7 +45,10 @@ _MOUNT_TYPES = ("volume", "bind", "tmpfs")
 
 
 class Export(Struct, frozen=True):
-    """`stacks` name their files, in the order of deploying; the user writes `secrets`."""
+    """The result of an export.
+
+    `stacks` maps to file names, in deploy order; the user must write the `secrets` files.
+    """
 
     files: dict[str, bytes] = {}
     stacks: dict[str, str] = {}
@@ -54,7 +57,7 @@ class Export(Struct, frozen=True):
 
 
 def export(cluster: Inventory, names: Sequence[str]) -> Export:
-    """Write these stacks, or all."""
+    """Export the named stacks, or all."""
     stacks: dict[str, list[ServiceSpec]] = {}
     for service in cluster.services.values():
         if service.name != PROXY_SERVICE:
@@ -78,7 +81,10 @@ def export(cluster: Inventory, names: Sequence[str]) -> Export:
 
 
 class _Writer:
-    """The first stack that uses a network creates it; for later ones it is external."""
+    """Writes stack files.
+
+    The first stack that uses a network creates it; later ones declare it external.
+    """
 
     def __init__(self, cluster: Inventory) -> None:
         self.result = Export()
@@ -86,7 +92,7 @@ class _Writer:
         self._uncreated = dict(cluster.networks)
 
     def add_stack(self, stack: str, specs: Sequence[ServiceSpec]) -> None:
-        # The Swarm would give a VPN's client a network of its own.
+        # Swarm would give a sidecar, such as a VPN client, its own network namespace.
         sidecars = [spec for spec in specs if is_sidecar(spec)]
         self.result.notes.extend(
             f"{spec.name} is left out: in a Swarm, it cannot share a namespace with"
@@ -104,7 +110,7 @@ class _Writer:
             service = document["services"][short_name(self._portable(spec))]
             _declare_implied_networks(service, spec, document["networks"])
             notes += [
-                f"{spec.name}: {one}" for one in (*_to_old_format(service), *_notes(spec))
+                f"{spec.name}: {note}" for note in (*_to_old_format(service), *_notes(spec))
             ]
         for section in ("networks", "volumes", "configs", "secrets"):
             for key, declared in document[section].items():
@@ -117,21 +123,24 @@ class _Writer:
                     **self._definition(section, name),
                 }
         text = document_text({"version": "3.9", **document})
-        file = self.result.stacks[stack] = f"{quote(stack, safe='')}.yaml"  # any label's value
+        # a stack name can be any label value
+        file = self.result.stacks[stack] = f"{quote(stack, safe='')}.yaml"
         self.result.files[file] = text.encode()
         self.result.notes.extend(dict.fromkeys(notes))
 
     def _portable(self, spec: ServiceSpec) -> ServiceSpec:
-        """Replace what only means something in this cluster."""
+        """Replace settings that are specific to this cluster."""
         container, placement, more = (
             container_of(spec),
             placement_of(spec),
             shoal_labels.aliases(spec.labels),
         )
         mounts = (
-            replace(one, source=DOCKER_SOCKETS[0]) if one.source == DEFAULT_SOCKET else one
-            for one in map(_without_seed, container.mounts)
-            if (one.type or "bind") in _MOUNT_TYPES
+            replace(mount, source=DOCKER_SOCKETS[0])
+            if mount.source == DEFAULT_SOCKET
+            else mount
+            for mount in map(_without_seed, container.mounts)
+            if (mount.type or "bind") in _MOUNT_TYPES
         )
         template = replace(
             spec.task_template,
@@ -141,11 +150,13 @@ class _Writer:
             ),
             networks=tuple(
                 replace(
-                    one,
-                    aliases=(*one.aliases, *more),
-                    driver_opts={k: v for k, v in one.driver_opts.items() if k not in OPTIONS},
+                    attachment,
+                    aliases=(*attachment.aliases, *more),
+                    driver_opts={
+                        k: v for k, v in attachment.driver_opts.items() if k not in OPTIONS
+                    },
                 )
-                for one in spec.task_template.networks
+                for attachment in spec.task_template.networks
             ),
         )
         labels = dict(spec.labels)
@@ -192,21 +203,21 @@ class _Writer:
             return {"external": True}
         if network.enable_ipv6:
             self.result.notes.append(f"network {name}: IPv6 is left out")
-        subnets = [one.subnet for one in network.ipam.config if _looks_chosen(one.subnet)]
+        subnets = [pool.subnet for pool in network.ipam.config if _looks_chosen(pool.subnet)]
         return given(
             {
                 "driver": network.driver,
                 "driver_opts": network.options,
                 "attachable": network.attachable,
                 "internal": network.internal,
-                "ipam": {"config": [{"subnet": one} for one in subnets]},
+                "ipam": {"config": [{"subnet": subnet} for subnet in subnets]},
                 "labels": own_labels(network.labels),
             }
         )
 
 
 def _without_seed(mount: Mount) -> Mount:
-    """The labels of a bind's volume name images that only this cluster has."""
+    """Drop a bind volume's seed labels: they name images in this cluster only."""
     if mount.volume_options is None or not bind_path(mount):
         return mount
     labels = {
@@ -218,7 +229,10 @@ def _without_seed(mount: Mount) -> Mount:
 
 
 def _looks_chosen(subnet: str) -> bool:
-    """Both clusters hand out 10.0.N.0/24 by themselves, so the Swarm may have used those up."""
+    """Guess whether the user chose a subnet.
+
+    Both clusters allocate 10.0.N.0/24 automatically, so those may be taken in the Swarm.
+    """
     return ":" not in subnet and not (subnet.startswith("10.0.") and subnet.endswith("/24"))
 
 
@@ -242,19 +256,21 @@ def _to_old_format(service: dict[str, Any]) -> list[str]:
         if isinstance(file, dict) and "mode" in file:
             file["mode"] = int(file["mode"], 8)
     if "extra_hosts" in service:
-        service["extra_hosts"] = [one.replace("=", ":", 1) for one in service["extra_hosts"]]
+        service["extra_hosts"] = [
+            entry.replace("=", ":", 1) for entry in service["extra_hosts"]
+        ]
     return [
-        f"{path.replace('.*', '')} is left out: not every `docker stack deploy` takes it"
+        f"{path.replace('.*', '')} is left out: not every `docker stack deploy` accepts it"
         for path in _UNKNOWN_KEYS
         if _remove(service, path.split("."))
     ]
 
 
 def _remove(value: object, path: Sequence[str]) -> int:
-    """Remove the keys at a path, in which `*` is every entry; return their number."""
+    """Remove the keys at a path (`*` matches every entry) and return their count."""
     if path[0] == "*" and isinstance(value, dict | list):
         entries = value.values() if isinstance(value, dict) else value
-        return sum(_remove(one, path[1:]) for one in entries)
+        return sum(_remove(entry, path[1:]) for entry in entries)
     if not isinstance(value, dict) or path[0] not in value:
         return 0
     if path[1:]:

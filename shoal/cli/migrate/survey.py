@@ -1,4 +1,4 @@
-"""The connections of an import, and all that it reads before it decides."""
+"""The connections of an import, and the cluster state that it reads for planning."""
 
 from collections.abc import Mapping, Sequence
 
@@ -20,7 +20,7 @@ class Volume(Labelled, frozen=True, kw_only=True):
 
     @property
     def is_directory(self) -> bool:
-        """Whether Docker itself keeps its files; other volumes only mount something."""
+        """Whether Docker stores the files itself, rather than mounting a device."""
         return self.driver == "local" and not self.options.get("device")
 
 
@@ -29,7 +29,7 @@ class _Volumes(SwarmJSON, frozen=True, kw_only=True):
 
 
 class MountPoint(SwarmJSON, frozen=True, kw_only=True):
-    """Only that of a volume has a name."""
+    """A container mount. Only volume mounts have a name."""
 
     name: str = ""
     destination: str = ""
@@ -62,18 +62,21 @@ class Container(Labelled, frozen=True, kw_only=True):
         return self.state in ("running", "paused", "restarting")
 
     def uses(self, volume: str) -> bool:
-        return any(one.name == volume for one in self.mounts)
+        return any(mount.name == volume for mount in self.mounts)
 
 
 class Engine(Struct, frozen=True, kw_only=True):
-    """What only the Docker Engine of a host knows."""
+    """The volumes and containers of one node's Docker Engine."""
 
     volumes: Mapping[str, Volume] = {}
     containers: Sequence[Container] = ()
 
 
 class Survey(Struct, frozen=True, kw_only=True):
-    """`engines` and `successors`, which are Shoal's nodes, go by the Swarm's node ids."""
+    """The state of both clusters.
+
+    `engines` and `successors` (the matching Shoal nodes) are keyed by Swarm node ID.
+    """
 
     swarm: Inventory
     shoal: Inventory
@@ -82,7 +85,7 @@ class Survey(Struct, frozen=True, kw_only=True):
 
 
 class Clusters(Struct, frozen=True, kw_only=True):
-    """A manager of each cluster, the Swarm's hosts by node id, and the user's `--node`."""
+    """Clients for each cluster's manager and the Swarm's nodes (by ID), and `--node`."""
 
     swarm: Client
     shoal: Client
@@ -94,14 +97,16 @@ class Clusters(Struct, frozen=True, kw_only=True):
         return Survey(
             swarm=with_job_labels(swarm),
             shoal=shoal,
-            engines={node: await read_engine(one) for node, one in self.engines.items()},
+            engines={node: await read_engine(client) for node, client in self.engines.items()},
             successors=successors(swarm, shoal, self.renamed),
         )
 
 
 async def read_engine(client: Client) -> Engine:
     return Engine(
-        volumes={one.name: one for one in (await read(client, "/volumes", _Volumes)).volumes},
+        volumes={
+            volume.name: volume for volume in (await read(client, "/volumes", _Volumes)).volumes
+        },
         containers=await read(client, "/containers/json", list[Container], {"all": "1"}),
     )
 
@@ -109,16 +114,22 @@ async def read_engine(client: Client) -> Engine:
 def successors(
     swarm: Inventory, shoal: Inventory, renamed: Mapping[str, str]
 ) -> dict[str, Node]:
-    """Pair hosts: as the user says, by name, by address, or the only one with the only one."""
+    """Map Swarm nodes to Shoal nodes.
+
+    Match by `--node`, name or IP address, or because each cluster has one node.
+    """
     new = sorted(shoal.nodes.values(), key=lambda node: node.is_ready)
-    by_name, by_address = {one.name: one for one in new}, {one.status.addr: one for one in new}
+    by_name, by_address = (
+        {node.name: node for node in new},
+        {node.status.addr: node for node in new},
+    )
     for cluster, known, given in (
-        ("the Swarm", {one.name for one in swarm.nodes.values()}, set(renamed)),
+        ("the Swarm", {node.name for node in swarm.nodes.values()}, set(renamed)),
         ("Shoal", set(by_name), set(renamed.values())),
     ):
         if unknown := given - known:
             raise InvalidArgument(
-                f"--node: {cluster} has no host {min(unknown)}, only {', '.join(sorted(known))}"
+                f"--node: {cluster} has no node {min(unknown)}, only {', '.join(sorted(known))}"
             )
     only = new[0] if len(new) == len(swarm.nodes) == 1 else None
     found = {

@@ -1,4 +1,4 @@
-"""Turns the Swarm's specs into Shoal's, and finds the hosts that have their volumes. Pure."""
+"""Converts Swarm specs for Shoal, and finds the nodes that hold their volumes. Pure."""
 
 import re
 from collections.abc import Iterator
@@ -25,25 +25,26 @@ _OF_ONE_TASK = re.compile(r"\{\{.*\.Task\.(ID|Name)")
 
 
 def first_progress(survey: Survey, service: Service) -> Progress:
-    """Return what has to be remembered of a service that is about to stop."""
+    """Return the state to record for a service that is about to stop."""
     chosen = {
-        (one.protocol, one.target_port): one
-        for one in service.endpoint.ports
-        if one not in endpoint_of(service.spec).ports
+        (port.protocol, port.target_port): port
+        for port in service.endpoint.ports
+        if port not in endpoint_of(service.spec).ports
     }
     copies = set(_copies(survey, service))
     if is_job(service.spec):
-        # On another host than the service's, a job has left a namesake without its data.
+        # A job that ran on another node than the service left a same-named volume without the
+        # data.
         taken = _volumes_of_services(survey)
-        copies = {one for one in copies if one.name not in taken}
+        copies = {copy for copy in copies if copy.name not in taken}
     return Progress(
         replicas=replicas_of(service.spec),
         running=sum(task.runs for task in survey.swarm.tasks.get(service.id, ())),
         ports=tuple(
-            one
-            if one.published_port or is_host_port(one)
-            else chosen.pop((one.protocol, one.target_port), one)
-            for one in endpoint_of(service.spec).ports
+            port
+            if port.published_port or is_host_port(port)
+            else chosen.pop((port.protocol, port.target_port), port)
+            for port in endpoint_of(service.spec).ports
         ),
         volumes=tuple(sorted(copies)),
     )
@@ -52,23 +53,23 @@ def first_progress(survey: Survey, service: Service) -> Progress:
 def _volumes_of_services(survey: Survey) -> set[str]:
     return {
         copy.name
-        for one in survey.swarm.services.values()
-        if not is_job(one.spec)
-        for copy in (progress_of(one) or first_progress(survey, one)).volumes
+        for service in survey.swarm.services.values()
+        if not is_job(service.spec)
+        for copy in (progress_of(service) or first_progress(survey, service)).volumes
     }
 
 
 def named_volumes(spec: ServiceSpec) -> list[Mount]:
     """Return the mounts of volumes that outlive a task."""
     return [
-        one
-        for one in container_of(spec).mounts
-        if one.type == "volume" and one.source and not _OF_ONE_TASK.search(one.source)
+        mount
+        for mount in container_of(spec).mounts
+        if mount.type == "volume" and mount.source and not _OF_ONE_TASK.search(mount.source)
     ]
 
 
 def last_hosts(survey: Survey, service: Service) -> list[tuple[str, str]]:
-    """Return slots with the node on which each last had a container; older copies are stale."""
+    """Return each slot with the node of its last container; older copies are stale."""
     tasks = survey.swarm.tasks.get(service.id, [])
     wanted = {t.slot or t.node_id for t in tasks if t.desired_state in ("running", "ready")}
     found = {
@@ -83,7 +84,7 @@ def last_hosts(survey: Survey, service: Service) -> list[tuple[str, str]]:
 
 
 def _copies(survey: Survey, service: Service) -> Iterator[VolumeCopy]:
-    """Without tasks, every host that is ready may have the volumes."""
+    """Yield the volumes to copy. Without tasks, any ready node may have them."""
     places = last_hosts(survey, service) or [
         (slot, node.id)
         for node in survey.swarm.nodes.values()
@@ -124,27 +125,27 @@ def _volume_name(mount: Mount, service: Service, slot: str, node: Node) -> str:
 
 
 def new_spec(survey: Survey, service: Service, progress: Progress) -> ServiceSpec:
-    """Return the spec for Shoal. Secrets and configs that it has by now get its ids."""
+    """Return the spec for Shoal, with the IDs of secrets and configs that exist there."""
     spec, container, placement = (
         service.spec,
         container_of(service.spec),
         placement_of(service.spec),
     )
-    secrets = {name: one.id for name, one in survey.shoal.secrets.items()}
-    configs = {name: one.id for name, one in survey.shoal.configs.items()}
+    secrets = {name: secret.id for name, secret in survey.shoal.secrets.items()}
+    configs = {name: config.id for name, config in survey.shoal.configs.items()}
     container = replace(
         container,
-        mounts=tuple(_new_mount(survey, service, one) for one in container.mounts),
+        mounts=tuple(_new_mount(survey, service, mount) for mount in container.mounts),
         secrets=tuple(
-            replace(one, secret_id=secrets.get(one.secret_name, one.secret_id))
-            for one in container.secrets
+            replace(secret, secret_id=secrets.get(secret.secret_name, secret.secret_id))
+            for secret in container.secrets
         ),
         configs=tuple(
-            replace(one, config_id=configs.get(one.config_name, one.config_id))
-            for one in container.configs
+            replace(config, config_id=configs.get(config.config_name, config.config_id))
+            for config in container.configs
         ),
     )
-    rules = (_new_constraint(survey, one) for one in placement.constraints if one != NOWHERE)
+    rules = (_new_constraint(survey, rule) for rule in placement.constraints if rule != NOWHERE)
     placement = replace(placement, constraints=tuple(rules))
     scaled = ServiceMode(replicated=Replicated(replicas=progress.replicas))
     labels = {key: value for key, value in spec.labels.items() if key != LABEL}
@@ -171,7 +172,7 @@ def _new_mount(survey: Survey, service: Service, mount: Mount) -> Mount:
         e.volumes[mount.source] for e in survey.engines.values() if mount.source in e.volumes
     ]
     options = mount.volume_options or VolumeOptions()
-    if found and not any(one.is_directory for one in found):
+    if found and not any(volume.is_directory for volume in found):
         driver = DriverConfig(name=found[0].driver, options=found[0].options)
         return replace(mount, volume_options=replace(options, driver_config=driver))
     return replace(mount, source=_SERVICE_ID.sub(service.id, mount.source))
@@ -197,7 +198,7 @@ def new_network(network: Network) -> Network:
 
 
 def new_labels(survey: Survey, node: Node) -> dict[str, str]:
-    """Return the labels that a node of Shoal takes over from the Swarm's."""
+    """Return the labels that a Shoal node inherits from its Swarm node."""
     return {
         key: value
         for old, new in survey.successors.items()
@@ -208,7 +209,7 @@ def new_labels(survey: Survey, node: Node) -> dict[str, str]:
 
 
 def unmet_constraint(spec: ServiceSpec, node: Node, more_labels: dict[str, str]) -> str:
-    """Return a constraint that rules a node out, or ""."""
+    """Return a constraint that the node does not meet, or ""."""
     described = objects.Node(
         id=NodeID(node.id),
         spec=replace(node.spec, labels={**more_labels, **node.spec.labels}),
@@ -221,7 +222,7 @@ def unmet_constraint(spec: ServiceSpec, node: Node, more_labels: dict[str, str])
         ),
     )
     rules = constraints.parse_all(
-        one for one in placement_of(spec).constraints if one != NOWHERE
+        rule for rule in placement_of(spec).constraints if rule != NOWHERE
     )
     unmet = constraints.first_unmet(rules, described)
     return unmet.text if unmet else ""

@@ -137,7 +137,7 @@ def test_names_of_hosts_follow_them(rule: str, new: str) -> None:
 
 
 def test_a_host_that_does_not_exist_is_refused() -> None:
-    with pytest.raises(InvalidArgument, match="Shoal has no host z, only x"):
+    with pytest.raises(InvalidArgument, match="Shoal has no node z, only x"):
         successors(Inventory(nodes=nodes("a")), Inventory(nodes=nodes("x")), {"a": "z"})
 
 
@@ -159,8 +159,8 @@ def test_what_would_lose_data_is_a_problem() -> None:
     writer = Container(id="cron", state="running", mounts=(MountPoint(name="data"),))
     busy = {"id-a": replace(both.engines["id-a"], containers=[writer])}
     for survey, sentence in (
-        (replace(both, successors=one_host), "would go to one host"),
-        (replace(both, successors={}), "has no host in Shoal"),
+        (replace(both, successors=one_host), "would be copied to the same node"),
+        (replace(both, successors={}), "has no node in Shoal"),
         (replace(both, engines={}), "add --from ssh://root@b"),
         (replace(both, engines=busy), "container cron uses volume data on a"),
         (replace(both, shoal=replace(both.shoal, services={"db": db})), "of that name"),
