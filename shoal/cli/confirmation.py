@@ -20,11 +20,11 @@ def has_terminal() -> bool:
 
 
 async def confirm(lines: Sequence[str], question: str = "Continue?") -> None:
-    """Show the lines and ask on the terminal. Raise unless the answer is yes."""
+    """Show the lines and prompt on the terminal. Raise unless the answer is yes."""
     text = "".join(f"{printable(line)}\n" for line in lines) + f"{question} [y/N] "
     print(text, end="", file=sys.stderr, flush=True)
     terminal = sys.stdin.fileno()
-    if not sys.stderr.isatty():  # or the command would wait on a question that nobody sees
+    if not sys.stderr.isatty():  # otherwise the command would wait on an invisible prompt
         with suppress(OSError):  # the terminal may be open for reading only
             os.write(terminal, text.encode(errors="replace"))
     loop, typed = asyncio.get_running_loop(), asyncio.Event()

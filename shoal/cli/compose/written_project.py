@@ -1,7 +1,7 @@
-"""Chooses what managers keep of a project's files, for the dashboard's editor.
+"""Selects the project files that managers store for the dashboard's editor.
 
-Whoever may edit can read all of it. So it has the texts of Compose files without secrets'
-contents, and of all variables only those that go into specs and configs.
+Anyone who may edit can read all of it. So Compose files are stored without secret contents, and
+only variables that end up in specs and configs are included.
 """
 
 import re
@@ -23,7 +23,7 @@ _VARIABLE = re.compile(r"\$\$|\$\{?(\w+)", re.ASCII)
 
 
 class _Recorder(SpecReader):
-    """Notes the files that it reads, and the variables that those name."""
+    """Records the files it reads and the variables they reference."""
 
     def __init__(self, directory: Path, files: Files, profiles: Collection[str]) -> None:
         super().__init__(directory, files, profiles)
@@ -38,7 +38,7 @@ class _Recorder(SpecReader):
         for document in found:
             values, configs = repr(document.content), definitions(document.content, "configs")
             self.named.update(_VARIABLE.findall(values.replace("'~", "$HOME/")))
-            self.named.update(str(one.get("environment")) for one in configs.values())
+            self.named.update(str(config.get("environment")) for config in configs.values())
         return found
 
     @override
@@ -57,9 +57,12 @@ class _Recorder(SpecReader):
 
 
 def written_project(project: Project, merged: Sequence[Path], files: Files) -> WrittenProject:
-    """Return what to keep of a project that was loaded from `merged`, or raise why nothing."""
+    """Return what managers store of a project loaded from `merged`.
+
+    Raises if nothing can be stored.
+    """
     active, inactive = (
-        {profile for one in services.values() for profile in one.get("profiles", ())}
+        {profile for service in services.values() for profile in service.get("profiles", ())}
         for services in (project.services, project.inactive_services)
     )
     reader = _Recorder(project.directory, files, active - inactive)
@@ -72,7 +75,9 @@ def written_project(project: Project, merged: Sequence[Path], files: Files) -> W
     }
 
     def in_use(values: Mapping[str, str]) -> dict[str, str]:
-        return dict(one for one in values.items() if one[0] in reader.named or one in in_specs)
+        return dict(
+            item for item in values.items() if item[0] in reader.named or item in in_specs
+        )
 
     written = WrittenProject(
         directory=str(project.directory),
@@ -92,7 +97,8 @@ def written_project(project: Project, merged: Sequence[Path], files: Files) -> W
 
 def _without_secrets(text: str, file: str) -> str:
     for name in spelled_out_secrets(text, file):
-        # Removing it first shows whether an anchor gives the content, and would keep it.
+        # Removing the key first reveals content inherited from an anchor, which would be
+        # stored.
         place = ("secrets", name, "content")
         if name in spelled_out_secrets(with_value(text, place, ABSENT), file):
             raise InvalidArgument(f"{file} has the content of secret {name}: move it to a file")

@@ -23,12 +23,12 @@ def addresses(host: CheckedHost) -> Iterable[Finding]:
 def judge_routes(
     routes: Sequence[Mapping[str, Any]], networks: Sequence[Mapping[str, Any]], prefix: str
 ) -> Iterator[Finding]:
-    """Judge the `routes` that `ip -j` lists and the `networks` that the Engine API lists."""
+    """Evaluate `routes` from `ip -j` against `networks` from the Engine API."""
     subnets = {
-        one["Subnet"]: f"network {network['Name']}"
+        pool["Subnet"]: f"network {network['Name']}"
         for network in networks
         if network["Driver"] == "overlay" and not network["Ingress"]
-        for one in network["IPAM"].get("Config") or ()
+        for pool in network["IPAM"].get("Config") or ()
     }
     others = []
     for route in routes:
@@ -49,9 +49,9 @@ def judge_routes(
     for sentence in conflicts:
         yield problem(
             sentence,
-            "networks: make them anew, without --subnet or with another one; hosts' containers:"
-            " make the network `ingress` anew with a --subnet where nobody is; containers on"
-            " `bridge`: put them on a network of their own",
+            "networks: recreate them, without --subnet or with another one; hosts'"
+            " containers: recreate the network `ingress` with an unused --subnet;"
+            " containers on `bridge`: put them on a network of their own",
         )
     if not conflicts:
-        yield ok("no network of the cluster lies where this host reaches others by itself")
+        yield ok("no cluster network overlaps with this host's other routes")

@@ -1,4 +1,4 @@
-"""Asks the agent of the checked host, which may not run."""
+"""Queries the checked host's agent, which may not be running."""
 
 import json
 from pathlib import Path

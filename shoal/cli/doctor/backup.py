@@ -12,7 +12,7 @@ from shoal.model.backup import BACKUP_PATH, BackupStatus
 def backup(host: CheckedHost) -> Iterable[Finding]:
     answer = ask_agent(host, BACKUP_PATH)
     if answer is None:
-        return [ok("no manager answers on this host, and only managers know of backups")]
+        return [ok("no manager responds on this host, and only managers track backups")]
     return [judge_backup(msgspec.convert(answer, BackupStatus))]
 
 
@@ -22,4 +22,4 @@ def judge_backup(status: BackupStatus) -> Finding:
         return warning(status.overdue, f"take one: `shoal backup {command}`")
     if status.last_at is None:
         return ok("no backup was taken yet: see `shoal backup --help`")
-    return ok(f"the last backup is of {status.last_at:%Y-%m-%d %H:%M} UTC")
+    return ok(f"the last backup was taken at {status.last_at:%Y-%m-%d %H:%M} UTC")

@@ -22,7 +22,7 @@ def control_groups(host: CheckedHost) -> Iterable[Finding]:
 
 
 def judge(mounts: str, offered: str) -> Iterable[Finding]:
-    """Return findings.
+    """Evaluate the cgroup mounts and controllers.
 
     `offered` is cgroup.controllers of the v2 root, empty if there is none.
     """
@@ -36,7 +36,7 @@ def judge(mounts: str, offered: str) -> Iterable[Finding]:
     v2 = any(kind == "cgroup2" for _, _, kind, *_ in kinds)
     if not v1 and not v2:
         yield problem(
-            "no control groups are mounted: containers cannot be limited nor found",
+            "no control groups are mounted: containers cannot be limited or tracked",
             "mount them: `mount -t cgroup2 none /sys/fs/cgroup`",
         )
         return
@@ -47,7 +47,8 @@ def judge(mounts: str, offered: str) -> Iterable[Finding]:
     missing_required = sorted(missing & _REQUIRED.keys())
     for name in missing_required:
         yield problem(
-            f"the {name} controller is missing ({layout}): {_REQUIRED[name]} cannot be kept",
+            f"the {name} controller is missing ({layout}): {_REQUIRED[name]} cannot be"
+            " enforced",
             _enable(name),
         )
     for name in sorted(missing - set(missing_required)):

@@ -1,7 +1,7 @@
 """Check the host's clock against the managers' clocks, and the dates of its certificate.
 
-Managers answer anybody on their port for joining, with the date in a header. That is exact
-enough to find a clock so wrong that new certificates are not valid yet.
+A manager's join port responds to any client with a Date header. That is precise enough to
+detect a clock so wrong that new certificates are not valid yet.
 """
 
 import socket
@@ -38,8 +38,8 @@ def skew(host: CheckedHost) -> Iterable[Finding]:
             ahead = _clock_difference(address, port, context)
         except (OSError, ValueError) as error:
             yield warning(
-                f"manager {manager} does not tell its time: {error}",
-                f"see whether {address} is up and {port}/tcp open from here",
+                f"cannot read the time of manager {manager}: {error}",
+                f"check that {address} is up and {port}/tcp is reachable from here",
             )
         else:
             yield judge_skew(manager, ahead)
@@ -52,7 +52,7 @@ def judge_skew(manager: str, ahead: timedelta) -> Finding:
         return ok(f"the clock agrees with that of manager {manager}")
     side = "behind" if ahead > timedelta() else "ahead of"
     says = f"this clock is {difference.total_seconds():.0f} s {side} that of manager {manager}"
-    helps = "have both kept by NTP (chrony or systemd-timesyncd)"
+    helps = "synchronize both with NTP (chrony or systemd-timesyncd)"
     return problem(says, helps) if difference > MAX_SKEW else warning(says, helps)
 
 
@@ -68,8 +68,8 @@ def judge_dates(begins: datetime, ends: datetime, now: datetime) -> Finding:
     """Judge whether a certificate with these dates is valid now."""
     if now < begins:
         return problem(
-            f"the node's certificate is valid from {begins.isoformat()}: the clock is late",
-            "set the clock right",
+            f"the node's certificate is valid from {begins.isoformat()}: the clock is behind",
+            "correct the clock",
         )
     if now >= ends:
         return problem(
@@ -83,7 +83,7 @@ def _identity(host: CheckedHost) -> Identity | Finding:
     try:
         return IdentityStore(Path(host.config.state) / "identity").load()
     except NotFound:
-        return ok("this host is in no cluster")
+        return ok("this host is not in a cluster")
     except Internal as error:
         return problem(str(error), "restore the state directory from a backup, or join again")
 

@@ -19,12 +19,12 @@ _MARKS = {Level.OK: " ok ", Level.WARNING: "warn", Level.PROBLEM: "FAIL"}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--json", action="store_true", help="one JSON object")
-    parser.add_argument("--quiet", action="store_true", help="only what is not well")
+    parser.add_argument("--json", action="store_true", help="print one JSON object")
+    parser.add_argument("--quiet", action="store_true", help="print only warnings and problems")
     parser.add_argument("--config", type=Path, metavar="FILE", help=f"TOML; {DEFAULT_FILE}")
     parser.add_argument("--state", metavar="DIR", help="the host's state directory")
     parser.add_argument("--run", metavar="DIR", help="the host's run directory")
-    parser.add_argument("--address", metavar="ADDR", help="the host's address")
+    parser.add_argument("--address", metavar="ADDR", help="the host's IP address")
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -33,8 +33,8 @@ def run(arguments: argparse.Namespace) -> int:
     json_output, quiet = flags.pop("json"), flags.pop("quiet")
     flags["address"] = flags["address"] or "127.0.0.1"  # works without a route too
     host = CheckedHost(config=with_chosen_ports(load_config(flags.pop("config"), flags)))
-    found = [(check.subject, each) for check in CHECKS for each in run_check(check, host)]
-    has_problem = any(each.level is Level.PROBLEM for _, each in found)
+    found = [(check.subject, finding) for check in CHECKS for finding in run_check(check, host)]
+    has_problem = any(finding.level is Level.PROBLEM for _, finding in found)
     sys.stdout.write(as_json(found) if json_output else as_text(found, quiet=quiet))
     return int(has_problem)
 
@@ -44,13 +44,17 @@ def run_check(check: Check, host: CheckedHost) -> list[Finding]:
     try:
         return list(check.run(host))
     except OSError as error:
-        return [problem(f"could not be looked at: {error}", "run it as root; else report it")]
+        return [
+            problem(
+                f"the check failed: {error}", "run it as root; if it still fails, report it"
+            )
+        ]
 
 
 def as_json(found: list[tuple[str, Finding]]) -> str:
     """Return all findings and the number of each level as JSON."""
     rows: list[dict[str, Any]] = [
-        {"subject": subject, **msgspec.to_builtins(each)} for subject, each in found
+        {"subject": subject, **msgspec.to_builtins(finding)} for subject, finding in found
     ]
     counts = {level.value: sum(e.level is level for _, e in found) for level in Level}
     return msgspec.json.encode({"counts": counts, "findings": rows}).decode() + "\n"
@@ -65,10 +69,10 @@ def as_text(found: list[tuple[str, Finding]], *, quiet: bool) -> str:
         lines.append(f"[{_MARKS[each.level]}] {subject}: {each.says}")
         if each.helps:
             lines.append(f"       {each.helps}")
-    problems = sum(each.level is Level.PROBLEM for _, each in found)
-    warnings = sum(each.level is Level.WARNING for _, each in found)
+    problems = sum(finding.level is Level.PROBLEM for _, finding in found)
+    warnings = sum(finding.level is Level.WARNING for _, finding in found)
     lines.append(
-        f"{problems} problems, {warnings} warnings, "
-        f"{len(found) - problems - warnings} checks are well"
+        f"{problems} problems, {warnings} warnings, {len(found) - problems - warnings}"
+        " checks passed"
     )
     return "\n".join(lines) + "\n"

@@ -15,7 +15,7 @@ from shoal.model.access.api import ACCESS_PATH, AccessStatus
 
 
 def dashboard(host: CheckedHost) -> Iterable[Finding]:
-    """Ask the manager, and look for firewalls in the way."""
+    """Query the manager, and check for firewalls that block the port."""
     if (answer := ask_agent(host, ACCESS_PATH)) is None:
         return
     status = msgspec.convert(answer, AccessStatus)
@@ -25,7 +25,7 @@ def dashboard(host: CheckedHost) -> Iterable[Finding]:
 
 
 def judge_access(status: AccessStatus, now: datetime) -> Iterator[Finding]:
-    """Judge the port, and the certificates of those who use it."""
+    """Evaluate the user API port and the users' certificates."""
     if status.error:
         yield problem("this manager serves neither dashboard nor `shoal access`", status.error)
     elif status.listening:
@@ -33,6 +33,7 @@ def judge_access(status: AccessStatus, now: datetime) -> Iterator[Finding]:
     for user in status.users:
         if (ends := user.certificate_expires) is not None and ends - now < SOON:
             yield warning(
-                f"the last day of the certificate of user {user.name} is {ends:%Y-%m-%d}",
-                f"`shoal access update {shlex.quote(user.name)} --certificate` makes a new one",
+                f"the certificate of user {user.name} expires on {ends:%Y-%m-%d}",
+                f"`shoal access update {shlex.quote(user.name)} --certificate` issues a new"
+                " one",
             )

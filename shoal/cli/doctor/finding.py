@@ -1,4 +1,4 @@
-"""What a check returns, and the host that it gets."""
+"""The result of a check, and the host that it inspects."""
 
 from collections.abc import Sequence
 from enum import StrEnum
@@ -10,7 +10,7 @@ from shoal.common.linux.programs import ProgramResult, run_program
 
 
 class Level(StrEnum):
-    """How bad a finding is. Problems stop Shoal from working, warnings may do so later."""
+    """Severity of a finding. Problems stop Shoal from working; warnings may do so later."""
 
     OK = "ok"
     WARNING = "warning"

@@ -42,7 +42,9 @@ def judge_version(release: str) -> Finding:
     """Judge whether a kernel of this release is new enough."""
     numbers = re.match(r"(\d+)\.(\d+)", release)
     if numbers is None:
-        return warning(f"the kernel's release {release!r} tells no version", "see `uname -r`")
+        return warning(
+            f"cannot parse a version from the kernel release {release!r}", "see `uname -r`"
+        )
     if (int(numbers[1]), int(numbers[2])) < OLDEST:
         return problem(
             f"the kernel is {release}; Shoal needs {OLDEST[0]}.{OLDEST[1]} or newer",
@@ -56,7 +58,7 @@ def root(host: CheckedHost) -> Iterable[Finding]:
     del host
     if os.geteuid() == 0:
         return []
-    return [problem("this is not root: much cannot be looked at", "run it as root")]
+    return [problem("not running as root: many checks cannot run", "run it as root")]
 
 
 def features(host: CheckedHost) -> Iterable[Finding]:
@@ -83,11 +85,11 @@ mount -t overlay none -o lowerdir=/mnt/lower,upperdir=/mnt/upper,workdir=/mnt/wo
 
 
 def judge_trial(name: str, module: str, status: int, output: str) -> Finding:
-    """Return a finding from the exit status and output of such an attempt."""
+    """Return a finding from a probe's exit status and output."""
     if status == 0:
-        return ok(f"the kernel makes {name}")
+        return ok(f"the kernel can create {name}")
     reason = output.splitlines()[0] if output else f"status {status}"
     return problem(
-        f"the kernel does not make {name}: {reason}",
+        f"the kernel cannot create {name}: {reason}",
         f"load its module (`modprobe {module}`), or boot a kernel that has it",
     )

@@ -27,4 +27,4 @@ def judge(name: str, number: int, recommended: int) -> Finding:
     """Judge whether a limit is high enough."""
     if number >= recommended:
         return ok(f"{name} is {number}")
-    return warning(f"{name} is {number}, which is little", f"`sysctl -w {name}={recommended}`")
+    return warning(f"{name} is {number}, which is low", f"`sysctl -w {name}={recommended}`")

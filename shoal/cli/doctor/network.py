@@ -25,7 +25,7 @@ class BaseChain(msgspec.Struct, frozen=True):
 
     @property
     def path(self) -> str:
-        """Its name as `nft` takes it."""
+        """Its name in `nft` syntax."""
         return f"{self.family} {self.table} {self.name}"
 
 
@@ -51,17 +51,17 @@ def firewalls(host: CheckedHost, *, opened_by_agent: bool = False) -> Iterable[F
 
 
 def _without_opened_tables(objects: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
-    chains = [each["chain"] for each in objects if "chain" in each]
+    chains = [entry["chain"] for entry in objects if "chain" in entry]
     opened = {
         (chain["family"], chain["table"])
         for chain in chains
         if chain["name"] == "DOCKER-USER" or chain["table"] == "firewalld"
     }
     return [
-        each
-        for each in objects
-        if "chain" not in each
-        or (each["chain"]["family"], each["chain"]["table"]) not in opened
+        entry
+        for entry in objects
+        if "chain" not in entry
+        or (entry["chain"]["family"], entry["chain"]["table"]) not in opened
     ]
 
 
@@ -70,23 +70,23 @@ def judge_rules(
 ) -> Iterator[Finding]:
     """Return findings about all tables but ours. `objects` is the output of `nft -j`."""
     ours = f"shoal_{instance}"
-    rules = [each["rule"] for each in objects if "rule" in each]
+    rules = [entry["rule"] for entry in objects if "rule" in entry]
     for chain in _dropping_chains(objects, ours):
         own = [r for r in rules if _chain_of(r) == (chain.family, chain.table, chain.name)]
         of_ufw = _ufw_rules(chain, own, rules)
         own += of_ufw or ()
         if chain.hook == "forward" and not _accepts_our_bridges(chain, own, rules, instance):
             yield problem(
-                f"the nftables chain `{chain.path}` drops forwarded packets: containers reach"
-                " nothing, and their published ports do not answer from outside",
+                f"the nftables chain `{chain.path}` drops forwarded packets: containers have"
+                " no network access, and their published ports are unreachable from outside",
                 _how_to_accept(chain, instance) if of_ufw is None else _ufw_routes(instance),
             )
         elif chain.hook == "input" and not _accepts(own, vxlan_port):
             yield warning(
                 f"the nftables chain `{chain.path}` drops incoming packets, and no rule in it"
                 f" names UDP port {vxlan_port}: hosts may not reach each other's containers",
-                f"`nft insert rule {chain.path} udp dport {vxlan_port} accept`, and the same"
-                " in what makes this table"
+                f"`nft insert rule {chain.path} udp dport {vxlan_port} accept`, and add the"
+                " rule to the configuration that creates this table"
                 if of_ufw is None
                 else f"`ufw allow proto udp from NETWORK to any port {vxlan_port}`",
             )
@@ -113,16 +113,16 @@ def dashboard_firewalls(host: CheckedHost, port: int) -> Iterator[Finding]:
 def judge_dashboard_port(
     objects: Sequence[Mapping[str, Any]], instance: str, port: int
 ) -> Iterator[Finding]:
-    """Look at whole tables: ufw and firewalld keep their ports in chains of their own."""
-    rules = [each["rule"] for each in objects if "rule" in each]
+    """Check whole tables: ufw and firewalld keep ports in separate chains."""
+    rules = [entry["rule"] for entry in objects if "rule" in entry]
     for chain in _dropping_chains(objects, f"shoal_{instance}"):
         of_table = (rule for rule in rules if rule["table"] == chain.table)
         if chain.hook == "input" and not _accepts(of_table, port):
             yield warning(
                 f"the nftables chain `{chain.path}` drops incoming packets, and no rule names"
                 f" TCP port {port}: the dashboard may be reached only through ssh://",
-                f"if people need it: `nft insert rule {chain.path} tcp dport {port} accept`,"
-                " and the same in what makes this table",
+                f"if users need it: `nft insert rule {chain.path} tcp dport {port} accept`,"
+                " and add the rule to the configuration that creates this table",
             )
 
 
@@ -132,8 +132,8 @@ def judge_legacy(program: str, listing: str, instance: str) -> Iterator[Finding]
     if "-P FORWARD DROP" not in lines or f"--comment shoal_{instance} " in listing:
         return
     yield problem(
-        f"the policy of {program}'s chain FORWARD is DROP: containers reach nothing, and their"
-        " published ports do not answer from outside",
+        f"the policy of {program}'s chain FORWARD is DROP: containers have no network"
+        " access, and their published ports are unreachable from outside",
         f"`{program} -I FORWARD -i {instance}-+ -j ACCEPT` and the same with `-o`",
     )
 
@@ -143,8 +143,8 @@ def _dropping_chains(objects: Sequence[Mapping[str, Any]], ours: str) -> Iterato
     for each in objects:
         if "rule" in each:
             last[_chain_of(each["rule"])] = each["rule"]["expr"]
-    for each in objects:
-        chain = each.get("chain", {})
+    for entry in objects:
+        chain = entry.get("chain", {})
         if chain.get("type") != "filter" or chain["table"] == ours:
             continue
         if chain["hook"] not in ("forward", "input"):
@@ -166,7 +166,7 @@ def _accepts_our_bridges(
     rules: Sequence[Mapping[str, Any]],
     instance: str,
 ) -> bool:
-    """Whether the chain, Docker's chain for users or firewalld accepts our bridges."""
+    """Whether the chain, DOCKER-USER or firewalld accepts our bridges."""
     called = [
         rule
         for rule in rules
@@ -178,10 +178,10 @@ def _accepts_our_bridges(
 
 
 def _accepts(rules: Iterable[Mapping[str, Any]], what: str | int) -> bool:
-    """Whether a rule that does not drop names this port, or interfaces with this prefix."""
+    """Whether a non-dropping rule matches this port or interface prefix."""
     for rule in rules:
         text = json.dumps(rule["expr"])
-        dropping = any(word in each for each in rule["expr"] for word in _DROPPING)
+        dropping = any(word in expression for expression in rule["expr"] for word in _DROPPING)
         sought = re.escape(f'"{what}') if isinstance(what, str) else rf"[ \[]{what}\b"
         if re.search(sought, text) and not dropping:
             return True
@@ -190,9 +190,9 @@ def _accepts(rules: Iterable[Mapping[str, Any]], what: str | int) -> bool:
 
 def _how_to_accept(chain: BaseChain, instance: str) -> str:
     return (
-        f"let what goes through Shoal's bridges pass there, Shoal's own table still decides:"
-        f' `nft insert rule {chain.path} iifname "{instance}-*" accept` and the same with'
-        " `oifname`, also in what makes this table"
+        "accept traffic of Shoal's bridges there (Shoal's own table still filters it): `nft"
+        f' insert rule {chain.path} iifname "{instance}-*" accept` and the same with'
+        " `oifname`, also in the configuration that creates this table"
     )
 
 
@@ -248,10 +248,11 @@ def judge_forwarding(family: str, value: str, *, needed: bool) -> Finding:
         return warning(f"the kernel has no {family}", "boot a kernel that has it, if needed")
     if value == "0" and needed:
         return warning(
-            f"{family} forwarding is off though Shoal runs: something switches it off",
-            "look for it in /etc/sysctl.conf and /etc/sysctl.d; the agent switches it on again",
+            f"{family} forwarding is off although Shoal is running: another program disables"
+            " it",
+            "check /etc/sysctl.conf and /etc/sysctl.d; the agent enables it again",
         )
-    state = "on" if value == "1" else "off; the agent switches it on with the first need"
+    state = "on" if value == "1" else "off; the agent enables it when needed"
     return ok(f"{family} forwarding is {state}")
 
 
@@ -270,6 +271,7 @@ def judge_encryption(*, kernel: bool, program: bool) -> Finding:
     if program:
         return ok("networks can be encrypted by wireguard-go, slowly: the kernel has none")
     return warning(
-        "neither the kernel nor a program has WireGuard: encrypted networks cannot be here",
+        "neither the kernel nor a program has WireGuard: this host cannot use encrypted"
+        " networks",
         "`apt-get install wireguard-go`, or a kernel with CONFIG_WIREGUARD",
     )

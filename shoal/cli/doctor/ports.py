@@ -1,4 +1,4 @@
-"""Check whether the host's ports are free or used by its own daemons, and else by whom."""
+"""Check that the host's ports are free or used by Shoal, and report other owners."""
 
 import socket
 from collections.abc import Iterable, Mapping
@@ -24,7 +24,7 @@ from shoal.common.host.swarm_ports import beside_swarm, describe_ports, is_swarm
 
 
 def with_chosen_ports(config: HostConfig) -> HostConfig:
-    """Return the configuration with the ports that init or join has taken, or would take."""
+    """Return the configuration with the ports that init or join uses."""
     return beside_swarm(config) if _avoids_swarm(config) else config
 
 
@@ -61,11 +61,11 @@ def judge(
     if taken.pid is None and udp:
         return warning(
             f"port {name} is held by the kernel: a VXLAN device, Shoal's or another's",
-            f"`ip -d link show type vxlan` tells; `{port.setting}` in host.toml is another way",
+            f"check `ip -d link show type vxlan`, or change `{port.setting}` in host.toml",
         )
     return problem(
         f"port {name} is taken by {taken}",
-        f"end that, or give this host another port (`{port.setting}` in host.toml)",
+        f"stop that process, or give this host another port (`{port.setting}` in host.toml)",
     )
 
 

@@ -82,9 +82,7 @@ def judge(program: Program, path: str, output: str) -> Finding:
         )
     number = find_version(output)
     if program.oldest and not number:
-        return warning(
-            f"{path} tells no version: {output[:80]!r}", "see whether it runs at all"
-        )
+        return warning(f"{path} reports no version: {output[:80]!r}", "check that it runs")
     if number < program.oldest:
         oldest = ".".join(map(str, program.oldest))
         return problem(
@@ -105,7 +103,8 @@ def judge_runtimes(
             yield crun_finding
             return
         yield warning(
-            f"{crun_finding.says}: runc takes its place, at twice the work", crun_finding.helps
+            f"{crun_finding.says}: runc is used instead, with twice the overhead",
+            crun_finding.helps,
         )
     yield judge(RUNC, *runc)
 
@@ -116,7 +115,8 @@ def judge_etcd(number: Version) -> Iterable[Finding]:
         make = problem if bug.is_severe else warning
         yield make(
             f"etcd {version_text(number)} {bug.what}",
-            f"use etcd {version_text(bug.fixed_in)} or newer: `etcd` in host.toml names it",
+            f"use etcd {version_text(bug.fixed_in)} or newer: set `etcd` in host.toml to its"
+            " path",
         )
 
 

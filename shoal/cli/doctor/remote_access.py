@@ -23,7 +23,7 @@ _RENEW = "replace the file with a renewed certificate; that takes effect without
 def listening(host: CheckedHost) -> Iterable[Finding]:
     """Check whether the ports of the setting `hosts` are free or used by this host."""
     ours = ports.own_pids(host.config)
-    for number in sorted({parse_host(each).port for each in host.config.hosts}):
+    for number in sorted({parse_host(url).port for url in host.config.hosts}):
         taken = None if is_free(number, socket.SOCK_STREAM) else port_owner(number)
         yield ports.judge(Port("hosts", "the API on TCP"), number, taken=taken, ours=ours)
 
@@ -37,7 +37,7 @@ def certificates(host: CheckedHost) -> Iterable[Finding]:
         files.context()
     except InvalidArgument as error:
         yield problem(
-            f"nobody can use the API on TCP: {error}", "see docs/guides/users-and-roles.md"
+            f"clients cannot use the API on TCP: {error}", "see docs/guides/users-and-roles.md"
         )
         return
     key = Path(host.config.tlskey)

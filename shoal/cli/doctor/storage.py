@@ -43,9 +43,9 @@ def judge_space(directory: str, free: int, total: int) -> Finding:
     says = f"{directory} has {free / _GIGABYTE:.1f} of {total / _GIGABYTE:.1f} GB free"
     helps = f"{ADVICE}, or use another disk (`state`)"
     if is_full(free, total):
-        return problem(f"{says}: it is full, and nothing can be made or pulled", helps)
+        return problem(f"{says}: it is full, so nothing can be created or pulled", helps)
     if free < MIN_FREE:
-        return problem(f"{says}: the store may stop to take writes", helps)
+        return problem(f"{says}: the store may stop accepting writes", helps)
     return warning(says, helps) if free < LOW_FREE else ok(says)
 
 
@@ -68,7 +68,7 @@ def ownership(host: CheckedHost) -> Iterable[Finding]:
     """Check who owns the state directory, who can read its secrets, and if it is in use."""
     state = Path(host.config.state)
     if not state.exists():
-        return [ok(f"{state} is not there yet: the host makes it")]
+        return [ok(f"{state} does not exist yet: the host creates it")]
     found = [judge_owner(str(state), state.stat().st_uid, state.stat().st_mode)]
     secrets = (state / "identity" / "node.key", state / "manager", state / "etcd")
     found += [judge_secret(str(path), path.stat().st_mode) for path in secrets if path.exists()]
@@ -90,15 +90,15 @@ def judge_owner(path: str, owner: int, mode: int) -> Finding:
     if owner != 0:
         return problem(f"{path} belongs to user {owner}", f"`chown root: {path}`")
     if mode & (stat.S_IWGRP | stat.S_IWOTH):
-        return problem(f"{path} can be written by others than root", f"`chmod 711 {path}`")
-    return ok(f"{path} is root's")
+        return problem(f"{path} is writable by users other than root", f"`chmod 711 {path}`")
+    return ok(f"{path} is owned by root")
 
 
 def judge_secret(path: str, mode: int) -> Finding:
     """Judge whether only root can read a file or directory."""
     if mode & (stat.S_IRWXG | stat.S_IRWXO):
-        return problem(f"{path} can be read by others than root", f"`chmod go= {path}`")
-    return ok(f"{path} is closed to others than root")
+        return problem(f"{path} is readable by users other than root", f"`chmod go= {path}`")
+    return ok(f"{path} is accessible only to root")
 
 
 def sync(host: CheckedHost) -> Iterable[Finding]:
@@ -122,12 +122,13 @@ def sync(host: CheckedHost) -> Iterable[Finding]:
 def judge_sync(directory: str, seconds: float) -> Finding:
     """Return a finding; nine of ten writes took no more than `seconds`."""
     says = (
-        f"a small write to {directory} is on disk after {seconds * 1000:.1f} ms (90 % of them)"
+        f"a small write to {directory} takes {seconds * 1000:.1f} ms to reach the disk (90th"
+        " percentile)"
     )
     if seconds > SLOW_SYNC:
         return warning(
             f"{says}: managers may lose their leader under load",
-            "give managers' state a disk of its own, an SSD if there is one",
+            "put the managers' state on a dedicated disk, preferably an SSD",
         )
     return ok(says)
 
@@ -136,7 +137,7 @@ def store(host: CheckedHost) -> Iterable[Finding]:
     """Check how full this host's etcd member is."""
     socket = Path(host.config.state) / "etcd" / SOCKET_NAME
     if not socket.exists():
-        return [ok("this host has no part of the managers' store")]
+        return [ok("this host has no member of the managers' store")]
     try:
         return [judge_store(asyncio.run(read_usage(socket)))]
     except Unavailable as error:
@@ -152,4 +153,4 @@ def judge_store(usage: StoreUsage) -> Finding:
 
 def _existing_parent(path: Path) -> Path:
     """Return the directory, or its nearest parent that exists."""
-    return next(each for each in (path, *path.parents) if each.is_dir())
+    return next(directory for directory in (path, *path.parents) if directory.is_dir())

@@ -29,13 +29,13 @@ def judge_path(peer: str, mtu: int, *, answers: bool, full: bool) -> Finding:
     if not answers:
         return warning(
             f"{peer} does not answer pings: whether packets of {mtu} bytes pass is unknown",
-            "let ICMP pass between the hosts to know",
+            "allow ICMP between the hosts to find out",
         )
     return problem(
-        f"{peer} answers, but packets of {mtu} bytes do not pass on the way: large answers of"
-        " containers there get lost",
-        "give the hosts' link the MTU of the way, or networks a smaller one (`docker network"
-        f" create --opt com.docker.network.driver.mtu=...`, {_VXLAN_OVERHEAD} less)",
+        f"{peer} answers, but packets of {mtu} bytes do not pass: large responses from its"
+        " containers are lost",
+        "set the hosts' link to the path MTU, or give networks a smaller one (`docker"
+        f" network create --opt com.docker.network.driver.mtu=...`, {_VXLAN_OVERHEAD} less)",
     )
 
 
@@ -55,15 +55,15 @@ def judge_tunnel(peer: str, port: int, *, through: bool, plainly: bool) -> Findi
         return ok(f"{peer} answers through VXLAN (UDP port {port})")
     if not plainly:
         return warning(
-            f"{peer} answers neither plainly nor through VXLAN (UDP port {port}): it is off, or"
-            " nothing passes to it",
+            f"{peer} answers neither directly nor through VXLAN (UDP port {port}): it is"
+            " down or unreachable",
             "check that host and the firewalls between; a host behind NAT needs a VPN",
         )
     return problem(
-        f"{peer} answers, but not through VXLAN (UDP port {port}): containers of the two hosts"
-        " do not reach each other, and published ports lead to none of its tasks",
-        f"let UDP port {port} pass between the hosts, both ways; `shoal doctor` on {peer} tells"
-        " whether its own rules drop it",
+        f"{peer} answers, but not through VXLAN (UDP port {port}): containers on the two"
+        " hosts cannot reach each other, and published ports cannot route to its tasks",
+        f"allow UDP port {port} between the hosts, in both directions; `shoal doctor` on"
+        f" {peer} shows whether its own rules drop it",
     )
 
 
@@ -82,7 +82,7 @@ def handshakes(host: CheckedHost) -> Iterable[Finding]:
 def judge_handshakes(
     endpoints: Mapping[str, str], last: Mapping[str, str]
 ) -> Iterator[Finding]:
-    """Judge each host's last answer (0: never). Both mappings are by the host's public key."""
+    """Evaluate each peer's last handshake (0: never). Both mappings are keyed by public key."""
     for key, endpoint in sorted(endpoints.items(), key=lambda each: each[1]):
         peer, _, port = endpoint.rpartition(":")
         if not port.isdigit():  # its address is not known yet
@@ -93,7 +93,7 @@ def judge_handshakes(
             yield problem(
                 f"{peer} has never answered WireGuard's handshake (UDP port {port}): encrypted"
                 " networks do not reach it",
-                f"let UDP port {port} pass between the hosts, both ways",
+                f"allow UDP port {port} between the hosts, in both directions",
             )
 
 
@@ -103,19 +103,19 @@ def _two_columns(text: str) -> dict[str, str]:
 
 
 def _peers(host: CheckedHost) -> dict[str, str]:
-    """Return the gateway network's other hosts: address in that network by host address."""
+    """Map each other host's IP address to its address in the gateway network."""
     device = f"{host.config.link_prefix}-x"
     listed = host.run(("bridge", "-j", "fdb", "show", "dev", device))
     if listed.status != 0:
         return {}
-    entries = [each for each in json.loads(listed.output or "[]") if "dst" in each]
+    entries = [entry for entry in json.loads(listed.output or "[]") if "dst" in entry]
     known = host.run(("ip", "-j", "-4", "neigh", "show", "dev", device))
     inside = {
-        each["lladdr"]: each["dst"]
-        for each in json.loads(known.output or "[]")
-        if known.status == 0 and "lladdr" in each
+        neighbor["lladdr"]: neighbor["dst"]
+        for neighbor in json.loads(known.output or "[]")
+        if known.status == 0 and "lladdr" in neighbor
     }
-    return {each["dst"]: inside.get(each["mac"], "") for each in entries}
+    return {entry["dst"]: inside.get(entry["mac"], "") for entry in entries}
 
 
 def _mtu_towards(host: CheckedHost, peer: str) -> int:

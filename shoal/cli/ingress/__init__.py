@@ -1,1 +1,1 @@
-"""`shoal ingress`: HTTPS on every host."""
+"""`shoal ingress`: HTTPS on every node."""

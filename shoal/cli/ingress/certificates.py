@@ -40,9 +40,9 @@ def add_commands(commands: "argparse._SubParsersAction[argparse.ArgumentParser]"
         help="certificate, chain and key as PEM, in any order; - is standard input",
     )
     add.set_defaults(action=_add)
-    remove = verbs.add_parser("rm", help="remove a certificate; a name in use gets a new one")
+    remove = verbs.add_parser("rm", help="remove a certificate; a domain in use gets a new one")
     remove.set_defaults(action=_remove)
-    retry = verbs.add_parser("retry", help="try a failed order again now")
+    retry = verbs.add_parser("retry", help="retry a failed certificate order now")
     retry.set_defaults(action=_retry)
     for parser in (remove, retry):
         parser.add_argument("name", metavar="DOMAIN", help="a domain or wildcard from the list")
@@ -51,7 +51,7 @@ def add_commands(commands: "argparse._SubParsersAction[argparse.ArgumentParser]"
 
 
 def read_pem_files(names: Sequence[str]) -> str:
-    """Return the text of all files; the manager sorts out the blocks."""
+    """Return the concatenated files; the manager separates the PEM blocks."""
     return "\n".join(map(_read_pem_file, names))
 
 
@@ -111,7 +111,7 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _retry(client: Client, arguments: argparse.Namespace) -> int:
     await client.send("POST", f"{_path(arguments.name)}/retry")
-    print("The leader tries again; `shoal ingress certificates` shows the result.")
+    print("The leader is retrying; `shoal ingress certificates` shows the result.")
     return 0
 
 

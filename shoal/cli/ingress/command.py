@@ -32,7 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     on = commands.add_parser(
         "on",
         help="route ports 80 and 443 to services by domain",
-        description="Settings that are not given stay as they are; an empty value removes one.",
+        description="Omitted settings are unchanged; an empty value removes a setting.",
         argument_default=argparse.SUPPRESS,
     )
     for flag, metavar, text in _TEXT_FLAGS:
@@ -46,9 +46,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="a flag of Traefik without its dashes, such as accesslog=true; may be repeated",
     )
     off = commands.add_parser("off", help="free the ports; settings and certificates are kept")
-    status = commands.add_parser(
-        "status", help="show hosts, routes and what is wrong with them"
-    )
+    status = commands.add_parser("status", help="show nodes, routes and their problems")
     status.add_argument("--json", action="store_true", help="print JSON")
     for command, action in ((on, _on), (off, _off), (status, _status)):
         add_connection_arguments(command)
@@ -63,7 +61,7 @@ def run(arguments: argparse.Namespace) -> int:
 async def _on(client: Client, arguments: argparse.Namespace) -> int:
     given = {k: v for k, v in vars(arguments).items() if k in IngressSpec.__struct_fields__}
     if flags := given.get("traefik_arguments"):
-        given["traefik_arguments"] = tuple(f"--{each.lstrip('-')}" for each in flags if each)
+        given["traefik_arguments"] = tuple(f"--{flag.lstrip('-')}" for flag in flags if flag)
     if given.get("traefik") == "":
         given["traefik"] = AUTO
     if file := given.get("acme_ca"):
@@ -79,7 +77,7 @@ async def _off(client: Client, _: argparse.Namespace) -> int:
     before = await client.get(INGRESS_PATH, IngressStatus)
     _print(await client.call("DELETE", INGRESS_PATH, IngressStatus))
     if before.routes:
-        print("These routes no longer answer; `shoal ingress on` brings them back:\n")
+        print("These routes are now offline; `shoal ingress on` brings them back:\n")
         print_table(("ROUTE", "SERVICE"), [(r.url, r.service) for r in before.routes])
     return 0
 
@@ -104,11 +102,11 @@ def _print(status: IngressStatus) -> None:
     for argument in status.spec.traefik_arguments:
         print(f"  --traefik-arg {argument[2:]}")
     print()
-    hosts = [(each.name, each.address, each.state, each.message) for each in status.hosts]
+    hosts = [(host.name, host.address, host.state, host.message) for host in status.hosts]
     print_table(("HOST", "ADDRESS", "STATE", "NOTE"), hosts)
     print()
     if status.routes:
-        routes = [(each.url, each.service, str(each.tasks)) for each in status.routes]
+        routes = [(route.url, route.service, str(route.tasks)) for route in status.routes]
         print_table(("ROUTE", "SERVICE", "TASKS"), routes)
     else:
         print("No routes yet. Use `shoal deploy --domain app.example.com` or x-shoal-domain.")

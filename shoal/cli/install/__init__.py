@@ -1,1 +1,1 @@
-"""Installing Shoal on a host, upgrading it, and removing it again."""
+"""Installs, upgrades and uninstalls Shoal on a host."""

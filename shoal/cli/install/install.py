@@ -1,4 +1,4 @@
-"""`shoal install`: makes this machine a host, or makes the host run this installation.
+"""`shoal install`: sets up this machine as a host, or switches it to this installation.
 
 The Debian package and `scripts/install` run it, too. It plans only what is missing.
 """
@@ -31,10 +31,10 @@ from shoal.model.errors import FailedPrecondition
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_plan_arguments(parser)
     for flag, text in {
-        "--docker-socket": "fail where /run/docker.sock cannot be Shoal's",
-        "--no-enable": "do not have the host start at boot",
+        "--docker-socket": "fail if /run/docker.sock cannot point to Shoal",
+        "--no-enable": "do not start Shoal at boot",
         "--no-start": "do not start or restart the host now",
-        "--packages-only": "set up no host: enough for `shoal sandbox`",
+        "--packages-only": "only install packages: enough for `shoal sandbox`",
     }.items():
         parser.add_argument(flag, action="store_true", help=text)
     parser.add_argument("--with", dest="extra", nargs="+", action="extend", default=[],
@@ -92,7 +92,7 @@ def _service_steps(config: HostConfig, arguments: argparse.Namespace) -> Iterato
     files = list(unit_files.unit_steps()) if has_unit else []
     yield from files
     if has_unit and not arguments.no_enable and (files or not _is_enabled()):
-        yield Step(f"have {UNIT} start at boot", partial(systemctl, "reenable", UNIT))
+        yield Step(f"enable {UNIT} at boot", partial(systemctl, "reenable", UNIT))
     if not has_systemd():
         program = own_program("shoal")
         yield Step(f"start nothing, as systemd does not run here; run `{program} host`")
@@ -102,7 +102,7 @@ def _service_steps(config: HostConfig, arguments: argparse.Namespace) -> Iterato
     elif not main_pid():
         yield Step(f"start {UNIT}", _restart)
     elif files or not _runs_this_installation(config):
-        yield Step(f"restart {UNIT}, one manager at a time; containers run on", _restart)
+        yield Step(f"restart {UNIT}, one manager at a time; containers keep running", _restart)
 
 
 def _is_enabled() -> bool:
@@ -110,7 +110,7 @@ def _is_enabled() -> bool:
 
 
 def _runs_this_installation(config: HostConfig) -> bool:
-    """Whether the unit's supervisor was started from these files, as they are now."""
+    """Whether the running supervisor was started from the current files."""
     last = load_last_start(config)
     running = (shoal.__version__, sys.prefix, main_pid())
     if last is None or (last.version, last.prefix, last.pid) != running:

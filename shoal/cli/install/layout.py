@@ -1,4 +1,4 @@
-"""Where this installation of Shoal is: in the Debian package, or where pip has put it."""
+"""The location of this installation: the Debian package or a pip install."""
 
 import sys
 import sysconfig
@@ -13,7 +13,7 @@ def is_packaged() -> bool:
 
 
 def own_program(name: str) -> Path:
-    """Return the path of `shoal` or of its `docker`, which stays the same over upgrades."""
+    """Return the upgrade-stable path of `shoal` or its bundled `docker`."""
     if is_packaged():
         return PACKAGE_COMMAND if name == "shoal" else PACKAGE_HOME / "bin" / name
     user_base = sysconfig.get_path("purelib", "posix_user")

@@ -1,4 +1,4 @@
-"""Links that lead to Shoal: its commands, and Docker's paths where no Docker is.
+"""Symlinks to Shoal: its commands, and Docker's paths if Docker is not installed.
 
 Dashboards, reverse proxies and backup programs mount Docker's paths into their containers.
 """
@@ -22,7 +22,10 @@ _TMPFILES = Path("/etc/tmpfiles.d/shoal.conf")
 
 
 def command_steps(former: Path | None) -> Iterator[Step]:
-    """Plan `shoal` and `docker` for every shell; `former` is what the present unit starts."""
+    """Plan the `shoal` and `docker` symlinks.
+
+    `former` is the program that the installed unit starts.
+    """
     for name in ("shoal", "docker"):
         link, target = _COMMANDS / name, own_program(name)
         present = _target(link)
@@ -41,11 +44,14 @@ def command_steps(former: Path | None) -> Iterator[Step]:
 
 
 def docker_path_steps(config: HostConfig, *, is_required: bool) -> Iterator[Step]:
-    """Plan Docker's paths; FailedPrecondition if they are required, but somebody else's."""
+    """Plan symlinks for Docker's paths.
+
+    Raises FailedPrecondition if they are required but another program owns them.
+    """
     socket, volumes = Path(config.run, "docker.sock"), Path(config.state, "volumes")
     if owner := _other_owner():
         if is_required:
-            raise FailedPrecondition(f"{_SOCKET} cannot be Shoal's: {owner}")
+            raise FailedPrecondition(f"{_SOCKET} cannot point to Shoal: {owner}")
         yield Step(f"leave {_SOCKET}, since {owner}; use DOCKER_HOST=unix://{socket}")
         return
     if _target(_SOCKET) != socket:
@@ -78,7 +84,7 @@ def _other_owner() -> str:
     if shutil.which("dockerd") or _DOCKER_SNAP.exists():
         return "a Docker Engine is installed here"
     if _SOCKET.exists() and not _SOCKET.is_symlink():
-        return "another program has made it"
+        return "another program created it"
     return ""
 
 

@@ -1,4 +1,4 @@
-"""The system's packages that a host needs; they are installed without their services."""
+"""The system packages that a host needs, installed without starting their services."""
 
 import os
 import shutil
@@ -20,7 +20,7 @@ HOST_PACKAGES = (
     *("runc", "crun", "conmon", "tini", "nftables", "iproute2", "procps", "mount"),
     *("ca-certificates", "wireguard-tools", "wireguard-go", "zstd"),
 )
-"""Also what the Debian package depends on, which has an etcd of its own."""
+"""Also the dependencies of the Debian package, which bundles its own etcd."""
 
 _SERVICES = {
     "etcd-server": "etcd",
@@ -36,18 +36,24 @@ def package_steps(extra: Sequence[str]) -> Iterator[Step]:
     """Plan the missing packages, and the docker CLI if there is none."""
     wanted = [*extra] if is_packaged() else ["etcd-server", *HOST_PACKAGES, *extra]
     if shutil.which("apt-get") is None and wanted:
-        yield Step(f"leave it to you, as there is no apt-get, to install: {' '.join(wanted)}")
+        yield Step(
+            "skip these packages, as there is no apt-get; install them yourself:"
+            f" {' '.join(wanted)}"
+        )
         return
     installed = _installed()
     if missing := [name for name in dict.fromkeys(wanted) if name not in installed]:
-        text = f"install these packages, and not start their services: {' '.join(missing)}"
+        text = f"install these packages without starting their services: {' '.join(missing)}"
         yield Step(text, partial(_install, missing))
     if shutil.which("docker") is None and not own_program("docker").exists():
         yield Step(f"unpack the docker CLI (no daemon) as {own_program('docker')}", _get_docker)
 
 
 def _installed() -> set[str]:
-    """Include what packages provide: installing runc would remove Docker's containerd.io."""
+    """Return installed and provided package names.
+
+    Installing runc would remove Docker's containerd.io, which provides it.
+    """
     form = "${db:Status-Status} ${Package} ${Provides}\n"
     listed = run_program(("dpkg-query", "-W", "-f", form), seconds=120).output
     rows = (line.replace(",", " ").split() for line in listed.splitlines())
@@ -71,7 +77,7 @@ def _install(packages: Sequence[str]) -> None:
 
 @contextmanager
 def _services_forbidden() -> Iterator[None]:
-    """Keep packages from starting their services; the machine's own policy is put back."""
+    """Keep packages from starting their services, then restore the policy."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda received, _: sys.exit(128 + received))
     if os.path.lexists(_POLICY) and not os.path.lexists(_SAVED_POLICY):
@@ -104,7 +110,7 @@ def _get_docker() -> None:
 @cache
 def _refresh() -> None:
     if _apt_get("update"):
-        print("shoal: apt-get update failed; using the lists that are there", file=sys.stderr)
+        print("shoal: apt-get update failed; using the existing package lists", file=sys.stderr)
 
 
 def _apt_get(*words: str, directory: str | None = None) -> int:

@@ -10,15 +10,15 @@ from shoal.model.errors import FailedPrecondition
 
 
 class Step(NamedTuple):
-    """A change, as it reads after "Shoal will"; without an action, something that is left."""
+    """A planned change; `text` follows "Shoal will". Without an action it is only a notice."""
 
     text: str
     action: Callable[[], object] | None = None
 
 
 def add_plan_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("-n", "--dry-run", action="store_true", help="only say what it will do")
-    parser.add_argument("-y", "--yes", action="store_true", help="do not ask on a terminal")
+    parser.add_argument("-n", "--dry-run", action="store_true", help="only print the plan")
+    parser.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
 
 
 def carry_out(steps: Sequence[Step], arguments: argparse.Namespace) -> None:

@@ -1,7 +1,7 @@
 """`shoal uninstall`: stops the host and its containers, and undoes `shoal install`.
 
-The state directory stays, so a later installation continues as after a reboot. The Debian
-package runs this before it is removed, while the programs that it depends on are still there.
+The state directory is kept, so a later installation resumes as after a reboot. The Debian
+package runs this before its removal, while its dependencies are still installed.
 """
 
 import argparse
@@ -87,7 +87,7 @@ def _command_line(pid: int) -> list[str]:
 
 def _stop(config: HostConfig) -> None:
     request = Path(config.run, STOP_CONTAINERS_FILE)
-    seconds = MAX_STOP_CONTAINERS_SECONDS + 60  # and the daemons after them
+    seconds = MAX_STOP_CONTAINERS_SECONDS + 60  # extra time for the daemons to stop afterwards
     request.touch()
     try:
         if has_systemd() and unit_files.unit_program() is not None:
@@ -95,13 +95,16 @@ def _stop(config: HostConfig) -> None:
         if pid := _supervisor(config):
             processes.send_signal(pid, signal.SIGTERM)
             if not processes.wait_until_ended([pid], seconds):
-                raise FailedPrecondition(f"the host process {pid} does not end")
+                raise FailedPrecondition(f"the host process {pid} did not exit")
     finally:
         request.unlink(missing_ok=True)
 
 
 def _clean_up(config: HostConfig) -> None:
-    """Leave the kernel as a reboot would; containers are left if the host was not running."""
+    """Clean up kernel state as a reboot would.
+
+    Containers may still be running if the host was not.
+    """
     group = f"shoal/{config.instance}"
     for pid in (left := cgroups.members(group)):
         processes.send_signal(pid, signal.SIGTERM)
@@ -120,7 +123,9 @@ def _clean_up(config: HostConfig) -> None:
     command = (sys.executable, "-P", "-m", "agent.network.teardown", config.link_prefix)
     if (result := run_program(command, seconds=120)).status:
         reason = result.output.rpartition("\n")[2]
-        print(f"shoal: the network stays until the next boot: {reason}", file=sys.stderr)
+        print(
+            f"shoal: the network setup remains until the next boot: {reason}", file=sys.stderr
+        )
 
 
 def _disable() -> None:

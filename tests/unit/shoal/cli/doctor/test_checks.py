@@ -43,7 +43,7 @@ def test_kernel_versions(release: str, level: str) -> None:
 def test_a_trial_that_fails_names_feature_reason_and_module() -> None:
     found = kernel.judge_trial("a VXLAN device", "vxlan", 2, "Error: Unknown device type.\nx")
     assert found.level is Level.PROBLEM
-    assert found.says == "the kernel does not make a VXLAN device: Error: Unknown device type."
+    assert found.says == "the kernel cannot create a VXLAN device: Error: Unknown device type."
     assert "modprobe vxlan" in found.helps
 
 
@@ -135,7 +135,7 @@ def test_layouts_of_control_groups() -> None:
 def test_missing_controllers() -> None:
     found = list(cgroups.judge(V2, "cpu pids io cpuset"))
     assert [each.level for each in found] == ["problem"]
-    assert found[0].says == "the memory controller is missing (v2): --memory cannot be kept"
+    assert found[0].says == "the memory controller is missing (v2): --memory cannot be enforced"
     assert "cgroup_enable=memory" in found[0].helps
     found = list(cgroups.judge(V1.replace("cpuset", "other"), ""))
     assert [each.level for each in found] == ["warning"]
@@ -199,7 +199,7 @@ def test_disks_and_owners() -> None:
         for free in (5, 20, 90)
     ]
     assert levels == ["problem", "warning", "ok"]
-    assert "nothing can be made" in storage.judge_space("/s", 10**8, 100 * gigabyte).says
+    assert "nothing can be created" in storage.judge_space("/s", 10**8, 100 * gigabyte).says
     assert storage.judge_sync("/s", 0.002).level is Level.OK
     assert storage.judge_sync("/s", 0.08).level is Level.WARNING
     assert storage.judge_owner("/s", 1000, 0o711).level is Level.PROBLEM
