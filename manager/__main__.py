@@ -16,10 +16,12 @@ import structlog
 from aiohttp import web
 
 from manager.active_manager import ActiveManager, private_socket
-from manager.agents.connections import AgentConnections, AgentLeaves
+from manager.agents.connections import AgentLeaves
 from manager.api.app import cluster_api
 from manager.api.backend import Backend
-from manager.control.operations import Operations, RandomSources
+from manager.control.operations import RandomSources
+from manager.controller_runner import ControllerRunner
+from manager.controllers import STARTUP_ALERTS
 from manager.gateway.listener import limit_writes, listen_when_wanted
 from manager.membership.autolock import wait_for_unlock
 from manager.membership.cluster_init import ClusterInitializer
@@ -32,14 +34,11 @@ from manager.membership.etcd_join import (
 from manager.membership.etcd_member import EtcdMember
 from manager.membership.force_new_cluster import force_new_cluster
 from manager.membership.secret_files import ManagerFiles
-from manager.membership.upgrade.format_follower import follow_format
-from manager.membership.upgrade.snapshot_follower import follow_snapshot_interval
-from manager.monitoring.alerting import alert_when_wanted, alert_while_starting
 from manager.store.etcd import connect
 from manager.store.kv import KV
 from manager.store.memory import Memory
+from manager.wiring import Host
 from shoal.common import log
-from shoal.common.aio.background_loops import LoopSupervisor
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.advertise import with_advertised_addresses
 from shoal.common.cluster.known_managers import load_managers
@@ -117,7 +116,7 @@ class Manager:
     @property
     def is_loading(self) -> bool:
         """Whether the manager still reads the store for the first time."""
-        return self._manager is not None and not self._manager.memory.revision
+        return self._manager is not None and not self._manager.parts.memory.revision
 
     async def run(self) -> None:
         """Serve until cancelled."""
@@ -166,7 +165,7 @@ class Manager:
         async def ready() -> Memory:
             await self._ready.wait()
             assert self._manager is not None  # noqa: S101 - it is made before it is ready
-            return self._manager.memory
+            return self._manager.parts.memory
 
         async def be_manager(identity: Identity) -> None:
             self._config = with_advertised_addresses(self._config)  # now the backup's ports
@@ -187,6 +186,15 @@ class Manager:
         member = EtcdMember(
             self._config, identity.node_id, identity.cluster_id, files.tls, self._host, kv
         )
+        host = Host(
+            config=self._config,
+            identity=CurrentIdentity(identity),
+            identity_store=self._store,
+            files=files,
+            member=member,
+            kv=kv,
+            clock=self._clock,
+        )
         member_api = RemoteMemberAPI(
             self._config, identity, partial(load_managers, self._config.state), files
         )
@@ -195,18 +203,17 @@ class Manager:
                 group.create_task(
                     watch_for_removal(member, member_api, self._in_store), name="membership"
                 )
-                keep = LoopSupervisor(self._clock, self._rng).keep_running
-                alert = partial(alert_while_starting, self._config, identity, kv, self._clock)
-                early_alerts = group.create_task(keep("alerts", alert), name="early alerts")
+                runner = ControllerRunner(host, kv, Memory(), self._ids, self._rng)
+                alerts = group.create_task(runner.run([STARTUP_ALERTS]), name="startup alerts")
                 if not entered:
                     await self._enter(identity, kv, member, member_api)
-                await self._serve(identity, kv, member, early_alerts)
+                await self._serve(host, alerts)
         except* MemberRemoved as removed:
             _log.warning("rejoining the cluster", reason=str(removed.exceptions[0]))
             await member.stop(purge_state=True)
 
     def _in_store(self) -> bool:
-        return self._manager is not None and self._manager.in_store
+        return self._manager is not None and self._manager.parts.lease.lease is not None
 
     async def _enter(
         self, identity: Identity, kv: KV, member: EtcdMember, member_api: RemoteMemberAPI
@@ -231,70 +238,29 @@ class Manager:
             lambda sentence: _log.info("waiting to join the store", reason=sentence),
         )
 
-    async def _serve(
-        self, identity: Identity, kv: KV, member: EtcdMember, early_alerts: asyncio.Task[None]
-    ) -> None:
+    async def _serve(self, host: Host, startup_alerts: asyncio.Task[None]) -> None:
         self._manager = manager = ActiveManager(
-            self._config,
-            CurrentIdentity(identity),
-            self._store,
-            kv,
-            self._clock,
-            self._ids,
-            self._rng,
+            host, RandomSources(self._ids, random_bytes, self._rng)
         )
-        serving = asyncio.Event()
+        parts = manager.parts
         async with asyncio.TaskGroup() as group:
-            group.create_task(manager.run(serving), name="manager")
-            await serving.wait()
-            early_alerts.cancel()
-            await asyncio.wait([early_alerts])
-            backend = self._backend(manager, identity)
-            keep = LoopSupervisor(self._clock, self._rng).keep_running
-            tidy = partial(backend.operations.audit.run, manager.memory)
-            group.create_task(keep("audit log", tidy), name="audit log")
-            alert = partial(
-                alert_when_wanted,
-                backend.operations,
-                backend.agents,
-                backend.clock,
-                kv,
-                ManagerFiles(self._config),
+            await manager.load(group)
+            startup_alerts.cancel()  # first: a controller takes over its file
+            await asyncio.wait([startup_alerts])
+            manager.start(group)
+            backend = Backend(
+                parts.operations,
+                lambda: parts.memory.leader,
+                parts.env.agents,
+                AgentLeaves(),
+                self._clock,
+                parts.loop_statistics,
             )
-            group.create_task(keep("alerts", alert), name="alerts")
+            backend.backups = manager.backups
             limit_writes(backend, self._config)
-            router = cluster_api(backend)
-            group.create_task(
-                follow_format(self._config, manager.memory, kv, member), name="format"
-            )
-            follow = partial(follow_snapshot_interval, manager.memory, kv, member)
-            group.create_task(keep("snapshot interval", follow), name="snapshot interval")
-            async with EngineServer(router, identify=forwarded_caller) as server:
+            async with EngineServer(cluster_api(backend), identify=forwarded_caller) as server:
                 await server.serve_unix(private_socket(self._config), mode=0o600)
                 self._ready.set()
-                _log.info("manager ready", node=identity.node_id)
-                await keep("dashboard", partial(listen_when_wanted, backend, self._config))
-
-    def _backend(self, manager: ActiveManager, identity: Identity) -> Backend:
-        random_sources = RandomSources(self._ids, random_bytes, self._rng)
-        operations = Operations(
-            identity.node_id,
-            manager.kv,
-            manager.memory,
-            manager.barrier,
-            manager.sealer,
-            self._clock,
-            random_sources,
-        )
-
-        agents = AgentConnections(manager.memory, manager.current, self._config)
-        backend = Backend(
-            operations,
-            lambda: manager.memory.leader,
-            agents,
-            AgentLeaves(),
-            self._clock,
-            manager.loop_statistics,
-        )
-        backend.backups = manager.backups
-        return backend
+                _log.info("manager ready", node=parts.node)
+                listen = partial(listen_when_wanted, backend, self._config)
+                await parts.keep_running("dashboard", listen)

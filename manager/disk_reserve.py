@@ -25,14 +25,13 @@ _LEAST_FREE_RESERVES = 4
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-async def keep_disk_reserve(directory: Path) -> None:
-    """Keep space reserved behind the end of the database file, until cancelled.
+async def keep_disk_reserve(directory: Path) -> float:
+    """Controller: renew the reserve behind the database file in etcd's `directory`.
 
-    `directory` is etcd's. Defragmentation creates a new file, which has no reserve at first.
+    Defragmentation creates a new file, which has no reserve at first.
     """
-    while True:
-        await asyncio.to_thread(reserve, directory / _FILE)
-        await asyncio.sleep(CHECK_SECONDS)
+    await asyncio.to_thread(reserve, directory / _FILE)
+    return CHECK_SECONDS
 
 
 def reserve(file: Path) -> None:

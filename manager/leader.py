@@ -1,4 +1,4 @@
-"""Leadership: takes part in the election, and runs what only the leader does.
+"""Takes part in the leader election; `manager.wiring` says what the leader runs.
 
 Every write of a leader is fenced by the epoch in which it was elected, so one that has been
 replaced without knowing it can write nothing. A manager takes over early if the leader's host
@@ -7,92 +7,23 @@ does not answer: it checks the leader's gRPC port over a connection of its own.
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Mapping
-from functools import partial
+from collections.abc import Awaitable, Callable
 
 import structlog
 
-from manager.membership.leader_failover import LeaderFailover
 from manager.membership.port_probe import Probe
-from manager.orchestration.control_loop.loop import ControlLoop
-from manager.store.commit import Commit
 from manager.store.election import Candidate, Election, Leader
-from manager.store.keys import LEADER_KEY
 from manager.store.kv import KV
-from manager.store.memory import Memory
-from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy, in_own_task
+from shoal.common.aio.background_loops import in_own_task
 from shoal.model.errors import Unavailable
-from shoal.model.ids import IdSource
 
 _log = structlog.get_logger(__name__)
 
-CONTROL_LOOP_RESTARTS = RestartPolicy(give_up_after=5)
-"""A leader whose control loop keeps failing resigns: another manager may do better. Every other
-duty is restarted without limit."""
 PROBE_SECONDS = 0.25
 PROBE_LIMIT = 0.7
 """A leader is replaced after this many seconds without an answer, and `MISSED_PROBES`."""
 MISSED_PROBES = 2
 RETRY_SECONDS = 0.1
-
-
-class LeaderDuties:
-    """What a manager does while it is the leader.
-
-    Args:
-        kv: the store.
-        memory: the cluster.
-        ids: makes ids.
-        control: makes the control loop of one epoch.
-        leader_failover: finds out which sessions were lost with the previous leader.
-        duties: other coroutines to keep running, by name; each gets its own commit.
-        supervisor: restarts what fails.
-    """
-
-    def __init__(
-        self,
-        kv: KV,
-        memory: Memory,
-        ids: IdSource,
-        control: Callable[[Commit], ControlLoop],
-        leader_failover: LeaderFailover,
-        duties: Mapping[str, Callable[[Commit], Awaitable[None]]],
-        supervisor: LoopSupervisor,
-    ) -> None:
-        self._kv = kv
-        self._memory = memory
-        self._ids = ids
-        self._control = control
-        self._leader_failover = leader_failover
-        self._duties = duties
-        self._supervisor = supervisor
-
-    async def run(self, epoch: int, silence: float) -> None:
-        """Run everything that the leader does in this epoch, until cancelled.
-
-        The previous leader has not answered for `silence` seconds.
-        """
-        await self._memory.wait_for(epoch)
-        await self._leader_failover.reset_grace(self._commit(epoch))
-        loop = self._control(self._commit(epoch))
-        async with asyncio.TaskGroup() as group:
-            keep = self._supervisor.keep_running
-            failover = partial(self._fail_over, epoch, silence)
-            group.create_task(keep("leader failover", failover), name="leader failover")
-            control = keep("control loop", loop.run, CONTROL_LOOP_RESTARTS)
-            group.create_task(control, name="control loop")
-            for name, duty in self._duties.items():
-                work = partial(duty, self._commit(epoch))
-                group.create_task(keep(name, work), name=name)
-
-    async def _fail_over(self, epoch: int, silence: float) -> None:
-        """Run the failover once, then wait to be cancelled like the other duties."""
-        await self._leader_failover.run(self._commit(epoch), silence)
-        await asyncio.Event().wait()
-
-    def _commit(self, epoch: int) -> Commit:
-        """Return a commit for one writer in that epoch."""
-        return Commit(self._kv, self._memory, self._ids, (LEADER_KEY, epoch))
 
 
 class Leadership:

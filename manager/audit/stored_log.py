@@ -3,7 +3,6 @@
 `manager.control.store_writer` writes the records with the changes that they describe.
 """
 
-import asyncio
 from collections import deque
 from collections.abc import Iterable
 from datetime import timedelta
@@ -13,7 +12,7 @@ import structlog
 from manager.audit.descriptions import Description
 from manager.store import keys
 from manager.store.codec import decode
-from manager.store.kv import KV, Compacted, DeleteRange, Prefix, Put, Span, pages, span_of
+from manager.store.kv import KV, DeleteRange, Prefix, Put, Span, pages, span_of
 from manager.store.memory import Memory
 from manager.store.mutation import attempt
 from manager.store.timeline import record_of
@@ -44,6 +43,7 @@ class StoredLog:
         self._me = me
         self._clock = clock
         self._latest = EPOCH
+        self._tidied_at = 0
         self._postponed: deque[Record] = deque(maxlen=_MAX_POSTPONED)
 
     def records(self, descriptions: Iterable[Description]) -> tuple[Record, ...]:
@@ -97,17 +97,12 @@ class StoredLog:
             span = Span(page.kvs[-1].key + b"\0", span.end)
         return selection.newest([*found, *_selected(postponed.values(), selection)])
 
-    async def run(self, memory: Memory) -> None:
-        """Tidy up some seconds after the store has changed, until cancelled."""
-        while True:
-            await asyncio.sleep(TIDY_SECONDS)
-            revision = memory.revision
-            try:
-                await self.tidy()
-            except (Unavailable, Compacted) as error:
-                _log.info("audit log not tidied up yet", reason=str(error))
-            else:
-                await memory.wait_for(revision + 1)
+    async def reconcile(self, memory: Memory) -> float:
+        """Tidy up if the store has changed since the last time."""
+        if (revision := memory.revision) != self._tidied_at:
+            await self.tidy()
+            self._tidied_at = revision
+        return TIDY_SECONDS
 
     async def tidy(self) -> None:
         """Delete the oldest entries, and write those that were postponed."""

@@ -1,7 +1,5 @@
-"""The leader's duty to take backups when the schedule says so."""
+"""The leader's controller for scheduled backups."""
 
-import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 
@@ -15,13 +13,11 @@ from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.backup import SCHEDULED, BackupSchedule, LastBackup
 from shoal.model.changes import Change, Group, Update
-from shoal.model.errors import ClusterError, Unavailable
-from shoal.model.objects import Cluster
+from shoal.model.errors import ClusterError
 
 _log = structlog.get_logger(__name__)
 
 RETRY = timedelta(minutes=1)
-_WRITE_RETRY_SECONDS = 5.0
 _LONGEST_SLEEP = 60.0
 """The wall clock may be set while the leader sleeps."""
 
@@ -32,40 +28,30 @@ Save = Callable[[BackupSchedule, datetime | None], Awaitable[str]]
 class ScheduledBackups:
     """All state is in the store, so a new leader makes up for a backup that was missed."""
 
-    def __init__(self, memory: Memory, save: Save, clock: Clock) -> None:
+    def __init__(self, memory: Memory, commit: Commit, save: Save, clock: Clock) -> None:
         self._memory = memory
+        self._commit = commit
         self._save = save
         self._clock = clock
+        self._unstored_result: tuple[Change, ...] = ()
 
-    async def run(self, commit: Commit) -> None:
-        """Run until cancelled."""
-        with self._memory.woken_by(BackupSchedule, Cluster) as woken:
-            while True:
-                woken.clear()
-                schedule = self._memory.keyed(BackupSchedule, SCHEDULED)
-                if schedule is None:
-                    await woken.wait()
-                elif (seconds := self._seconds_left(schedule)) > 0:
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(min(seconds, _LONGEST_SLEEP)):
-                            await woken.wait()
-                else:
-                    await self._record(await self._attempt(schedule), commit)
+    async def reconcile(self) -> float | None:
+        """Take a backup if one is due, and store the result.
 
-    async def _record(self, changes: tuple[Change, ...], commit: Commit) -> None:
-        """Write the result of a backup, waiting while the store is full or unavailable.
-
-        Taking the backup again instead would push older backups out of the retention.
+        If the store refuses the result, only the write is retried. Repeating the backup would
+        push older ones out of the retention.
         """
-        while True:
-            try:
-                outcome = await commit.commit([Group(changes, "scheduled backup")])
-            except Unavailable as error:
-                _log.warning("result of the backup not stored yet", reason=str(error))
-                await asyncio.sleep(_WRITE_RETRY_SECONDS)
-            else:
-                await self._memory.wait_for(outcome.revision)
-                return
+        if not self._unstored_result:
+            schedule = self._memory.keyed(BackupSchedule, SCHEDULED)
+            if schedule is None:
+                return None
+            if (seconds := self._seconds_left(schedule)) > 0:
+                return min(seconds, _LONGEST_SLEEP)
+            self._unstored_result = await self._attempt(schedule)
+        outcome = await self._commit.commit([Group(self._unstored_result, "scheduled backup")])
+        self._unstored_result = ()
+        await self._memory.wait_for(outcome.revision)
+        return 0.0
 
     def _seconds_left(self, schedule: BackupSchedule) -> float:
         now, due = self._clock.now(), due_at(self._memory, schedule)

@@ -4,7 +4,6 @@ One that is promoted too early would go on with its old store. An agent that get
 certificate deletes the store before it starts a manager again, so that certificate is the sign.
 """
 
-import asyncio
 from contextlib import closing
 
 import structlog
@@ -30,28 +29,31 @@ _RETRY_SECONDS = 0.5
 class ReturningManagers:
     """Looks at the certificates of returning managers that have a session."""
 
-    def __init__(self, memory: Memory, agents: AgentConnector, clock: Clock) -> None:
+    def __init__(
+        self, memory: Memory, commit: Commit, agents: AgentConnector, clock: Clock
+    ) -> None:
         self._memory = memory
+        self._commit = commit
         self._agents = agents
         self._clock = clock
 
-    async def run(self, commit: Commit) -> None:
-        """Promote until cancelled."""
-        with self._memory.woken_by(Node) as woken:
-            while True:
-                woken.clear()
-                due = [n for n in self._memory.nodes() if is_returning(n) and n.is_connected]
-                for node in due:
-                    try:
-                        await self._promote_if_worker(node, commit)
-                    except ClusterError as error:
-                        _log.debug("promotion delayed", node=node.id, reason=str(error))
-                await (asyncio.sleep(_RETRY_SECONDS) if due else woken.wait())
+    async def reconcile(self) -> float | None:
+        due = [
+            node for node in self._memory.nodes() if is_returning(node) and node.is_connected
+        ]
+        for node in due:
+            try:
+                await self._promote_if_worker(node)
+            except ClusterError as error:
+                _log.debug("promotion delayed", node=node.id, reason=str(error))
+        return _RETRY_SECONDS if due else None
 
-    async def _promote_if_worker(self, node: Node, commit: Commit) -> None:
+    async def _promote_if_worker(self, node: Node) -> None:
         with closing((await self._agents.connect(node.id)).writer) as writer:
             if peer_of_transport(writer.transport).role is not Role.WORKER:
                 return
         spec = replace(node.spec, role=NodeRole.MANAGER.value)
         promoted = replace(node, spec=spec, updated_at=self._clock.now())
-        await commit.commit([Group((Update(promoted),), "a manager returns after a restore")])
+        await self._commit.commit(
+            [Group((Update(promoted),), "a manager returns after a restore")]
+        )

@@ -4,8 +4,6 @@ The steps are in `manager.ca.rotation_steps`. A node that is down delays the cha
 would be locked out at the end: it has to come back or be removed.
 """
 
-import asyncio
-
 import structlog
 from msgspec.structs import replace
 
@@ -18,34 +16,44 @@ from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.common.cluster.certificate_renewal import FOLLOW_SECONDS
 from shoal.model.changes import Group, Update
-from shoal.model.objects import Cluster, Node
+from shoal.model.objects import Cluster
 
 _log = structlog.get_logger(__name__)
+
+_SETTLE_SECONDS = 1.5 * FOLLOW_SECONDS
+"""A node reports its agent's certificate; a manager on the same host loads it a bit later."""
 
 
 class RootRotation:
     """Waits until all nodes have completed a step, then starts the next one."""
 
     def __init__(
-        self, memory: Memory, sealer: Sealer, clock: Clock, random_bytes: RandomBytes
+        self,
+        memory: Memory,
+        commit: Commit,
+        sealer: Sealer,
+        clock: Clock,
+        random_bytes: RandomBytes,
     ) -> None:
         self._memory = memory
+        self._commit = commit
         self._sealer = sealer
         self._clock = clock
         self._random_bytes = random_bytes
+        self._settling: Cluster | None = None
+        self._settled_at = 0.0
 
-    async def run(self, commit: Commit) -> None:
-        """Start each next step once all nodes have completed the last, until cancelled."""
-        with self._memory.woken_by(Cluster, Node) as woken:
-            while True:
-                woken.clear()
-                while (cluster := self._cluster_if_step_done()) is not None:
-                    # A node reports what its agent has; a manager on the same host loads the
-                    # new certificate a little later. Then check again, for new nodes.
-                    await asyncio.sleep(1.5 * FOLLOW_SECONDS)
-                    if cluster == self._cluster_if_step_done():
-                        await self._take_next_step(commit, cluster)
-                await woken.wait()
+    async def reconcile(self) -> float | None:
+        cluster, now = self._cluster_if_step_done(), self._clock.monotonic()
+        if cluster != self._settling:
+            self._settling, self._settled_at = cluster, now + _SETTLE_SECONDS
+        if cluster is None:
+            return None
+        if now < self._settled_at:
+            return self._settled_at - now
+        await self._take_next_step(cluster)
+        self._settling = None
+        return 0.0
 
     def _cluster_if_step_done(self) -> Cluster | None:
         """Return the cluster if its CA is changing and every node has completed this step."""
@@ -59,14 +67,16 @@ class RootRotation:
             return None
         return cluster
 
-    async def _take_next_step(self, commit: Commit, cluster: Cluster) -> None:
+    async def _take_next_step(self, cluster: Cluster) -> None:
         secrets = open_secrets(self._sealer, cluster.id, cluster.sealed)
         changed, changed_secrets = rotation_steps.next_step(
             cluster, secrets, self._random_bytes
         )
         sealed = seal_secrets(self._sealer, cluster.id, changed_secrets)
         changed = replace(changed, sealed=sealed, updated_at=self._clock.now())
-        outcome = await commit.commit([Group((Update(changed),), "CA rotation continues")])
+        outcome = await self._commit.commit(
+            [Group((Update(changed),), "CA rotation continues")]
+        )
         await self._memory.wait_for(outcome.revision)
         if not outcome.conflicts:
             _log.info("CA rotation continues", step=changed.rotation.value or "done")

@@ -16,7 +16,6 @@ from manager.membership.port_probe import Probe, probe_all
 from manager.store.memory import Memory
 from manager.view import managers_in
 from shoal.model.ids import NodeID
-from shoal.model.objects import Node
 from shoal.model.states import NodeState
 
 _log = structlog.get_logger(__name__)
@@ -54,20 +53,7 @@ class SessionBalancer:
         self._listens = listens
         self._moved_at: dict[NodeID, float] = {}
 
-    async def run(self) -> None:
-        """Check after each change of a node, and regularly while uneven, until cancelled."""
-        with self._memory.woken_by(Node) as woken:
-            while True:
-                woken.clear()
-                pause = await self._balance()
-                try:
-                    async with asyncio.timeout(pause):
-                        await woken.wait()
-                        await asyncio.sleep(PAUSE_SECONDS)
-                except TimeoutError:
-                    continue
-
-    async def _balance(self) -> float | None:
+    async def reconcile(self) -> float | None:
         """End surplus sessions; return the seconds until the next check, None if balanced."""
         sessions = (node.session for node in self._memory.nodes() if node.session is not None)
         held = Counter(session.manager for session in sessions)

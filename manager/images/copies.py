@@ -12,7 +12,6 @@ import structlog
 from manager.agents.agent_http import ask
 from manager.agents.connector import AgentConnector
 from manager.images.hosts import COPIES, Copy, ImageHosts
-from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.client_request import build_target
@@ -20,12 +19,12 @@ from shoal.model.apps.project_binds import is_data_image
 from shoal.model.errors import ClusterError
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.ids import NodeID
-from shoal.model.objects import Node, Service
+from shoal.model.objects import Node
 
 _log = structlog.get_logger(__name__)
 
 PATH = "/shoal/images/copy"
-_SETTLE_SECONDS = 2.0
+SETTLE_SECONDS = 2.0
 """Tasks that start take the image to their hosts anyway."""
 _CHECK_SECONDS, _RETRY_SECONDS = 300.0, 10.0
 _COPY_SECONDS = 600.0
@@ -39,33 +38,18 @@ class ImageCopies:
         self._memory = memory
         self._hosts = hosts
         self._agents = agents
+        self._keepers: list[NodeID] = []
+        self._next_check: dict[str, float] = {}  # by digest
 
-    async def run(self, commit: Commit) -> None:
-        """Copy images until cancelled; nothing is written to the store."""
-        del commit
+    async def reconcile(self) -> float | None:
         now = asyncio.get_running_loop().time
-        kept_until: dict[str, float] = {}
-        ready: list[NodeID] = []
-        with self._memory.woken_by(Node, Service) as woken:
-            while True:
-                woken.clear()
-                nodes = [each.id for each in self._hosts.keepers()]
-                if nodes != ready:
-                    kept_until, ready = {}, nodes
-                due = {
-                    digest: name
-                    for digest, name in (await self._named_images()).items()
-                    if kept_until.get(digest, 0.0) <= now()
-                }
-                for digest, name in due.items():
-                    is_kept = await self.keep(name)
-                    kept_until[digest] = now() + (_CHECK_SECONDS if is_kept else _RETRY_SECONDS)
-                try:
-                    async with asyncio.timeout(_RETRY_SECONDS if kept_until else None):
-                        await woken.wait()
-                        await asyncio.sleep(_SETTLE_SECONDS)
-                except TimeoutError:
-                    continue
+        if (keepers := [node.id for node in self._hosts.keepers()]) != self._keepers:
+            self._keepers, self._next_check = keepers, {}
+        for digest, name in (await self._named_images()).items():
+            if self._next_check.get(digest, 0.0) <= now():
+                pause = _CHECK_SECONDS if await self.keep(name) else _RETRY_SECONDS
+                self._next_check[digest] = now() + pause
+        return _RETRY_SECONDS if self._next_check else None
 
     async def _named_images(self) -> dict[str, str]:
         """Return all images that services and versions of apps name: digest to name."""

@@ -19,7 +19,8 @@ from manager.ingress.proxy_service import proxy_service
 from manager.ingress.servers import needs_exposed_ports
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from shoal.model.changes import Change, Create, Delete, Group, Update
+from manager.view import View
+from shoal.model.changes import Change, Create, Delete, Event, Group, Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError
 from shoal.model.ingress.domain_label import port_number
@@ -28,30 +29,30 @@ from shoal.model.objects import Service, Task
 
 _log = structlog.get_logger(__name__)
 
-_ASK_SECONDS, _RETRY_SECONDS, _BATCH_SECONDS = 5.0, 1.0, 0.05
+_ASK_SECONDS, _RETRY_SECONDS = 5.0, 1.0
+
+
+def affects_exposed_ports(event: Event, view: View) -> bool:
+    """Changes of tasks matter only while the ingress is on."""
+    return isinstance(event.object, Service) or proxy_service(view) is not None
 
 
 class ExposedPortsFinder:
     """Keeps `ExposedPorts` for the services that need them."""
 
-    def __init__(self, memory: Memory, agents: AgentConnector) -> None:
+    def __init__(self, memory: Memory, commit: Commit, agents: AgentConnector) -> None:
         self._memory = memory
+        self._commit = commit
         self._agents = agents
         self._unanswered = False
 
-    async def run(self, commit: Commit) -> None:
-        while True:
-            is_on = proxy_service(self._memory) is not None
-            with self._memory.woken_by(*((Service, Task) if is_on else (Service,))) as woken:
-                self._unanswered = False
-                services = list(self._memory.services()) if is_on else []
-                if changes := await self._changes(services):
-                    done = await commit.commit([Group((c,), "exposed ports") for c in changes])
-                    await self._memory.wait_for(done.revision)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_RETRY_SECONDS if self._unanswered else None):
-                        await woken.wait()
-            await asyncio.sleep(_BATCH_SECONDS)
+    async def reconcile(self) -> float | None:
+        self._unanswered = False
+        is_on = proxy_service(self._memory) is not None
+        if changes := await self._changes(list(self._memory.services()) if is_on else []):
+            groups = [Group((change,), "exposed ports") for change in changes]
+            await self._memory.wait_for((await self._commit.commit(groups)).revision)
+        return _RETRY_SECONDS if self._unanswered else None
 
     async def _changes(self, services: Sequence[Service]) -> list[Change]:
         stored = {each.id: each for each in self._memory.all_keyed(ExposedPorts)}

@@ -13,13 +13,11 @@ from aiohttp import web
 
 from manager.membership.ca_backends import Authorities
 from manager.membership.secret_files import ManagerFiles
-from manager.store.memory import Memory
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import is_locked
-from shoal.model.objects import Cluster
 from shoal.model.spec.cluster import UnlockRequest
 
 _log = structlog.get_logger(__name__)
@@ -46,22 +44,8 @@ async def wait_for_unlock(config: HostConfig, files: ManagerFiles) -> None:
     _log.info("unlocked")
 
 
-class AutolockFollower:
-    """Keeps the data key on disk encrypted or plain, as the autolock setting says."""
-
-    def __init__(
-        self, memory: Memory, authorities: Authorities, files: ManagerFiles, data_key: bytes
-    ) -> None:
-        self._memory = memory
-        self._authorities = authorities
-        self._files = files
-        self._data_key = data_key
-
-    async def run(self) -> None:
-        """Follow the setting until cancelled."""
-        with self._memory.woken_by(Cluster) as woken:
-            while True:
-                woken.clear()
-                unlock_key = self._authorities.secrets().unlock_key
-                await asyncio.to_thread(self._files.apply_autolock, self._data_key, unlock_key)
-                await woken.wait()
+async def follow_autolock(
+    authorities: Authorities, files: ManagerFiles, data_key: bytes
+) -> None:
+    """Controller: encrypt or decrypt the data key on disk, as the autolock setting says."""
+    await asyncio.to_thread(files.apply_autolock, data_key, authorities.secrets().unlock_key)

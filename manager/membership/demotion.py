@@ -5,16 +5,12 @@ would lose the quorum, it is tried again when managers or their sessions change.
 needs nothing here: the promoted node joins by itself.
 """
 
-import asyncio
-
 import structlog
 
 from manager.membership.members_service import ManagerList
-from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
-from shoal.model.objects import Node
 from shoal.model.states import NodeRole
 
 _log = structlog.get_logger(__name__)
@@ -29,22 +25,9 @@ class Demotions:
         self._memory = memory
         self._manager_list = manager_list
 
-    async def run(self, commit: Commit) -> None:
-        """Demote until cancelled.
-
-        `ManagerList` writes the changes, as it does for everybody else, so `commit` is not
-        used.
-        """
-        del commit
-        with self._memory.woken_by(Node) as woken:
-            while True:
-                woken.clear()
-                waiting = [node for node in self._due() if not await self._demote(node)]
-                try:
-                    async with asyncio.timeout(RETRY_SECONDS if waiting else None):
-                        await woken.wait()
-                except TimeoutError:
-                    continue
+    async def reconcile(self) -> float | None:
+        delayed = [node for node in self._due() if not await self._demote(node)]
+        return RETRY_SECONDS if delayed else None
 
     def _due(self) -> list[NodeID]:
         return [

@@ -13,7 +13,7 @@ them.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 
 import msgspec
@@ -25,7 +25,6 @@ from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Group, Update
-from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 
@@ -40,74 +39,69 @@ and for probing their hosts.
 """
 
 
+async def reset_grace(
+    memory: Memory, commit: Commit, now: datetime, seconds_in_store: float
+) -> None:
+    """Restart the grace period of nodes that were lost while the store was unavailable.
+
+    Called before the control loop starts. Otherwise the leader of a cluster whose only store
+    was away would replace all tasks, though they kept running.
+    """
+    since = now - timedelta(seconds=seconds_in_store)
+    while groups := [
+        Group((Update(_with_new_grace(node, now)),), reason="store was unavailable")
+        for node in memory.nodes()
+        if in_grace_period(node) and last_heard(node) < since
+    ]:
+        outcome = await commit.commit(groups)
+        await memory.wait_for(outcome.revision)
+        if outcome.conflicts:
+            await asyncio.sleep(RETRY_SECONDS)
+
+
 class LeaderFailover:
     """Marks the sessions of unreachable managers as doubted.
 
     Args:
         me: this manager.
         is_reachable: whether the manager at an address answers.
-        seconds_in_store: returns for how many seconds nodes could have had sessions with this
-            manager.
+        seconds_in_store: for how long nodes could have had sessions with this manager.
+        silence: for how many seconds the previous leader has not answered.
     """
 
     def __init__(
         self,
         memory: Memory,
+        commit: Commit,
         clock: Clock,
         me: NodeID,
         is_reachable: Probe,
-        seconds_in_store: Callable[[], float],
+        seconds_in_store: float,
+        silence: float,
     ) -> None:
         self._memory = memory
+        self._commit = commit
         self._clock = clock
         self._me = me
         self._is_reachable = is_reachable
-        self._seconds_in_store = seconds_in_store
+        seconds = min(silence, seconds_in_store, MAX_SILENCE_SECONDS)
+        self._silent_since = clock.now() - timedelta(seconds=seconds)
+        self._doubted: Mapping[NodeID, str] | None = None
 
-    async def reset_grace(self, commit: Commit) -> None:
-        """Restart the grace period of nodes that were lost while the store was unavailable.
-
-        Called before the control loop starts. Otherwise the leader of a cluster whose only
-        store was away would replace all tasks, though they kept running.
-        """
-        now = self._clock.now()
-        since = now - timedelta(seconds=self._seconds_in_store())
-        while groups := [
-            Group(
-                (Update(_with_new_grace(node, now)),),
-                reason="store was unavailable",
-            )
-            for node in self._memory.nodes()
-            if in_grace_period(node) and last_heard(node) < since
-        ]:
-            outcome = await commit.commit(groups)
-            await self._memory.wait_for(outcome.revision)
-            if outcome.conflicts:
-                await asyncio.sleep(RETRY_SECONDS)
-
-    async def run(self, commit: Commit, silence: float = 0.0) -> None:
-        """Probe the managers and mark sessions as doubted; return once that is written.
-
-        `silence` is for how many seconds the previous leader has not answered.
-        """
-        seconds = min(silence, self._seconds_in_store(), MAX_SILENCE_SECONDS)
-        since = self._clock.now() - timedelta(seconds=seconds)
-        unreachable = await self._unreachable_managers()
-        doubted = {
-            node.id: node.session.session
-            for node in self._memory.nodes()
-            if node.session is not None
-            and (node.session.manager in unreachable or node.id in unreachable)
-        }
-        while groups := tuple(self._groups(doubted, since)):
-            try:
-                outcome = await commit.commit(groups)
-                await self._memory.wait_for(outcome.revision)
-            except Unavailable as error:
-                _log.warning(
-                    "unknown whether sessions were marked as doubted", reason=str(error)
-                )
-            await asyncio.sleep(RETRY_SECONDS)
+    async def reconcile(self) -> float | None:
+        """Probe the managers once, then mark sessions as doubted until all are written."""
+        if self._doubted is None:
+            unreachable = await self._unreachable_managers()
+            self._doubted = {
+                node.id: node.session.session
+                for node in self._memory.nodes()
+                if node.session is not None
+                and (node.session.manager in unreachable or node.id in unreachable)
+            }
+        if not (groups := tuple(self._groups(self._doubted, self._silent_since))):
+            return None
+        await self._memory.wait_for((await self._commit.commit(groups)).revision)
+        return RETRY_SECONDS
 
     async def _unreachable_managers(self) -> frozenset[NodeID]:
         """Return managers that do not answer, if they hold sessions or their host has one."""

@@ -16,7 +16,7 @@ from manager.agents.connector import AgentConnector
 from manager.membership.etcd_flags import peer_url
 from manager.membership.etcd_member import EtcdMembership, manager_info
 from manager.membership.members_service import ManagerList
-from manager.store.commit import Commit
+from manager.membership.own_certificates import OwnCertificates
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.view import managers_in
@@ -29,23 +29,30 @@ from shoal.model.spec.cluster import RemoteManager, RemoteManagers
 _log = structlog.get_logger(__name__)
 
 SEND_SECONDS = 10.0
+_OWN_RECORDS_SECONDS = 3600.0
 PATH = "/swarm/managers"
 
 
-async def update_own_address(
+async def update_own_records(
+    certificates: OwnCertificates,
     config: HostConfig,
     me: NodeID,
     kv: KV,
     membership: EtcdMembership,
     manager_list: ManagerList,
-) -> None:
-    """Write this manager's address to etcd's member list and to the list of managers."""
+) -> float:
+    """Controller: update this manager's certificates, then its address in etcd and the store.
+
+    Both may be outdated after the host was off.
+    """
+    await certificates.renew_if_needed()
     member = await membership.find(me)
     url = peer_url(config.address, config.etcd_port)
     if url not in member.peer_urls:
         await kv.member_update(member.id, (url,))
         _log.info("manager address changed", address=config.address)
     await manager_list.update_address(me, manager_info(config, member.id))
+    return _OWN_RECORDS_SECONDS
 
 
 class ManagerAddresses:
@@ -55,24 +62,12 @@ class ManagerAddresses:
         self._memory = memory
         self._agents = agents
 
-    async def run(self, commit: Commit) -> None:
-        """Send the addresses to nodes without a session, until cancelled."""
-        del commit
-        with self._memory.woken_by(Node) as woken:
-            while True:
-                woken.clear()
-                without_session = [
-                    node.id for node in self._memory.nodes() if _lacks_session(node)
-                ]
-                async with asyncio.TaskGroup() as group:  # lost hosts must not delay the others
-                    for node in without_session:
-                        group.create_task(self._send_addresses(node), name="manager addresses")
-                try:
-                    async with asyncio.timeout(SEND_SECONDS if without_session else None):
-                        await woken.wait()
-                        await asyncio.sleep(SEND_SECONDS)
-                except TimeoutError:
-                    continue
+    async def reconcile(self) -> float | None:
+        without_session = [node.id for node in self._memory.nodes() if _lacks_session(node)]
+        async with asyncio.TaskGroup() as group:  # lost hosts must not delay the others
+            for node in without_session:
+                group.create_task(self._send_addresses(node), name="manager addresses")
+        return SEND_SECONDS if without_session else None
 
     async def _send_addresses(self, node: NodeID) -> None:
         managers = tuple(

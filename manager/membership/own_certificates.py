@@ -3,7 +3,7 @@
 Usually the agent renews the node's certificate, and a host that was off for too long gets one
 from another manager. If all managers were off, each signs its own, with the CA from the store.
 The etcd certificate is always renewed here; in clusters created by older versions it expires
-with the node's first certificate. Used by `manager.active_manager`.
+with the node's first certificate.
 """
 
 import asyncio

@@ -9,7 +9,6 @@ power or network does not answer, and gets no extra time. Hosts that do not answ
 twice, because a busy leader may miss an answer.
 """
 
-import asyncio
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 
@@ -26,7 +25,6 @@ from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Group, Update
-from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 
@@ -43,46 +41,31 @@ class RestartGrace:
         is_host_up: whether a host answers a connection to its agent's port.
     """
 
-    def __init__(
-        self,
-        memory: Memory,
-        clock: Clock,
-        is_host_up: Probe,
-    ) -> None:
+    def __init__(self, memory: Memory, commit: Commit, clock: Clock, is_host_up: Probe) -> None:
         self._memory = memory
+        self._commit = commit
         self._clock = clock
         self._is_host_up = is_host_up
+        self._probed: dict[NodeID, datetime] = {}  # the due time of each node's last probe
 
-    async def run(self, commit: Commit) -> None:
-        """Probe hosts and write which ones answered, until cancelled."""
-        asked: dict[NodeID, datetime] = {}
-        with self._memory.woken_by(Node) as woken:
-            while True:
-                woken.clear()
-                due = {
-                    node.id: self._due(node)
-                    for node in self._memory.nodes()
-                    if in_grace_period(node)
-                }
-                asked = {key: at for key, at in asked.items() if due.get(key) == at}
-                now = self._clock.now()
-                open_ = {key: at for key, at in due.items() if key not in asked}
-                ready = [key for key, at in open_.items() if at <= now]
-                if ready:
-                    asked |= {key: open_[key] for key in ready}
-                    await self._probe_hosts(ready, commit)
-                    continue
-                wait = min(open_.values()) - now if open_ else None
-                try:
-                    async with asyncio.timeout(wait.total_seconds() if wait else None):
-                        await woken.wait()
-                except TimeoutError:
-                    continue
+    async def reconcile(self) -> float | None:
+        """Probe the hosts whose grace period is about to end, and store which ones answered."""
+        due = {
+            node.id: self._due(node) for node in self._memory.nodes() if in_grace_period(node)
+        }
+        self._probed = {node: at for node, at in self._probed.items() if due.get(node) == at}
+        pending = {node: at for node, at in due.items() if node not in self._probed}
+        now = self._clock.now()
+        if ready := {node: at for node, at in pending.items() if at <= now}:
+            self._probed |= ready
+            await self._probe_hosts(list(ready))
+            return 0.0
+        return (min(pending.values()) - now).total_seconds() if pending else None
 
     def _due(self, node: Node) -> datetime:
         return last_heard(node) + cluster_grace_period(self._memory) - PROBE_EARLY
 
-    async def _probe_hosts(self, nodes: Sequence[NodeID], commit: Commit) -> None:
+    async def _probe_hosts(self, nodes: Sequence[NodeID]) -> None:
         found = (node for key in nodes if (node := self._memory.node(key)) is not None)
         addresses = {node.id: node.addr for node in found if node.addr}
         answers = await probe_all(self._is_host_up, addresses)
@@ -94,13 +77,8 @@ class RestartGrace:
             for node in alive
             if node is not None and in_grace_period(node)
         ]
-        if not groups:
-            return
-        try:
-            outcome = await commit.commit(groups)
-            await self._memory.wait_for(outcome.revision)
-        except Unavailable as error:
-            _log.warning("unknown whether extra time for nodes was written", reason=str(error))
+        if groups:
+            await self._memory.wait_for((await self._commit.commit(groups)).revision)
 
     def _with_answer(self, node: Node) -> Group:
         now = self._clock.now()

@@ -5,7 +5,8 @@ host and plugin apart from the others.
 """
 
 import asyncio
-import contextlib
+from collections.abc import Iterator
+from functools import partial
 from http import HTTPStatus
 from urllib.parse import quote
 
@@ -15,6 +16,7 @@ from msgspec.structs import replace
 
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
+from manager.controller_runner import Jobs
 from manager.plugins import plan
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
@@ -23,44 +25,41 @@ from shoal.common.aio.backoff import Backoff
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
-from shoal.model.objects import Node
 from shoal.model.plugins import COPIES_PATH, ClusterPlugin, PluginCopy
 
 _log = structlog.get_logger(__name__)
 
-_READ_SECONDS, _ORDER_SECONDS, _BATCH_SECONDS = 5.0, 900.0, 0.2
+_READ_SECONDS, _ORDER_SECONDS = 5.0, 900.0
 _RETRIES = Backoff(first=2.0, cap=30.0)
 
 
 class PluginDistribution:
     """Carries out what `plan` says."""
 
-    def __init__(self, memory: Memory, agents: AgentConnector, sealer: Sealer) -> None:
+    def __init__(
+        self, memory: Memory, commit: Commit, jobs: Jobs, agents: AgentConnector, sealer: Sealer
+    ) -> None:
         self._memory = memory
+        self._commit = commit
+        self._jobs = jobs
         self._agents = agents
         self._sealer = sealer
 
-    async def run(self, commit: Commit) -> None:
-        given: dict[plan.Order, asyncio.Task[None]] = {}
-        async with asyncio.TaskGroup() as group:
-            while True:
-                with self._memory.woken_by(Node) as woken:
-                    await self._store(commit)
-                    orders = set(plan.orders(self._memory))
-                    for order in given.keys() - orders:
-                        given.pop(order).cancel()
-                    for order in orders - given.keys():
-                        work = self._repeat(order, plan.stored(self._memory).get(order.plugin))
-                        given[order] = group.create_task(work, name="plugin")
-                    is_behind = plan.changed_at_source(self._memory) or plan.withdrawn(
-                        self._memory
-                    )
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(_READ_SECONDS if is_behind else None):
-                            await woken.wait()
-                await asyncio.sleep(_BATCH_SECONDS)
+    async def reconcile(self) -> float | None:
+        await self._store()
+        orders, stored = dict.fromkeys(plan.orders(self._memory)), plan.stored(self._memory)
+        for key in self._jobs.running:
+            if key not in orders:
+                self._jobs.cancel(key)
+        for order in orders:
+            delays = _RETRIES.without_jitter()
+            self._jobs.start(
+                order, partial(self._send, order, stored.get(order.plugin), delays)
+            )
+        is_behind = plan.changed_at_source(self._memory) or plan.withdrawn(self._memory)
+        return _READ_SECONDS if is_behind else None
 
-    async def _store(self, commit: Commit) -> None:
+    async def _store(self) -> None:
         changes: list[Change] = [Delete(each) for each in plan.withdrawn(self._memory)]
         for name, node in plan.changed_at_source(self._memory).items():
             if (content := await self._ask(node, "GET", name, _READ_SECONDS)) is None:
@@ -80,16 +79,20 @@ class PluginDistribution:
                 Update(replace(plugin, guard=known.guard)) if known else Create(plugin)
             )
         if changes:
-            done = await commit.commit([Group((each,), "cluster plugin") for each in changes])
+            done = await self._commit.commit(
+                [Group((each,), "cluster plugin") for each in changes]
+            )
             await self._memory.wait_for(done.revision)
 
-    async def _repeat(self, order: plan.Order, plugin: ClusterPlugin | None) -> None:
+    async def _send(
+        self, order: plan.Order, plugin: ClusterPlugin | None, delays: Iterator[float]
+    ) -> float:
+        """Send an order, and return the seconds until it is repeated."""
         method, content = "DELETE", b""
         if plugin is not None:
             method, content = "POST", self._sealer.open(plugin.sealed, plugin.id)
-        for delay in _RETRIES.without_jitter():
-            await self._ask(order.node, method, order.plugin, _ORDER_SECONDS, content)
-            await asyncio.sleep(delay)
+        await self._ask(order.node, method, order.plugin, _ORDER_SECONDS, content)
+        return next(delays)
 
     async def _ask(
         self, node: NodeID, method: str, plugin: str, seconds: float, content: bytes = b""

@@ -3,8 +3,7 @@
 It compacts history early when space is short, and defragments a file with much free space;
 members take turns, the Raft leader's last. If etcd has found the store full, it makes room and
 clears the alarm. It tells all managers how full the member is (`Memory.store_usages`).
-`manager.control.store_quota` refuses new objects when space is short. Run by
-`manager.active_manager`.
+`manager.control.store_quota` refuses new objects when space is short.
 """
 
 import asyncio
@@ -82,15 +81,8 @@ class Maintenance:
         self._disarmed: dict[int, float] = {}  # when each member's alarm was cleared
         self._was_full = False
 
-    async def run(self) -> None:
-        """Check again and again until cancelled."""
-        while True:
-            nearly_full = True
-            try:
-                nearly_full = await self.check()
-            except ClusterError as error:
-                _log.info("store maintenance failed", reason=str(error))
-            await asyncio.sleep(NEARLY_FULL_CHECK_SECONDS if nearly_full else CHECK_SECONDS)
+    async def reconcile(self) -> float:
+        return NEARLY_FULL_CHECK_SECONDS if await self.check() else CHECK_SECONDS
 
     async def check(self) -> bool:
         """Do what is due. Return whether to check again soon."""

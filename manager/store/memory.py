@@ -18,6 +18,7 @@ from manager.store.codec import RoutesRecord, TaskRecord, decode, join_task
 from manager.store.election import Leader
 from manager.store.keyed_kinds import KEYED_KINDS
 from manager.store.tables import Tables
+from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID, ServiceID
@@ -86,6 +87,7 @@ class Part(msgspec.Struct, frozen=True):
 
 T = TypeVar("T")
 Listener = Callable[[Sequence[Event]], None]
+ChangeFilter = Callable[[Event, View], bool]
 
 
 class Memory(Tables):
@@ -95,7 +97,9 @@ class Memory(Tables):
         super().__init__()
         self._parts: dict[str, Part] = {}
         self._listeners: list[Listener] = []
-        self._sleepers: dict[asyncio.Event, tuple[type[Object], ...]] = {}
+        self._sleepers: dict[
+            asyncio.Event, tuple[tuple[type[Object], ...], ChangeFilter | None]
+        ] = {}
         self._epoch = 0
         self._leader: NodeID | None = None
         self._usages: dict[NodeID, StoreUsage] = {}
@@ -113,13 +117,15 @@ class Memory(Tables):
         return lambda: self._listeners.remove(listener)
 
     @contextmanager
-    def woken_by(self, *kinds: type[Object]) -> Iterator[asyncio.Event]:
+    def woken_by(
+        self, *kinds: type[Object], only_if: ChangeFilter | None = None
+    ) -> Iterator[asyncio.Event]:
         """Return an `asyncio.Event` that is set when an object of these kinds changes.
 
-        The caller clears it before it looks at the objects.
+        The caller clears it before reading the objects. `only_if` selects among the changes.
         """
         woken = asyncio.Event()
-        self._sleepers[woken] = kinds
+        self._sleepers[woken] = kinds, only_if
         try:
             yield woken
         finally:
@@ -230,8 +236,13 @@ class Memory(Tables):
             for listener in tuple(self._listeners):
                 listener(events)
         changed = {base for event in events for base in type(event.object).__mro__}
-        for woken, kinds in self._sleepers.items():
-            if not changed.isdisjoint(kinds):
+        for woken, (kinds, only_if) in self._sleepers.items():
+            if not changed.isdisjoint(kinds) and (
+                only_if is None
+                or any(
+                    isinstance(event.object, kinds) and only_if(event, self) for event in events
+                )
+            ):
                 woken.set()
 
     def _apply_one(self, entry: Entry, table: str, identity: str) -> Event | None:

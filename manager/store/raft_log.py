@@ -4,7 +4,7 @@ etcd keeps all entries since its last snapshot in memory, and some thousand befo
 entries, whatever their size. So after 300 configs were created and removed, they stay in memory
 for weeks if little else is written, and a restart reads them again. When etcd's memory has
 grown, this module writes entries that change nothing, until the large ones are behind a
-snapshot on every member. Run by `manager.active_manager`.
+snapshot on every member.
 """
 
 import asyncio
@@ -12,8 +12,6 @@ import asyncio
 import structlog
 
 from manager.store.kv import KV, DeleteRange
-from shoal.common.aio.background_loops import in_own_task
-from shoal.model.errors import ClusterError
 
 _log = structlog.get_logger(__name__)
 
@@ -43,14 +41,9 @@ class RaftLog:
         self._store = store
         self._bytes_behind_snapshot: int | None = None  # the log's size when this last ran
 
-    async def run(self) -> None:
-        """Check now and then, until cancelled."""
-        while True:
-            await asyncio.sleep(CHECK_SECONDS)
-            try:
-                await in_own_task(self.check)
-            except* ClusterError as group:
-                _log.info("cannot check the Raft log", reason=str(group.exceptions[0]))
+    async def reconcile(self) -> float:
+        await self.check()
+        return CHECK_SECONDS
 
     async def check(self) -> None:
         """Move large entries behind a snapshot, if etcd's memory suggests there are any."""

@@ -12,6 +12,7 @@ from manager.store.memory import Memory
 from shoal.model import errors
 from shoal.model.ids import NodeID
 from tests.contract.test_kv import put
+from tests.controllers import run_controller
 
 
 async def fill(store: kv.KV, lease: int, size: int = 500_000) -> None:
@@ -79,7 +80,9 @@ async def test_it_opens_again_by_itself(
                 await upkeep.check()
         gone = await small_store.txn((), (kv.DeleteRange(kv.Prefix(b"large/")),))
         await memory.wait_for(gone.revision)
-        running = group.create_task(upkeep.run())
+        running = group.create_task(
+            run_controller("store maintenance", small_store, memory, lambda _: upkeep.reconcile)
+        )
         await taken(small_store)
         running.cancel()
         feeding.cancel()

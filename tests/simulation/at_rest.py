@@ -7,6 +7,7 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
+from manager.backup.status import backup_status
 from manager.dispatcher.assignments import TaskAssignments, assignments_for, shared_assignments
 from manager.dispatcher.networks import NetworkAssignments
 from manager.dispatcher.volumes import assigned_volumes
@@ -20,7 +21,7 @@ from shoal.model.states import NodeState, TaskState, UpdateState
 from tests.simulation.finished_updates import outdated_tasks
 from tests.simulation.hosts import Host
 from tests.simulation.jobs import unfinished
-from tests.simulation.managers import Manager, no_secrets
+from tests.simulation.managers import Manager
 from tests.simulation.truth import Truth
 from tests.simulation.virtual_time import VirtualClock
 
@@ -47,6 +48,7 @@ def reasons_not_at_rest(scene: Scene) -> list[str]:
         *_nodes(scene),
         *_managers(scene),
         *_decisions(scene.truth),
+        *_backups(scene.truth),
     ]
 
 
@@ -100,7 +102,7 @@ def _nodes(scene: Scene) -> Iterable[str]:
             yield f"{name} has another network than it was told"
         drained = serving.draining.drained
         expected = assignments_for(
-            view, name, part, networks, no_secrets(), drained, TaskAssignments()
+            view, name, part, networks, serving.decrypted_secrets(), drained, TaskAssignments()
         )
         if host.assignments != replace(expected, volumes=volumes.get(name, AssignedVolumes())):
             yield f"{name} was not told all"
@@ -158,6 +160,11 @@ def _differences(mine: View, true: View) -> Iterator[str]:
 def _nodes_of(view: View) -> Iterator[Node]:
     """Return the nodes without the field that depends on how long a memory has existed."""
     return (msgspec.structs.replace(node, spec_since=0) for node in view.nodes())
+
+
+def _backups(truth: Truth) -> Iterable[str]:
+    if backup_status(truth.view, VirtualClock().now()).is_due:
+        yield "a backup is due and was not taken"
 
 
 def _decisions(truth: Truth) -> Iterable[str]:

@@ -10,10 +10,12 @@ from ipaddress import IPv4Network, IPv6Network, ip_network
 from agent.runtime.fake_controller import ContainerEvent
 from manager.control.spec_defaults import canonical_service
 from manager.orchestration.orchestrator.slots import SlotKey, slot_key_of
+from shoal.model.backup import LastBackup
 from shoal.model.changes import Event
 from shoal.model.defaults import is_host_port, protocol_of, update_rule
 from shoal.model.formats.addresses import without_prefix
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
+from shoal.model.ingress.certificates import Certificate
 from shoal.model.objects import Network, Node, Service, Task
 from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.service import ServiceSpec
@@ -153,6 +155,8 @@ def _leaders_own(event: Event) -> str:
             return f"directed task {new.id}"
         case (Node() as old, Node() as new) if old.state is not new.state:
             return f"judged node {new.id}"
+        case (_, LastBackup() | Certificate() as record):
+            return f"wrote {record.id}"
         case _:
             return ""
 

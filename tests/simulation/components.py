@@ -1,24 +1,20 @@
 """The classes of which managers and agents are made. Tests replace some to add a fault."""
 
-from collections.abc import Awaitable, Callable, Mapping
-
-from msgspec import Struct
+from collections.abc import Sequence
 
 from agent.cluster.worker import Worker
-from manager.dispatcher.draining_updates import DrainingUpdates
-from manager.dispatcher.service import Dispatcher
-from manager.dispatcher.sessions import Sessions
-from manager.store.commit import Commit
+from manager.controller_runner import Controller, Scope
+from manager.controllers import CONTROLLERS
+from manager.wiring import Blueprint, ManagerParts
 
 
-class Components(Struct, frozen=True, kw_only=True):
+class Components(Blueprint, frozen=True, kw_only=True):
     """The replaceable parts of managers and agents."""
 
+    controllers: Sequence[Controller[ManagerParts]] = tuple(
+        row for row in CONTROLLERS if row.scope is not Scope.HOST
+    )
     worker: type[Worker] = Worker
-    sessions: Callable[..., Sessions] = Sessions
-    draining: Callable[..., DrainingUpdates] = DrainingUpdates
-    dispatcher: Callable[..., Dispatcher] = Dispatcher
-    duties: Mapping[str, Callable[[Commit], Awaitable[None]]] = {}
 
 
 REAL = Components()

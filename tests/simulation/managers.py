@@ -1,7 +1,7 @@
-"""A manager with all its real parts except gRPC, TLS and REST.
+"""A manager with the product's wiring and controllers, in a simulated environment.
 
-The parts are connected as in `manager.active_manager`. `kill` first disconnects the store, so
-that no clean-up takes effect, as with SIGKILL.
+It has no gRPC, TLS or REST. `kill` first disconnects the store, so that no clean-up takes
+effect, as with SIGKILL.
 """
 
 import asyncio
@@ -9,111 +9,61 @@ import random
 from collections.abc import Sequence
 from functools import partial
 
-from manager.control.attachments import Attachments
-from manager.control.operations import Operations, RandomSources
-from manager.control.store_writer import StoreWriter
-from manager.dispatcher.assignments import DecryptedSecrets
-from manager.dispatcher.manager_lease import ManagerLease
-from manager.dispatcher.networks import NetworkAssignments
-from manager.dispatcher.session_balancing import SessionBalancer
-from manager.dispatcher.status import StatusWriter
-from manager.leader import LeaderDuties, Leadership
-from manager.membership.demotion import Demotions
-from manager.membership.etcd_member import EtcdMembership
-from manager.membership.leader_failover import LeaderFailover
-from manager.membership.members_service import ManagerList
+from msgspec.structs import replace
+
+from manager.control.operations import RandomSources
 from manager.membership.port_probe import is_host_up, is_listening
-from manager.membership.restart_grace import RestartGrace
-from manager.orchestration.control_loop.loop import ControlLoop, Row
-from manager.store.commit import Commit
+from manager.orchestration.control_loop.loop import Row
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer
-from manager.store.feed import Feed
 from manager.store.memory import Memory
-from manager.store.read_barrier import ReadBarrier
-from manager.store.sole_writer import SoleWriter
-from shoal.common.aio.background_loops import LoopSupervisor
+from manager.wiring import Environment, ManagerParts
 from shoal.common.random_values import SeededIds
 from shoal.model.ids import NodeID
-from tests.simulation.components import REAL, Components
+from tests.simulation.components import Components
 from tests.simulation.network import Network
+from tests.simulation.outside import ClosedPort80, OutsideServices, UnreachableAgents
 from tests.simulation.store import ManagersKV
 from tests.simulation.virtual_time import VirtualClock
 
 
-class Manager:
+class Manager(ManagerParts):
     """A manager from its start until it is killed, in the TaskGroup of the simulation."""
+
+    kv: ManagersKV
 
     def __init__(
         self,
         node: NodeID,
         kv: ManagersKV,
         network: Network,
+        outside: OutsideServices,
         table: Sequence[Row],
         rng: random.Random,
         group: asyncio.TaskGroup,
-        components: Components = REAL,
+        components: Components,
     ) -> None:
-        self.node = node
-        self.kv = kv
         kv.retransmit = network.retransmit
+        memory, send_syn = Memory(), partial(network.send_syn, node)
+        environment = Environment(
+            kv=kv,
+            clock=VirtualClock(),
+            random=RandomSources(SeededIds(rng.getrandbits(64)), rng.randbytes, rng),
+            agents=UnreachableAgents(),
+            agent_port=0,
+            is_listening=partial(is_listening, connect=send_syn),
+            is_host_up=partial(is_host_up, connect=send_syn),
+            save_backup=partial(outside.save_backup, node),
+            deliver_alert=outside.deliver_alert,
+            alert_copy=partial(outside.alert_copy, node),
+            challenge_check=ClosedPort80(memory),
+            free_disk=lambda: 1 << 40,
+        )
+        blueprint = replace(components, deciders=table)
+        super().__init__(
+            Candidate(node, node), memory, Sealer(b"k" * 32), environment, blueprint
+        )
         self._network = network
-        clock = VirtualClock()
-        ids = SeededIds(rng.getrandbits(64))
-        me = Candidate(node, node)
-        self._supervisor = LoopSupervisor(clock, rng)
-        self.memory = Memory()
-        barrier = ReadBarrier(kv, self.memory.wait_for, SoleWriter(self.memory, node))
-        self._feed = Feed(kv, self.memory, rng)
-        commit = Commit(kv, self.memory, ids)
-        manager_list = ManagerList(
-            EtcdMembership(kv, clock), self.memory, commit, barrier, clock
-        )
-        leader_failover = LeaderFailover(
-            self.memory, clock, node, self._is_listening, lambda: self._manager_lease.seconds
-        )
-        leading = LeaderDuties(
-            kv,
-            self.memory,
-            ids,
-            lambda commit: ControlLoop(table, self.memory, commit, clock, ids),
-            leader_failover,
-            {
-                "demotions": Demotions(self.memory, manager_list).run,
-                "sparing": RestartGrace(self.memory, clock, self._has_power).run,
-                **components.duties,
-            },
-            self._supervisor,
-        )
-        self.leadership = Leadership(kv, me, leading.run, self._is_listening, rng)
-        self._manager_lease = ManagerLease(kv, rng)
-        self.sessions = sessions = components.sessions(
-            kv, self.memory, barrier, self._manager_lease, node, clock, ids
-        )
-        self._statuses = StatusWriter(kv, self.memory)
-        parts = NetworkAssignments()
-        self.draining = components.draining(
-            kv, self.memory, sessions, self._manager_lease, parts, node
-        )
-        self.dispatcher = components.dispatcher(
-            self.memory,
-            sessions,
-            self._statuses,
-            no_secrets,
-            self.draining,
-            parts,
-            Attachments(StoreWriter(kv, self.memory, barrier, ids), self.memory, clock),
-        )
-        self._balancer = SessionBalancer(self.memory, sessions, node, self._is_listening)
-        self.operations = Operations(
-            node,
-            kv,
-            self.memory,
-            barrier,
-            Sealer(b"k" * 32),
-            clock,
-            RandomSources(ids, rng.randbytes, rng),
-        )
         self._running = group.create_task(self._run(), name=f"manager {node}")
 
     def kill(self) -> None:
@@ -123,25 +73,7 @@ class Manager:
         self._running.cancel()
 
     async def _run(self) -> None:
-        keep = self._supervisor.keep_running
         async with asyncio.TaskGroup() as group:
-            group.create_task(keep("feed", self._feed.run), name="feed")
-            await self._feed.ready()
-            group.create_task(keep("presence", self._manager_lease.run), name="presence")
-            group.create_task(keep("sessions", self.sessions.run), name="sessions")
-            group.create_task(keep("draining", self.draining.run), name="draining")
-            group.create_task(keep("statuses", self._statuses.run), name="statuses")
-            group.create_task(keep("spreading", self._balancer.run), name="spreading")
-            group.create_task(keep("leadership", self.leadership.run), name="leadership")
+            await self.load(group)
+            self.start(group)
             self._network.listen(self.node, self.dispatcher.serve_agent)
-
-    async def _has_power(self, address: str) -> bool:
-        return await is_host_up(address, partial(self._network.send_syn, self.node))
-
-    async def _is_listening(self, address: str) -> bool:
-        return await is_listening(address, partial(self._network.send_syn, self.node))
-
-
-def no_secrets() -> DecryptedSecrets:
-    """Return no secrets or credentials."""
-    return DecryptedSecrets({}, lambda secret: secret.sealed)

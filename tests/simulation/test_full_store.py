@@ -8,11 +8,8 @@ from typing_extensions import override
 
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.kv import DeleteRange, NoSpace, Prefix, Put
-from manager.store.maintenance import Maintenance
-from shoal.model.errors import ClusterError, Unavailable
-from shoal.model.ids import NodeID
+from shoal.model.errors import Unavailable
 from tests.simulation.components import REAL
-from tests.simulation.managers import Manager
 from tests.simulation.world import World, run_world
 
 QUOTA = 8 << 20
@@ -49,24 +46,6 @@ class FilledWorld(World):
                 await store.txn((), (DeleteRange(Prefix(HOARD)),))
             except Unavailable:
                 await asyncio.sleep(0.5)
-
-    @override
-    def start_manager(self, node: NodeID) -> None:
-        before = self.managers.get(node)
-        super().start_manager(node)
-        manager = self.managers.get(node)
-        if manager is not None and manager is not before:
-            self._group.create_task(self._upkeep(node, manager))
-
-    async def _upkeep(self, node: NodeID, manager: Manager) -> None:
-        """Run maintenance as long as the manager lives."""
-        work = Maintenance(manager.kv, manager.memory, node, lambda: None, lambda: 1 << 40)
-        while self.managers.get(node) is manager:
-            try:
-                await work.check()
-            except ClusterError as error:
-                self.truth.say(f"{node} cannot look after the store: {error}")
-            await asyncio.sleep(1.0)
 
 
 @pytest.mark.parametrize("number", range(4))

@@ -1,12 +1,9 @@
-"""Packet loss and failing duties do not change the leader."""
+"""Packet loss does not change the leader."""
 
 import asyncio
 
 import pytest
 
-from manager.store.commit import Commit
-from manager.store.kv import NoSpace
-from tests.simulation.components import Components
 from tests.simulation.network import LinkFaults
 from tests.simulation.scripted import play, start_service
 from tests.simulation.world import World
@@ -25,20 +22,3 @@ def test_ten_minutes_of_packet_loss_change_no_leader_and_no_node(
         assert [line for line in world.trace[before:] if any(s in line for s in signs)] == []
 
     play(3, script)
-
-
-@pytest.mark.parametrize("error", [NoSpace("the store is full"), KeyError("a bug")])
-def test_failing_duty_does_not_end_leadership(error: Exception) -> None:
-    attempts: list[Commit] = []
-
-    async def duty(commit: Commit) -> None:
-        attempts.append(commit)
-        raise error
-
-    async def script(world: World) -> None:
-        await asyncio.sleep(40)
-        await start_service(world)
-        assert len(attempts) > 5
-        assert sum("leader: " in line for line in world.trace) == 1
-
-    play(3, script, components=Components(duties={"failing": duty}))

@@ -27,6 +27,7 @@ from shoal.model.errors import Unavailable
 from shoal.model.ids import NetworkID, NodeID, TaskID
 from shoal.model.objects import Cluster, ManagerInfo, Network, Node
 from shoal.model.states import NodeRole
+from tests.simulation.administrator import administer
 from tests.simulation.at_rest import reasons_not_at_rest
 from tests.simulation.checks import (
     AcknowledgedWrites,
@@ -44,6 +45,7 @@ from tests.simulation.jobs import Jobs
 from tests.simulation.managers import Manager
 from tests.simulation.network import LinkFaults
 from tests.simulation.network import Network as Links
+from tests.simulation.outside import OutsideServices
 from tests.simulation.sent_assignments import SentAssignments
 from tests.simulation.store import WitnessedEtcd
 from tests.simulation.subnets import FreeSubnets
@@ -59,6 +61,8 @@ TURMOIL_SECONDS = 22.0
 REST_SECONDS = 180.0
 LOOK_SECONDS = 2.0
 SETTLE_EVERY = 10
+ADMINISTERED_EVERY = 4
+"""Only some runs have backups and alerts, which cost processor time."""
 
 
 class History(Struct, frozen=True):
@@ -93,6 +97,7 @@ class World:
         self, seed: int, table: Sequence[Row], components: Components, group: asyncio.TaskGroup
     ) -> None:
         self._rng = random.Random(seed)
+        self._seed = seed
         self._table = table
         self._components = components
         self._group = group
@@ -102,6 +107,7 @@ class World:
         self.etcd = WitnessedEtcd(self._new_rng(), self.truth.witness)
         self.truth.stop = self._stop_store
         self.network = Links(self._new_rng(), group)
+        self.outside = OutsideServices()
         self.hosts: dict[NodeID, Host] = {}
         self.managers: dict[NodeID, Manager] = {}
         self._containers = Containers(self.truth, self.hosts)
@@ -216,6 +222,8 @@ class World:
             acting = [group.create_task(user.run()) for user in users]
             acting.append(group.create_task(self._join()))
             acting += [group.create_task(one.run()) for one in injectors]
+            if self._seed % ADMINISTERED_EVERY == 0:
+                acting.append(group.create_task(administer(self._new_rng(), self.managers)))
             try:
                 async with asyncio.timeout(TURMOIL_SECONDS):
                     await self.truth.violated.wait()
@@ -287,6 +295,7 @@ class World:
                 node,
                 self.etcd.client_of(node),
                 self.network,
+                self.outside,
                 self._table,
                 self._new_rng(),
                 self._group,

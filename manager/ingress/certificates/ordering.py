@@ -83,7 +83,7 @@ class OrderAttempt:
             raise
         except (Refused, NotAnswered, ClusterError) as error:
             await self._fail(error)
-        except Exception as error:  # noqa: BLE001 - a failing duty costs the leadership
+        except Exception as error:  # noqa: BLE001 - stored in the order, where users see it
             _log.exception("certificate order crashed", name=self._name)
             await self._fail(error)
         else:

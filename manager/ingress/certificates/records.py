@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.model.changes import Change, Create, Group, Update
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.certificates import AcmeAccount, CertificateOrder
 from shoal.model.objects import KeyedObject
 
@@ -17,7 +17,7 @@ Record = TypeVar("Record", CertificateOrder, AcmeAccount)
 _TRIES = 5
 
 
-class NotStored(Exception):
+class NotStored(Unavailable):
     """A write failed, so the step that depends on it must not be taken."""
 
 

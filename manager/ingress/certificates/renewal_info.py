@@ -4,8 +4,6 @@ The authority moves a certificate's window into the past when it revokes it. The
 stored for `schedule`; the times of the next polls are only in the leader's memory.
 """
 
-import asyncio
-import contextlib
 from datetime import datetime, timedelta
 
 import structlog
@@ -15,12 +13,14 @@ from manager.ingress.certificates.accounts import Accounts
 from manager.ingress.certificates.acme_client import AcmeClient, Refused, Window
 from manager.ingress.certificates.inventory import Inventory, digest, renewal_id
 from manager.ingress.certificates.names import directory_of
-from manager.ingress.certificates.records import NotStored, Records, put
+from manager.ingress.certificates.records import Records, put
+from manager.store.commit import Commit
+from manager.store.encryption import Sealer
+from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Change
 from shoal.model.errors import ClusterError
 from shoal.model.ingress.certificates import Certificate, CertificateRenewal
-from shoal.model.ingress.settings import IngressSettings
 from shoal.model.objects import EPOCH
 
 _log = structlog.get_logger(__name__)
@@ -57,24 +57,18 @@ def renewal_for(
 class RenewalInfoPoller:
     """Polls for the certificates in use that are from the current authority."""
 
-    def __init__(self, records: Records, accounts: Accounts, clock: Clock) -> None:
-        self._records = records
-        self._memory = records.memory
-        self._accounts = accounts
+    def __init__(self, memory: Memory, commit: Commit, sealer: Sealer, clock: Clock) -> None:
+        self._memory = memory
+        self._records = Records(memory, commit)
+        self._accounts = Accounts(self._records, sealer, clock)
         self._clock = clock
         self._next_poll: dict[str, datetime] = {}  # by the digest of the chain
 
-    async def run(self) -> None:
-        """Poll until cancelled."""
-        with self._memory.woken_by(Certificate, IngressSettings) as woken:
-            while True:
-                woken.clear()
-                await self._poll_due()
-                now = self._clock.now()
-                waits = ((at - now).total_seconds() for at in self._next_poll.values())
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(min((_LONGEST_SLEEP, *waits))):
-                        await woken.wait()
+    async def reconcile(self) -> float:
+        await self._poll_due()
+        now = self._clock.now()
+        waits = ((at - now).total_seconds() for at in self._next_poll.values())
+        return min((_LONGEST_SLEEP, *waits))
 
     async def _poll_due(self) -> None:
         inventory, now = Inventory(self._memory), self._clock.now()
@@ -96,7 +90,7 @@ class RenewalInfoPoller:
                 for key in due:
                     interval = await self._poll(client, polled[key])
                     self._next_poll[key] = self._clock.now() + interval
-        except (Refused, NotStored, ClusterError) as error:
+        except (Refused, ClusterError) as error:
             _log.warning("renewal information not read", reason=str(error))
 
     async def _poll(self, client: AcmeClient, certificate: Certificate) -> timedelta:

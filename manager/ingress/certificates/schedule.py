@@ -12,10 +12,11 @@ from msgspec.structs import replace
 
 from manager.ingress.certificates.inventory import Inventory, digest, renewal_id
 from manager.ingress.certificates.names import directory_of
-from shoal.model.changes import Change, Delete, Update
+from manager.view import View
+from shoal.model.changes import Change, Delete, Event, Update
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, Source
-from shoal.model.objects import EPOCH
+from shoal.model.objects import EPOCH, Service
 
 ORDERS_PER_HOUR = 4
 # The authority counts from the failure, which comes a little after the time that is stored.
@@ -56,6 +57,17 @@ def plan(inventory: Inventory, now: datetime) -> Plan:
         order=_due(orders, now),
         wake_at=min((at for at in times if at > now), default=None),
     )
+
+
+def affects_plan(event: Event, _: View) -> bool:
+    """Whether a change of a service, a certificate object or the settings needs a new plan."""
+    match event.before, event.after:
+        case Service() as before, Service() as after:
+            return before.spec_version != after.spec_version or after.pending_delete
+        case CertificateOrder() as earlier, CertificateOrder() as later:
+            return later.retry_at < earlier.retry_at  # a user requested a retry
+        case _:
+            return not isinstance(event.object, CertificateOrder)
 
 
 def renewal_time(inventory: Inventory, name: str, now: datetime) -> datetime:

@@ -14,7 +14,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_known_bugs import find_version
 from shoal.common.host.release_files import newest_format, save_member_format
 from shoal.model.errors import ClusterError
-from shoal.model.releases import STATE_FORMAT, ClusterFormat, Format, MemberFormat, check_format
+from shoal.model.releases import STATE_FORMAT, Format, MemberFormat, check_format
 
 _log = structlog.get_logger(__name__)
 _RETRY_SECONDS = 2.0
@@ -25,19 +25,18 @@ def require_known_format(memory: Memory) -> None:
     check_format(__version__, Format(STATE_FORMAT), memory.format)
 
 
-async def follow_format(config: HostConfig, memory: Memory, kv: KV, member: EtcdMember) -> None:
-    """Follow each rise until cancelled; an unknown format ends the manager."""
-    with memory.woken_by(ClusterFormat) as woken:
-        while True:
-            woken.clear()
-            require_known_format(memory)
-            try:
-                await in_own_task(lambda: _apply(config, memory.format, kv, member))
-            except* ClusterError as group:
-                _log.warning("format not applied yet", reason=str(group.exceptions[0]))
-                await asyncio.sleep(_RETRY_SECONDS)
-                woken.set()
-            await woken.wait()
+async def follow_format(
+    config: HostConfig, memory: Memory, kv: KV, member: EtcdMember
+) -> float | None:
+    """Controller: apply the cluster's format. It is critical: raising stops the manager."""
+    require_known_format(memory)
+    retry = None
+    try:
+        await in_own_task(lambda: _apply(config, memory.format, kv, member))
+    except* ClusterError as group:
+        _log.warning("format not applied yet", reason=str(group.exceptions[0]))
+        retry = _RETRY_SECONDS
+    return retry
 
 
 async def _apply(config: HostConfig, wanted: Format, kv: KV, member: EtcdMember) -> None:

@@ -17,18 +17,26 @@ SETTLE_SECONDS = 10.0
 """Scripts change several settings in a row, and a single manager's writes wait for its etcd."""
 
 
-async def follow_snapshot_interval(memory: Memory, kv: KV, member: EtcdMember) -> None:
-    """Restart this host's member, in its turn, whenever it has another interval."""
-    with memory.woken_by(Cluster) as woken:
-        while True:
-            woken.clear()
-            cluster = memory.cluster()
-            wanted = (cluster.spec.raft.snapshot_interval if cluster else 0) or SNAPSHOT_ENTRIES
-            if wanted != await member.snapshot_entries():
-                await asyncio.sleep(SETTLE_SECONDS)
-                if woken.is_set():
-                    continue
-                async with turn_for_etcd(kv):
-                    await member.start(snapshot_entries=wanted)
-                _log.info("etcd restarted", snapshot_interval=wanted)
-            await woken.wait()
+class SnapshotInterval:
+    """Restarts this host's etcd member, in its turn, if it runs with another interval."""
+
+    def __init__(self, memory: Memory, kv: KV, member: EtcdMember) -> None:
+        self._memory = memory
+        self._kv = kv
+        self._member = member
+        self._settling: Cluster | None = None
+        self._settled_at = 0.0
+
+    async def reconcile(self) -> float | None:
+        cluster, now = self._memory.cluster(), asyncio.get_running_loop().time()
+        if cluster != self._settling:
+            self._settling, self._settled_at = cluster, now + SETTLE_SECONDS
+        wanted = (cluster.spec.raft.snapshot_interval if cluster else 0) or SNAPSHOT_ENTRIES
+        if wanted == await self._member.snapshot_entries():
+            return None
+        if now < self._settled_at:
+            return self._settled_at - now
+        async with turn_for_etcd(self._kv):
+            await self._member.start(snapshot_entries=wanted)
+        _log.info("etcd restarted", snapshot_interval=wanted)
+        return None

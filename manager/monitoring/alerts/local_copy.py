@@ -71,6 +71,10 @@ class LocalCopy:
         except ValueError as error:
             _log.warning("copy of the alert channels is damaged", reason=str(error))
 
+    async def remove(self) -> None:
+        await uninterrupted(asyncio.to_thread(self._write, b""))
+        self.known = LastKnown()
+
     async def update(
         self, memory: Memory, told: Iterable[Alert], waiting_since: datetime | None = None
     ) -> None:

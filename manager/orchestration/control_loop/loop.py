@@ -11,7 +11,7 @@ If a decider raises an error for a key, or its decision cannot be written, only 
 (`failing_keys`): the error is logged, shown in the object if it has a field for it, and the key
 is tried again later.
 
-`manager.leader` runs the loop while this manager leads, and cancels it afterwards.
+`manager.wiring` runs the loop while this manager leads, and cancels it afterwards.
 """
 
 import asyncio

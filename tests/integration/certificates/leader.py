@@ -9,17 +9,17 @@ from aiohttp import web
 from msgspec.structs import replace
 from typing_extensions import override
 
+from manager.controller_runner import Context, Reconcile
 from manager.ingress.certificates.challenge_check import ChallengeCheck, Resolve
 from manager.ingress.certificates.delivery import certificate_delivery
 from manager.ingress.certificates.inventory import Inventory
 from manager.ingress.certificates.issuer import Issuer
+from manager.ingress.certificates.renewal_info import RenewalInfoPoller
 from manager.ingress.certificates.status import status_of
 from manager.store import keys
 from manager.store.codec import encode
-from manager.store.commit import Commit
 from manager.store.kv import DeleteRange, Put
 from shoal.common.clock import SystemClock
-from shoal.common.random_values import SystemIds
 from shoal.model.changes import Update
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import (
@@ -30,10 +30,11 @@ from shoal.model.ingress.certificates import (
 )
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.objects import NodeDescription, NodeReport, Object
+from tests.controllers import run_controller
 from tests.unit.manager.api.manager_api import HOSTNAMES, Manager
+from tests.unit.manager.store.simulated_store import elect
 
 HTTP_PORT = 15002
-_EPOCH_KEY = b"epoch"
 
 
 def resolving_to(*addresses: str) -> Resolve:
@@ -61,20 +62,32 @@ class Leader:
         self.check = ChallengeCheck(self.memory, HTTP_PORT, 0, resolving_to())
         self.hides_from_authority = False
 
-    async def new_epoch(self) -> tuple[bytes, int]:
-        await self.manager.kv.txn((), (DeleteRange(_EPOCH_KEY),))
-        result = await self.manager.kv.txn((), (Put(_EPOCH_KEY, b""),))
-        await self.memory.wait_for(result.revision)
-        return _EPOCH_KEY, result.revision
+    async def new_epoch(self) -> int:
+        await self.manager.kv.txn((), (DeleteRange(keys.LEADER_KEY),))
+        epoch = await elect(self.manager.kv, "m1")
+        await self.memory.wait_for(epoch)
+        return epoch
 
     @contextlib.asynccontextmanager
     async def leading(self) -> AsyncIterator[None]:
-        commit = Commit(self.manager.kv, self.memory, SystemIds(), await self.new_epoch())
-        issuer = Issuer(self.memory, commit, self.check, self.manager.sealer, self.clock)
+        memory, sealer, clock = self.memory, self.manager.sealer, self.clock
+        controllers: dict[str, Callable[[Context], Reconcile]] = {
+            "certificates": lambda c: (
+                Issuer(memory, c.commit, c.jobs, self.check, sealer, clock).reconcile
+            ),
+            "certificate renewal info": lambda c: (
+                RenewalInfoPoller(memory, c.commit, sealer, clock).reconcile
+            ),
+        }
+        epoch = await self.new_epoch()
         async with asyncio.TaskGroup() as group:
-            running = group.create_task(issuer.run())
+            running = [
+                group.create_task(run_controller(name, self.manager.kv, memory, build, epoch))
+                for name, build in controllers.items()
+            ]
             yield
-            running.cancel()
+            for task in running:
+                task.cancel()
 
     async def answer(self, request: web.BaseRequest) -> web.Response:
         response = self.delivery().challenges.get(request.url.name)

@@ -26,6 +26,7 @@ from manager.ingress.certificates.inventory import Inventory
 from manager.ingress.certificates.ordering import OrderAttempt
 from manager.ingress.certificates.records import NotStored, Records
 from manager.store.commit import Commit, Outcome
+from manager.store.keys import LEADER_KEY
 from manager.store.kv import Prefix
 from manager.store.tables import tables_of
 from shoal.common.outbound.http_client import public_tls_context
@@ -119,8 +120,8 @@ async def test_hosts_apps_and_leaders_come_and_go_without_an_order(
 class DeposedAfter(Commit):
     """The commit of a leader that is replaced after so many writes, and does not know it."""
 
-    def __init__(self, leader: Leader, epoch: tuple[bytes, int], writes: int) -> None:
-        super().__init__(leader.manager.kv, leader.memory, SystemIds(), epoch)
+    def __init__(self, leader: Leader, epoch: int, writes: int) -> None:
+        super().__init__(leader.manager.kv, leader.memory, SystemIds(), (LEADER_KEY, epoch))
         self._leader, self._writes = leader, writes
 
     @override

@@ -6,20 +6,18 @@ from pathlib import Path
 
 import pytest
 
-from manager.backup.duty import ScheduledBackups
+from manager.backup.duty import Save, ScheduledBackups
 from manager.backup.files import BackupFiles
 from manager.backup.schedule import run_now, set_schedule
 from manager.backup.snapshot import read_snapshot
 from manager.backup.status import backup_status, begun_backup, overdue
 from manager.control.wait_until import wait_until
-from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.kv import Put
 from shoal.cli.doctor.backup import judge_backup
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.backup.directory import Directory
 from shoal.common.backup.encryption import decrypt
-from shoal.common.random_values import SystemIds
 from shoal.model.backup import (
     MANUAL,
     SCHEDULED,
@@ -32,7 +30,8 @@ from shoal.model.backup import (
 from shoal.model.changes import Decision
 from shoal.model.errors import InvalidArgument
 from tests.builders import at, make_cluster, settle, tables
-from tests.unit.manager.api.manager_api import CLUSTER, running_manager
+from tests.controllers import run_controller
+from tests.unit.manager.api.manager_api import CLUSTER, Manager, running_manager
 
 KEY = b"k" * 32
 
@@ -40,6 +39,15 @@ KEY = b"k" * 32
 def request(location: str = "/b", cron: str = "@yearly", keep: int = 2) -> ScheduleRequest:
     spec = ScheduleSpec(cron=cron, destination=Destination(location=location), keep=keep)
     return ScheduleRequest(spec=spec, credentials=Credentials(passphrase="open sesame"))
+
+
+async def take_backups(manager: Manager, save: Save) -> None:
+    await run_controller(
+        "backups",
+        manager.kv,
+        manager.memory,
+        lambda c: ScheduledBackups(manager.memory, c.commit, save, manager.clock).reconcile,
+    )
 
 
 async def test_a_failure_is_said_and_the_next_backup_has_every_lasting_key(
@@ -54,8 +62,7 @@ async def test_a_failure_is_said_and_the_next_backup_has_every_lasting_key(
         lease = (await manager.kv.lease_grant(600)).id
         await manager.kv.txn((), (Put(b"future/kind", b"\xff"), Put(b"passing", b"", lease)))
         files = BackupFiles(manager.kv, KEY, CLUSTER, manager.clock)
-        duty = ScheduledBackups(memory, files.save, manager.clock)
-        group.start(duty.run(Commit(manager.kv, memory, SystemIds())), name="backups")
+        group.start(take_backups(manager, files.save), name="backups")
         await manager.write(
             *set_schedule(memory, request(str(place)), manager.sealer, now).changes
         )
@@ -92,8 +99,7 @@ async def test_backup_is_taken_once_while_the_store_is_full() -> None:
             return "/b/first"
 
         await manager.write(*set_schedule(memory, request(), manager.sealer, now).changes)
-        duty = ScheduledBackups(memory, save, manager.clock)
-        group.start(duty.run(Commit(manager.kv, memory, SystemIds())), name="backups")
+        group.start(take_backups(manager, save), name="backups")
         await asyncio.sleep(60)
         manager.etcd.files.full.clear()
         assert await wait_until(memory, lambda: bool(backup_status(memory, now).last_at), 60)

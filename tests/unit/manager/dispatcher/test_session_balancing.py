@@ -18,6 +18,7 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo, Node
 from shoal.model.spec.node import NodeSpec
 from shoal.model.states import NodeState
+from tests.controllers import run_controller
 from tests.unit.manager.dispatcher.simulated_managers import Agent, World, until, world
 
 M1, M2, M3 = NodeID("m1"), NodeID("m2"), NodeID("m3")
@@ -48,21 +49,27 @@ class Cluster:
         self._others = cycle((M1, M2, M3))
 
     async def start(self, agents: int) -> None:
-        for name, manager in self._world.managers.items():
+        for name in self._world.managers:
             node = self._world.memory.node(NodeID(name))
             assert node is not None
             info = ManagerInfo(addr=name)
             spec = NodeSpec(role="manager")
             ready = replace(node, manager=info, spec=spec, state=NodeState.READY)
             await self._world.commit(ready, new=False)
-            spreading = SessionBalancer(
-                manager.memory, manager.sessions, manager.node, self._listens
-            )
-            self._world.group.start(spreading.run(), name="spreading")
+            self._world.group.start(self._balance(name), name="balancing")
         for number in range(agents):
             agent = Agent(f"n{number}")
             await self._world.add(agent, "m1")
             self._world.group.start(self._stay(agent), name="stay")
+
+    async def _balance(self, name: str) -> None:
+        manager = self._world.managers[name]
+        balancer = SessionBalancer(
+            manager.memory, manager.sessions, manager.node, self._listens
+        )
+        await run_controller(
+            "session balancing", manager.kv, manager.memory, lambda _: balancer.reconcile
+        )
 
     def held(self) -> list[int]:
         """How many sessions each manager has, sorted."""

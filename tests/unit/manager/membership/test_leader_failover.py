@@ -9,7 +9,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.membership.leader_failover import LeaderFailover
+from manager.membership.leader_failover import LeaderFailover, reset_grace
 from manager.store.codec import encode
 from manager.store.commit import Commit
 from manager.store.feed import Feed
@@ -64,8 +64,13 @@ class Lab:
         await asyncio.sleep(0.3)
         return address != M1
 
-    def leader_failover(self) -> LeaderFailover:
-        return LeaderFailover(self.memory, self.clock, M2, self.answers, lambda: self.served)
+    async def fail_over(self, silence: float = 0.0) -> None:
+        """Run the controller until it has nothing left to write."""
+        failover = LeaderFailover(
+            self.memory, self.commit(), self.clock, M2, self.answers, self.served, silence
+        )
+        while (seconds := await failover.reconcile()) is not None:  # noqa: ASYNC110 - a timer
+            await asyncio.sleep(seconds)
 
     def node(self, name: NodeID) -> Node:
         found = self.memory.node(name)
@@ -95,14 +100,14 @@ async def running() -> AsyncIterator[Lab]:
 
 async def test_what_a_silent_manager_holds_and_its_own_host_are_doubted() -> None:
     async with running() as lab:
-        await lab.leader_failover().run(lab.commit())
+        await lab.fail_over()
         assert lab.doubted() == {M1, M3, W1}
         assert sorted(lab.asked) == [M1, M3], "each once, and not itself"
 
 
 async def test_who_has_another_session_meanwhile_is_not_doubted() -> None:
     async with running() as lab, asyncio.TaskGroup() as group:
-        group.create_task(lab.leader_failover().run(lab.commit()))
+        group.create_task(lab.fail_over())
         await asyncio.sleep(0.1)
         await lab.session(M3, M2, "another")
         await asyncio.sleep(1)
@@ -113,7 +118,7 @@ async def test_who_has_another_session_meanwhile_is_not_doubted() -> None:
 
 async def test_a_conflict_is_written_again() -> None:
     async with running() as lab, asyncio.TaskGroup() as group:
-        group.create_task(lab.leader_failover().run(lab.commit()))
+        group.create_task(lab.fail_over())
         await asyncio.sleep(0.2)
         lab.etcd.faults = Faults(lag=(0.5, 0.5))  # the change is stored, and not seen yet
         await lab.change(replace(lab.node(W1), message="changed by another"))
@@ -127,7 +132,7 @@ async def test_who_leads_no_more_doubts_nobody() -> None:
         lab.epoch -= 1  # an earlier leader's
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(2):
-                await lab.leader_failover().run(lab.commit())
+                await lab.fail_over()
         assert lab.doubted() == set()
 
 
@@ -141,10 +146,10 @@ async def test_the_time_without_a_store_is_no_nodes_silence() -> None:
             await lab.change(
                 replace(lab.node(name), state=NodeState.READY, lost_since=lost, session=None)
             )
-        await lab.leader_failover().reset_grace(lab.commit())
+        await reset_grace(lab.memory, lab.commit(), now, lab.served)
         assert lab.node(W1).lost_since == now - timedelta(seconds=30), "it was in the store"
         lab.served = 10.0
-        await lab.leader_failover().reset_grace(lab.commit())
+        await reset_grace(lab.memory, lab.commit(), now, lab.served)
         assert lab.node(W1).lost_since == now
         assert lab.node(W2).lost_since == now - timedelta(seconds=5)
 
@@ -155,7 +160,7 @@ async def test_the_grace_of_who_is_doubted_has_begun_with_the_silence(
 ) -> None:
     """Within limits: a minute without a leader does not mean a minute without the host."""
     async with running() as lab:
-        await lab.leader_failover().run(lab.commit(), silence)
+        await lab.fail_over(silence)
         since = lab.clock.now() - timedelta(seconds=counted)
         assert {lab.node(name).lost_since for name in (M1, M3, W1)} == {since}
         assert {lab.node(name).lost_since for name in (M2, W2)} == {None}

@@ -23,6 +23,7 @@ from shoal.model.changes import Create, Group
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, NodeReport, NodeSession
 from shoal.model.states import NodeState
+from tests.controllers import run_controller
 from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.store.simulated_store import elect
 
@@ -78,9 +79,14 @@ async def running() -> AsyncIterator[Lab]:
             await lab.session(name)
         loop = ControlLoop(TABLE, lab.memory, commit(), lab.clock, lab.ids)
         group.start(loop.run(), name="loop")
-        group.start(
-            RestartGrace(lab.memory, lab.clock, lab.answers).run(commit()), name="sparing"
+        grace = run_controller(
+            "restart grace",
+            lab.kv,
+            lab.memory,
+            lambda c: RestartGrace(lab.memory, c.commit, lab.clock, lab.answers).reconcile,
+            epoch,
         )
+        group.start(grace, name="restart grace")
         await asyncio.sleep(0.5)
         assert lab.state(W1) is lab.state(W2) is NodeState.READY
         yield lab

@@ -15,6 +15,7 @@ from manager.store.raft_log import KEPT_ENTRIES, MIN_HEAP_BYTES, SNAPSHOT_ENTRIE
 from manager.store.simulated import SimulatedEtcd, SimulatedKV
 from shoal.model.ids import NodeID
 from shoal.model.store_usage import MIB, StoreUsage
+from tests.controllers import run_controller
 from tests.unit.manager.store.simulated_store import ManagerStore, simulated_store
 
 pytestmark = pytest.mark.looptime
@@ -48,19 +49,14 @@ async def kept(made: ManagerStore, *members: int) -> AsyncIterator[list[tuple[st
     for member in members:
         made.etcd.members[member] = kv.Member(member, f"m{member}", (f"http://m{member}",), ())
     lease = (await made.kv.lease_grant(3600)).id if not made.etcd.files.full else None
+
+    async def maintain(member: int) -> None:
+        store, node = Slow(made.etcd, member, diary), NodeID(f"m{member}")
+        work = Maintenance(store, made.memory, node, lambda: lease, lambda: 1 << 40)
+        await run_controller("store maintenance", store, made.memory, lambda _: work.reconcile)
+
     async with asyncio.TaskGroup() as group:
-        running = [
-            group.create_task(
-                Maintenance(
-                    Slow(made.etcd, member, diary),
-                    made.memory,
-                    NodeID(f"m{member}"),
-                    lambda: lease,
-                    lambda: 1 << 40,
-                ).run()
-            )
-            for member in members
-        ]
+        running = [group.create_task(maintain(member)) for member in members]
         yield diary
         for task in running:
             task.cancel()

@@ -5,28 +5,38 @@ import copy
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 import pytest
 
+from manager.control.operations import Operations
+from manager.controller_runner import Context, Reconcile
 from manager.monitoring.alerts.configuration import Configuration
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.messages import Message
-from manager.monitoring.alerts.notifier import Notifier, tell_without_store
+from manager.monitoring.alerts.notifier import (
+    LeaderAlerts,
+    LeaderlessAlerts,
+    StartupAlerts,
+)
+from manager.monitoring.alerts.outbox import Deliver
 from manager.monitoring.alerts.records import KEPT_RESOLVED
 from manager.monitoring.alerts.status import alerts_status
 from manager.store import keys
-from manager.store.codec import encode
-from manager.store.election import Candidate
-from manager.store.kv import DeleteRange, Put
+from manager.store.kv import DeleteRange
+from manager.store.memory import Memory
 from shoal.model.alerts import AlertChannel, AlertSilence
 from shoal.model.api.alerts import AlertsStatus, ChannelSpec, SettingsSpec, SilenceSpec
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.audit import Selection
 from shoal.model.errors import Unavailable
+from shoal.model.ids import NodeID
 from tests.builders import make_service
+from tests.controllers import run_controller
 from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.api.manager_api import MANAGER2, ME, Manager, running_manager
+from tests.unit.manager.store.simulated_store import elect
 
 pytestmark = pytest.mark.looptime
 
@@ -48,8 +58,10 @@ STORE = problem("store", "store-filling")
 
 
 class Lab:
-    def __init__(self, manager: Manager) -> None:
+    def __init__(self, manager: Manager, group: asyncio.TaskGroup) -> None:
         self.manager = manager
+        self.leading: list[asyncio.Task[None]] = []
+        self._group = group
         self.configuration = Configuration(manager.operations, manager.clock)
         self.broken: set[str] = set()
         self.beats = 0
@@ -75,10 +87,40 @@ class Lab:
             ChannelSpec(kind=kind, url="http://a.test/t", **more)
         )
 
-    async def elect(self, node: str | None) -> None:
-        await self.manager.kv.txn((), (DeleteRange(keys.LEADER_KEY),))
+    async def elect(self, node: NodeID | None) -> None:
+        """Earlier leaders are not stopped, as if they had not noticed."""
+        made = self.manager
+        await made.kv.txn((), (DeleteRange(keys.LEADER_KEY),))
         if node is not None:
-            await self.manager.kv.txn((), (Put(keys.LEADER_KEY, encode(Candidate(node, ""))),))
+            operations, epoch = self._operations_of(node), await elect(made.kv, node)
+            await made.memory.wait_for(epoch)
+
+            def build(context: Context) -> Reconcile:
+                return LeaderAlerts(
+                    operations, context, self.problems, self.deliver, made.clock
+                ).reconcile
+
+            run = run_controller("alerts", made.kv, made.memory, build, epoch)
+            self.leading.append(self._group.create_task(run))
+
+    async def run_leaderless(self, node: NodeID, deliver: Deliver, local: LocalCopy) -> None:
+        made, operations = self.manager, self._operations_of(node)
+
+        def build(context: Context) -> Reconcile:
+            alerts = LeaderlessAlerts(operations, context, self.problems, deliver, made.clock)
+            return partial(alerts.reconcile, local)
+
+        await run_controller("leaderless alerts", made.kv, made.memory, build)
+
+    async def run_startup(self, deliver: Deliver, local: LocalCopy) -> None:
+        made = self.manager
+        alerts = StartupAlerts(local, ME, lambda _: self.problems(), deliver, made.clock)
+        await run_controller("startup alerts", made.kv, Memory(), lambda _: alerts.reconcile)
+
+    def _operations_of(self, node: NodeID) -> Operations:
+        operations = copy.copy(self.manager.operations)
+        operations.me = node
+        return operations
 
     async def sent_during(self, seconds: float, *problems: Problem) -> list[Message]:
         self._problems, self._sent = problems, []
@@ -93,25 +135,17 @@ class Lab:
 @asynccontextmanager
 async def alerting() -> AsyncIterator[Lab]:
     async with running_manager(clock=VirtualClock()) as made, asyncio.TaskGroup() as group:
-        lab, other = Lab(made), copy.copy(made.operations)
-        other.me = MANAGER2
+        lab = Lab(made, group)
         await lab.elect(ME)
         await lab.add("webhook")
         tasks = [
             group.create_task(
-                Notifier(
-                    one,
-                    made.kv,
-                    lab.problems,
-                    lab.deliver,
-                    made.clock,
-                    LocalCopy(b"", lab.files.append),
-                ).run()
+                lab.run_leaderless(node, lab.deliver, LocalCopy(b"", lab.files.append))
             )
-            for one in (made.operations, other)
+            for node in (ME, MANAGER2)
         ]
         yield lab
-        for task in tasks:
+        for task in (*tasks, *lab.leading):
             task.cancel()
 
 
@@ -214,9 +248,7 @@ async def test_a_manager_that_starts_without_a_quorum_says_so_once_and_tells_the
             kept = LocalCopy(disk[-1], disk.append)
             with suppress(TimeoutError):
                 async with asyncio.timeout(20):
-                    await tell_without_store(
-                        kept, ME, lambda _: lab.problems(), deliver, made.clock
-                    )
+                    await lab.run_startup(deliver, kept)
         assert [(one.id, one.link, one.manager) for one in sent] == [
             (of_others.id, f"https://10.0.0.1:2385/#/alerts?id={of_others.id}", "m1")
         ]
@@ -226,9 +258,7 @@ async def test_a_manager_that_starts_without_a_quorum_says_so_once_and_tells_the
         kept = LocalCopy(disk[-1], disk.append)
         with suppress(TimeoutError):
             async with asyncio.timeout(100):
-                await Notifier(
-                    made.operations, made.kv, lab.problems, deliver, made.clock, kept
-                ).run()
+                await lab.run_leaderless(ME, deliver, kept)
         assert [(one.id, one.status) for one in sent[1:]] == [(of_others.id, "resolved")]
         assert not kept.known.told
 

@@ -1,0 +1,278 @@
+"""The table of all controllers. `manager.controller_runner` explains the columns.
+
+No controller's failure ends the leadership: it is logged and retried without limit. Only the
+control loop and `reset_grace` make a leader resign (`manager.wiring`). One row is `critical`
+and stops the whole manager.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+from manager.audit import stored_log
+from manager.audit.elections import note_election
+from manager.backup.duty import ScheduledBackups
+from manager.backup.returning_managers import ReturningManagers
+from manager.ca.root_rotation import RootRotation
+from manager.controller_runner import Context, Controller, Reconcile, Scope
+from manager.disk_reserve import keep_disk_reserve
+from manager.dispatcher import session_balancing
+from manager.images import copies
+from manager.ingress.certificates.schedule import affects_plan
+from manager.ingress.exposed_ports import ExposedPortsFinder, affects_exposed_ports
+from manager.membership import leader_failover, manager_addresses
+from manager.membership.autolock import follow_autolock
+from manager.membership.demotion import Demotions
+from manager.membership.own_certificates import OwnCertificates
+from manager.membership.restart_grace import RestartGrace
+from manager.membership.upgrade.format_follower import follow_format
+from manager.membership.upgrade.snapshot_follower import SnapshotInterval
+from manager.monitoring.alerts.delivery import deliver
+from manager.monitoring.alerts.notifier import LeaderAlerts, LeaderlessAlerts, StartupAlerts
+from manager.monitoring.startup_problems import startup_problems
+from manager.plugins.distribution import PluginDistribution
+from manager.store import maintenance, raft_log
+from manager.store.encryption import Sealer
+from manager.view import View
+from manager.wiring import Host, ManagerParts
+from shoal.common.aio.backoff import Backoff
+from shoal.model.alerts import AlertChannel
+from shoal.model.backup import BackupSchedule
+from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
+from shoal.model.ingress.settings import IngressSettings
+from shoal.model.objects import Cluster, Node, Service, Task
+from shoal.model.releases import ClusterFormat
+
+
+def _every(seconds: float) -> Backoff:
+    return Backoff(first=seconds, cap=seconds, jitter=0.0)
+
+
+def _has_ingress_settings(view: View) -> bool:
+    return bool(view.all_keyed(IngressSettings))
+
+
+def _issuer(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.ingress.certificates.issuer import Issuer
+
+    return Issuer(
+        m.memory, c.commit, c.jobs, m.env.challenge_check, m.sealer, m.clock
+    ).reconcile
+
+
+def _renewal_info(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.ingress.certificates.renewal_info import RenewalInfoPoller
+
+    return RenewalInfoPoller(m.memory, c.commit, m.sealer, m.clock).reconcile
+
+
+def _leaderless_alerts(m: ManagerParts, c: Context) -> Reconcile:
+    alerts = LeaderlessAlerts(m.operations, c, m.problems.current, m.env.deliver_alert, m.clock)
+    return partial(alerts.reconcile, m.env.alert_copy())
+
+
+def _own_records(m: ManagerParts, _: Context) -> Reconcile:
+    host, config, update = m.host, m.host.config, manager_addresses.update_own_records
+    certificates = OwnCertificates(
+        m.authorities,
+        m.memory,
+        host.identity,
+        host.identity_store,
+        host.files,
+        config.address,
+        m.clock,
+    )
+    return partial(update, certificates, config, m.node, m.kv, m.members, m.managers)
+
+
+def _startup_alerts(host: Host, _: Context) -> Reconcile:
+    problems = partial(startup_problems, host.config, host.identity, host.kv, host.clock)
+    send, me = partial(deliver, Sealer(host.files.data_key())), host.identity.get().node_id
+    return StartupAlerts(host.alert_copy(), me, problems, send, host.clock).reconcile
+
+
+CONTROLLERS: Sequence[Controller[ManagerParts]] = (
+    Controller(
+        "leader failover",
+        Scope.LEADER,
+        lambda m, c: (
+            leader_failover.LeaderFailover(
+                m.memory,
+                c.commit,
+                m.clock,
+                m.node,
+                m.env.is_listening,
+                m.lease.seconds,
+                c.leader_silence,
+            ).reconcile
+        ),
+        retry=_every(leader_failover.RETRY_SECONDS),
+    ),
+    Controller(
+        "restart grace",
+        Scope.LEADER,
+        lambda m, c: RestartGrace(m.memory, c.commit, m.clock, m.env.is_host_up).reconcile,
+        woken_by=(Node,),
+        retry=_every(0.1),  # other nodes' grace periods are running out
+    ),
+    Controller(
+        "election entry",
+        Scope.LEADER,
+        lambda m, c: partial(note_election, m.memory, m.node, m.clock, c.commit),
+    ),
+    Controller(
+        "demotions",
+        Scope.LEADER,
+        lambda m, _: Demotions(m.memory, m.managers).reconcile,
+        woken_by=(Node,),
+    ),
+    Controller(
+        "manager addresses",
+        Scope.LEADER,
+        lambda m, _: manager_addresses.ManagerAddresses(m.memory, m.env.agents).reconcile,
+        woken_by=(Node,),
+        batch_seconds=manager_addresses.SEND_SECONDS,
+    ),
+    Controller(
+        "returning managers",
+        Scope.LEADER,
+        lambda m, c: ReturningManagers(m.memory, c.commit, m.env.agents, m.clock).reconcile,
+        woken_by=(Node,),
+    ),
+    Controller(
+        "CA rotation",
+        Scope.LEADER,
+        lambda m, c: (
+            RootRotation(
+                m.memory, c.commit, m.sealer, m.clock, m.env.random.random_bytes
+            ).reconcile
+        ),
+        woken_by=(Cluster, Node),
+    ),
+    Controller(
+        "backups",
+        Scope.LEADER,
+        lambda m, c: ScheduledBackups(m.memory, c.commit, m.env.save_backup, m.clock).reconcile,
+        woken_by=(BackupSchedule, Cluster),
+    ),
+    Controller(
+        "certificates",
+        Scope.LEADER,
+        _issuer,
+        woken_by=(IngressSettings, Service, Certificate, CertificateOrder, CertificateRenewal),
+        only_if=affects_plan,
+        retry=Backoff(first=2.0, cap=30.0),
+        needed_if=_has_ingress_settings,
+        imports=("manager.ingress.certificates.issuer",),
+    ),
+    Controller(
+        "certificate renewal info",
+        Scope.LEADER,
+        _renewal_info,
+        woken_by=(IngressSettings, Certificate),
+        needed_if=_has_ingress_settings,
+        imports=("manager.ingress.certificates.renewal_info",),
+    ),
+    Controller(
+        "exposed ports",
+        Scope.LEADER,
+        lambda m, c: ExposedPortsFinder(m.memory, c.commit, m.env.agents).reconcile,
+        woken_by=(Service, Task),
+        only_if=affects_exposed_ports,
+        batch_seconds=0.05,
+    ),
+    Controller(
+        "image copies",
+        Scope.LEADER,
+        lambda m, _: copies.ImageCopies(m.memory, m.image_hosts, m.env.agents).reconcile,
+        woken_by=(Node, Service),
+        batch_seconds=copies.SETTLE_SECONDS,
+    ),
+    Controller(
+        "plugins",
+        Scope.LEADER,
+        lambda m, c: (
+            PluginDistribution(m.memory, c.commit, c.jobs, m.env.agents, m.sealer).reconcile
+        ),
+        woken_by=(Node,),
+        batch_seconds=0.2,
+    ),
+    Controller(
+        "alerts",
+        Scope.LEADER,
+        lambda m, c: (
+            LeaderAlerts(
+                m.operations, c, m.problems.current, m.env.deliver_alert, m.clock
+            ).reconcile
+        ),
+        woken_by=(AlertChannel,),
+    ),
+    Controller(
+        "leaderless alerts", Scope.MANAGER, _leaderless_alerts, woken_by=(AlertChannel,)
+    ),
+    Controller(
+        "session balancing",
+        Scope.MANAGER,
+        lambda m, _: (
+            session_balancing.SessionBalancer(
+                m.memory, m.sessions, m.node, m.env.is_listening
+            ).reconcile
+        ),
+        woken_by=(Node,),
+        batch_seconds=session_balancing.PAUSE_SECONDS,
+    ),
+    Controller(
+        "audit log",
+        Scope.MANAGER,
+        lambda m, _: partial(m.operations.audit.reconcile, m.memory),
+        start_after=stored_log.TIDY_SECONDS,
+        retry=_every(stored_log.TIDY_SECONDS),
+    ),
+    Controller(
+        "store maintenance",
+        Scope.MANAGER,
+        lambda m, _: (
+            maintenance.Maintenance(
+                m.kv, m.memory, m.node, lambda: m.lease.lease, m.env.free_disk
+            ).reconcile
+        ),
+        retry=_every(maintenance.NEARLY_FULL_CHECK_SECONDS),
+    ),
+    Controller(
+        "raft log",
+        Scope.MANAGER,
+        lambda m, _: raft_log.RaftLog(m.kv).reconcile,
+        start_after=raft_log.CHECK_SECONDS,
+        retry=_every(raft_log.CHECK_SECONDS),
+    ),
+    Controller("own records", Scope.HOST, _own_records),
+    Controller(
+        "autolock",
+        Scope.HOST,
+        lambda m, _: partial(
+            follow_autolock, m.authorities, m.host.files, m.host.files.data_key()
+        ),
+        woken_by=(Cluster,),
+    ),
+    Controller(
+        "disk reserve",
+        Scope.HOST,
+        lambda m, _: partial(keep_disk_reserve, Path(m.host.config.state) / "etcd"),
+    ),
+    Controller(
+        "snapshot interval",
+        Scope.HOST,
+        lambda m, _: SnapshotInterval(m.memory, m.kv, m.host.member).reconcile,
+        woken_by=(Cluster,),
+    ),
+    Controller(
+        "cluster format",
+        Scope.HOST,
+        lambda m, _: partial(follow_format, m.host.config, m.memory, m.kv, m.host.member),
+        woken_by=(ClusterFormat,),
+        critical=True,  # a manager must not write records in a format that it does not know
+    ),
+)
+
+STARTUP_ALERTS = Controller("startup alerts", Scope.HOST, _startup_alerts, start_after=5.0)
+"""Runs before the others, and only until the manager has read the store."""

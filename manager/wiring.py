@@ -1,0 +1,212 @@
+"""Connects the parts of a manager. The product and the simulation both use this wiring.
+
+Everything outside the process comes in through `Environment`. `manager.active_manager` supplies
+the real one and adds the gRPC and join servers.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from msgspec import Struct
+
+from manager.agents.connector import AgentConnector
+from manager.backup.duty import Save
+from manager.control.attachments import Attachments
+from manager.control.credentials import registry_auth_of
+from manager.control.operations import Operations, RandomSources
+from manager.control.secrets_and_configs import secret_bytes
+from manager.control.store_writer import StoreWriter
+from manager.controller_runner import Controller, ControllerRunner
+from manager.dispatcher.assignments import DecryptedSecrets
+from manager.dispatcher.draining_updates import DrainingUpdates
+from manager.dispatcher.manager_lease import ManagerLease
+from manager.dispatcher.networks import NetworkAssignments
+from manager.dispatcher.service import Dispatcher
+from manager.dispatcher.sessions import Sessions
+from manager.dispatcher.status import StatusWriter
+from manager.images.hosts import ImageHosts
+from manager.ingress.certificates.challenge_check import ChallengeCheck
+from manager.ingress.delivery import IngressDelivery
+from manager.leader import Leadership
+from manager.membership.ca_backends import Authorities
+from manager.membership.etcd_member import EtcdMember, EtcdMembership
+from manager.membership.leader_failover import reset_grace
+from manager.membership.members_service import ManagerList
+from manager.membership.port_probe import Probe
+from manager.membership.secret_files import ManagerFiles
+from manager.membership.upgrade.format_follower import require_known_format
+from manager.monitoring.alerts.local_copy import LocalCopy
+from manager.monitoring.alerts.outbox import Deliver
+from manager.monitoring.problem_watch import ProblemWatch
+from manager.orchestration.control_loop.loop import ControlLoop, Row
+from manager.orchestration.control_loop.statistics import LoopStatistics
+from manager.orchestration.control_loop.table import TABLE
+from manager.store.commit import Commit
+from manager.store.election import Candidate
+from manager.store.encryption import Sealer
+from manager.store.feed import Feed
+from manager.store.keys import LEADER_KEY
+from manager.store.kv import KV
+from manager.store.memory import Memory
+from manager.store.read_barrier import ReadBarrier
+from manager.store.sole_writer import SoleWriter
+from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy
+from shoal.common.clock import Clock
+from shoal.common.host.config import HostConfig
+from shoal.common.pki.identity import CurrentIdentity, IdentityStore
+from shoal.model.errors import Internal
+from shoal.model.ids import NodeID
+
+CONTROL_LOOP_RESTARTS = RestartPolicy(give_up_after=5)
+"""A leader whose control loop keeps failing resigns: another manager may do better."""
+
+
+class Host(Struct, frozen=True, kw_only=True):
+    """The settings, files and etcd process of a real host."""
+
+    config: HostConfig
+    identity: CurrentIdentity
+    identity_store: IdentityStore
+    files: ManagerFiles
+    member: EtcdMember
+    kv: KV
+    clock: Clock
+
+    def alert_copy(self) -> LocalCopy:
+        return LocalCopy(self.files.alert_copy(), self.files.save_alert_copy)
+
+
+class Environment(Struct, frozen=True, kw_only=True):
+    """Everything outside the manager's process.
+
+    Attributes:
+        is_listening: probes the gRPC address of a manager.
+        is_host_up: probes the IP address of a node.
+        alert_copy: reads the local copy of the alert channels.
+        free_disk: returns the free bytes on etcd's disk.
+        host: None in the simulation.
+    """
+
+    kv: KV
+    clock: Clock
+    random: RandomSources
+    agents: AgentConnector
+    agent_port: int
+    is_listening: Probe
+    is_host_up: Probe
+    save_backup: Save
+    deliver_alert: Deliver
+    alert_copy: Callable[[], LocalCopy]
+    challenge_check: ChallengeCheck
+    free_disk: Callable[[], int]
+    host: Host | None = None
+
+
+class Blueprint(Struct, frozen=True, kw_only=True):
+    """The tables and classes of a manager. The simulation replaces some to plant faults."""
+
+    controllers: Sequence[Controller["ManagerParts"]]
+    deciders: Sequence[Row] = TABLE
+    sessions: Callable[..., Sessions] = Sessions
+    draining: Callable[..., DrainingUpdates] = DrainingUpdates
+    dispatcher: Callable[..., Dispatcher] = Dispatcher
+
+
+class ManagerParts:
+    """The parts of one manager. Call `load`, then `start`."""
+
+    def __init__(
+        self,
+        me: Candidate,
+        memory: Memory,
+        sealer: Sealer,
+        env: Environment,
+        blueprint: Blueprint,
+    ) -> None:
+        kv, clock, ids, rng = env.kv, env.clock, env.random.ids, env.random.rng
+        self.node = node = NodeID(me.id)
+        self.env, self.kv, self.clock = env, kv, clock
+        self.memory, self.sealer = memory, sealer
+        self._blueprint = blueprint
+        self.keep_running = LoopSupervisor(clock, rng).keep_running
+        self._feed = Feed(kv, memory, rng)
+        self.barrier = barrier = ReadBarrier(kv, memory.wait_for, SoleWriter(memory, node))
+        self.commit = Commit(kv, memory, ids)
+        self.operations = Operations(node, kv, memory, barrier, sealer, clock, env.random)
+        self.authorities = Authorities(memory, sealer)
+        self.members = EtcdMembership(kv, clock)
+        self.managers = ManagerList(self.members, memory, self.commit, barrier, clock)
+        self.image_hosts = ImageHosts(memory, env.agents, env.agent_port)
+        self.problems = ProblemWatch(self.operations, env.agents, clock)
+        self.lease = lease = ManagerLease(kv, rng)
+        self.sessions = blueprint.sessions(kv, memory, barrier, lease, node, clock, ids)
+        self._statuses = StatusWriter(kv, memory)
+        networks = NetworkAssignments()
+        self.draining = blueprint.draining(kv, memory, self.sessions, lease, networks, node)
+        self.dispatcher = blueprint.dispatcher(
+            memory,
+            self.sessions,
+            self._statuses,
+            self.decrypted_secrets,
+            self.draining,
+            networks,
+            Attachments(StoreWriter(kv, memory, barrier, ids), memory, clock),
+        )
+        self.dispatcher.ingress = IngressDelivery(memory, sealer)
+        self.loop_statistics = LoopStatistics()
+        self._controllers = ControllerRunner(self, kv, memory, ids, rng)
+        self._leadership = Leadership(kv, me, self._lead, env.is_listening, rng)
+
+    @property
+    def host(self) -> Host:
+        if self.env.host is None:
+            raise Internal("only controllers with the scope HOST may use the host")
+        return self.env.host
+
+    async def load(self, group: asyncio.TaskGroup) -> None:
+        """Start following the store, and return once it has been read.
+
+        A manager that knows no tasks must not serve agents: they would stop theirs.
+        """
+        group.create_task(self.keep_running("feed", self._feed.run), name="feed")
+        await self._feed.ready()
+        require_known_format(self.memory)
+
+    def start(self, group: asyncio.TaskGroup) -> None:
+        """Start the dispatcher's loops, the controllers and the election."""
+        group.create_task(
+            self._controllers.run(self._blueprint.controllers), name="controllers"
+        )
+        for name, run in (
+            ("manager lease", self.lease.run),
+            ("sessions", self.sessions.run),
+            ("statuses", self._statuses.run),
+            ("draining", self.draining.run),
+            ("leadership", self._leadership.run),
+        ):
+            group.create_task(self.keep_running(name, run), name=name)
+
+    async def _lead(self, epoch: int, silence: float) -> None:
+        """Run the control loop and the leader's controllers. An error ends the leadership."""
+        memory, ids = self.memory, self.env.random.ids
+        fenced = partial(Commit, self.kv, memory, ids, (LEADER_KEY, epoch))
+        await memory.wait_for(epoch)
+        await reset_grace(memory, fenced(), self.clock.now(), self.lease.seconds)
+        deciders = self._blueprint.deciders
+        loop = ControlLoop(deciders, memory, fenced(), self.clock, ids, self.loop_statistics)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._controllers.lead(epoch, silence), name="controllers")
+            control = self.keep_running("control loop", loop.run, CONTROL_LOOP_RESTARTS)
+            group.create_task(control, name="control loop")
+
+    def decrypted_secrets(self) -> DecryptedSecrets:
+        """Return the services' decrypted registry credentials, and how to decrypt secrets."""
+        return DecryptedSecrets(
+            {
+                service.id: registry_auth_of(self.sealer, service)
+                for service in self.memory.services()
+                if service.registry_auth
+            },
+            partial(secret_bytes, self.sealer),
+        )
