@@ -1,4 +1,4 @@
-"""`shoal node`: drains a node after a look at the risks, and activates it again."""
+"""`shoal node`: drains a node after showing the risks, or reactivates it."""
 
 import argparse
 import sys
@@ -16,11 +16,13 @@ from shoal.model.states import Availability
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = parser.add_subparsers(dest="action", metavar="COMMAND", required=True)
     drain = commands.add_parser("drain", help="move a node's tasks to other nodes")
-    drain.add_argument("--dry-run", action="store_true", help="only say what would happen")
+    drain.add_argument(
+        "--dry-run", action="store_true", help="show the effects without draining"
+    )
     add_yes_argument(drain)
-    activate = commands.add_parser("activate", help="let a node take tasks again")
+    activate = commands.add_parser("activate", help="let a node accept tasks again")
     for command in (drain, activate):
-        command.add_argument("node", metavar="NODE", help="its name or ID")
+        command.add_argument("node", metavar="NODE", help="node name or ID")
     for command in (parser, drain, activate):
         add_connection_arguments(command)
 

@@ -1,4 +1,4 @@
-"""Reads passwords, which must not be arguments: other users could see those."""
+"""Reads passwords from the terminal or stdin: other users can see command arguments."""
 
 import getpass
 import sys
@@ -8,7 +8,7 @@ from shoal.model.formats.text_encoding import decode_text
 
 
 def read_secret(what: str, *, confirm: bool = False) -> str:
-    """Ask at the terminal, or else read the standard input."""
+    """Prompt on the terminal, or read stdin if it is not a terminal."""
     if not sys.stdin.isatty():
         secret = decode_text(sys.stdin.buffer.read(1 << 16), f"the {what}").rstrip("\r\n")
     else:

@@ -1,4 +1,4 @@
-"""Prints tables as the docker CLI does: one line a row, for people and for `awk`."""
+"""Prints tables like the docker CLI: one line per row, suitable for `awk`."""
 
 from collections.abc import Iterable, Sequence
 from datetime import datetime

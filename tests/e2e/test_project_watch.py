@@ -86,7 +86,7 @@ async def test_each_action(cluster: Cluster, containers: list[str], tmp_path: Pa
         await after({"src/becomes-file": "1", "src/becomes-directory/ä $x": "22"})
         assert (await after({"styles/a.css": ""}))[1:] == [
             "web.1: hello 7 a.css",
-            "web.1: sh has ended with exit code 3",
+            "web.1: sh exited with code 3",
         ]
         started = cluster.docker("m1", "inspect", "-f", "{{.State.StartedAt}}", first)
         assert (await after({"app.conf": "333"}))[1:] == ["web.1: restarted"]

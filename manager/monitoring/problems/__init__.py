@@ -1,1 +1,1 @@
-"""Finds what is broken or at risk, why, and what helps. Pure; see docs/design/problems.md."""
+"""Diagnoses cluster problems and suggests fixes. Pure; see docs/design/problems.md."""

@@ -1,7 +1,7 @@
-"""Copies volumes between a Docker Engine and a host of Shoal.
+"""Copies volumes between a Docker Engine and a Shoal node.
 
-Docker reads and writes a volume only through a container. One of an empty image is enough, as
-it never starts: nothing is pulled, and nothing runs on the Swarm's hosts.
+Docker accesses a volume only through a container. A container of an empty image is enough, as
+it never starts: nothing is pulled or run on the Swarm's nodes.
 """
 
 import asyncio
@@ -37,9 +37,11 @@ def in_shoal(clusters: Clusters, survey: Survey, name: str, node: str) -> HostVo
 async def target_obstacles(
     clusters: Clusters, survey: Survey, group: Group, *, force: bool
 ) -> AsyncIterator[str]:
-    """Say which of Shoal's volumes would be overwritten, or be used in the place of a copy."""
-    agreed = {one for member in group.begun for one in member.progress.volumes}
-    targets = {(one.new_name, one.new_node) for one in (*group.uncopied, *group.copied)}
+    """Report Shoal volumes that would be overwritten or used instead of the copy."""
+    agreed = {planned for member in group.begun for planned in member.progress.volumes}
+    targets = {
+        (planned.new_name, planned.new_node) for planned in (*group.uncopied, *group.copied)
+    }
     for copy in group.uncopied:
         if copy.new_node not in survey.shoal.nodes:
             continue
@@ -63,7 +65,7 @@ async def target_obstacles(
 
 
 async def copy_to_shoal(docker: Client, volume: Volume, target: HostVolume) -> None:
-    """Shoal takes all of the files or none."""
+    """Copy a volume to Shoal atomically."""
     query = MultiDict(target.query | {"force": "1"})
     query.extend([("label", f"{key}={value}") for key, value in volume.labels.items()])
     async with _read(docker, volume.name) as archive:
@@ -82,7 +84,8 @@ async def copy_within_swarm(source: Client, target: Client, name: str) -> None:
 
 @asynccontextmanager
 async def _read(docker: Client, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
-    await docker.send("GET", f"/volumes/{name}")  # mounting it would create an empty one
+    # left unchecked, a mount would create an empty one
+    await docker.send("GET", f"/volumes/{name}")
     async with (
         _mounted(docker, name),
         docker.stream("GET", _ARCHIVE, query={"path": f"/{_DIRECTORY}/."}) as tar,
@@ -99,7 +102,7 @@ async def _gzipped(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
 
 
 async def _write(docker: Client, name: str, archive: AsyncIterator[bytes]) -> None:
-    """Docker only adds files to a volume, so it is made anew first."""
+    """Recreate and fill a volume: Docker's archive API can only add files."""
     engine = await read_engine(docker)
     for container in engine.containers:
         if container.uses(name) and (container.service or container.name == _HELPER):
@@ -127,17 +130,17 @@ async def _write(docker: Client, name: str, archive: AsyncIterator[bytes]) -> No
 
 
 def kept_by(survey: Survey, copy: VolumeCopy) -> list[str]:
-    """Return the user's stopped containers that keep Docker from making a volume anew."""
+    """Return the user's stopped containers that prevent recreating a volume."""
     engine = survey.engines.get(copy.node)
     return [
-        one.name
-        for one in (engine.containers if engine else ())
-        if one.uses(copy.name) and not one.service and one.name != _HELPER
+        container.name
+        for container in (engine.containers if engine else ())
+        if container.uses(copy.name) and not container.service and container.name != _HELPER
     ]
 
 
 def _directory_entry(head: bytes) -> bytes:
-    """Return a tar with owner and mode of the volume itself: Docker skips the entry `.`."""
+    """Return a tar with the volume root's owner and mode: Docker skips the entry `.`."""
     plain, written = zlib.decompressobj(_GZIP).decompress(head, _HEAD_BYTES), io.BytesIO()
     with tarfile.open(fileobj=io.BytesIO(plain), mode="r:") as archive:
         entry = next(iter(archive))
@@ -160,7 +163,7 @@ async def _mounted(docker: Client, volume: str) -> AsyncIterator[None]:
         "Cmd": ["none"],
         "HostConfig": {"Mounts": [mount], "NetworkMode": "none"},
     }
-    await _remove_helper(docker)  # of a command that was killed
+    await _remove_helper(docker)  # left by a killed command
     try:
         empty, query = bytes(tarfile.RECORDSIZE), {"fromSrc": "-", "repo": _HELPER}
         check_progress(await docker.send("POST", "/images/create", body=empty, query=query))

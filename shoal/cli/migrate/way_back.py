@@ -1,4 +1,4 @@
-"""Returns a group to the Swarm, with what Shoal has written to its volumes or without."""
+"""Moves a group back to the Swarm, keeping or discarding the data written in Shoal."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ from shoal.model.errors import ClusterError, NotFound
 
 
 class Return(Struct, frozen=True):
-    """The plan of a group's way back."""
+    """The plan for moving a group back to the Swarm."""
 
     survey: Survey
     group: Group
@@ -40,7 +40,7 @@ async def plan_return(
     for copy in touched:
         plan.obstacles.extend(_write_obstacles(survey, group, copy))
     if discard:
-        if any(one.progress.is_overwritten for one in group.members):
+        if any(member.progress.is_overwritten for member in group.members):
             plan.obstacles.append(
                 "the Swarm's volumes are half overwritten: leave out --discard"
             )
@@ -57,10 +57,10 @@ def _write_obstacles(survey: Survey, group: Group, copy: VolumeCopy) -> Iterator
 
 async def _find_sources(clusters: Clusters, plan: Return) -> None:
     survey, group = plan.survey, plan.group
-    for one in group.members:
-        if not is_stopped(one.old) and {*one.progress.volumes} & {*group.copied}:
+    for member in group.members:
+        if not is_stopped(member.old) and {*member.progress.volumes} & {*group.copied}:
             plan.obstacles.append(
-                f"{one.name} runs in the Swarm: stop it there, or keep its files with --discard"
+                f"{member.name} runs in the Swarm: stop it, or keep its files with --discard"
             )
     for copy in group.copied:
         try:
@@ -77,9 +77,11 @@ async def _find_sources(clusters: Clusters, plan: Return) -> None:
 async def _source(
     clusters: Clusters, survey: Survey, group: Group, copy: VolumeCopy
 ) -> HostVolume:
-    """Find a volume, also after `shoal volume move`."""
+    """Locate a volume, even after `shoal volume move`."""
     used = {p.node_id for p in await places_of(clusters.shoal, copy.new_name) if p.is_claimed}
-    other = used - {one.new_node for one in group.copied if one.new_name == copy.new_name}
+    other = used - {
+        copied.new_node for copied in group.copied if copied.new_name == copy.new_name
+    }
     node = other.pop() if len(other) == 1 and copy.new_node not in used else copy.new_node
     if node not in survey.shoal.nodes:
         raise NotFound(f"the host of volume {copy.new_name} has left Shoal")
@@ -89,25 +91,25 @@ async def _source(
 
 
 def extra_copies(group: Group) -> list[tuple[VolumeCopy, str]]:
-    """Return the volumes of single slots, each with a further host that needs it.
+    """Return pairs of a per-slot volume and another node that needs a copy.
 
-    Nothing tells Swarm which of a service's hosts is to get which slot.
+    Swarm cannot pin a slot to a node.
     """
     found = set()
-    names = Counter(one.name for one in (*group.copied, *group.uncopied))
+    names = Counter(copy.name for copy in (*group.copied, *group.uncopied))
     for member in group.begun:
-        is_by_slot = any(".Task.Slot" in one.source for one in named_volumes(member.spec))
+        is_by_slot = any(".Task.Slot" in mount.source for mount in named_volumes(member.spec))
         if is_by_slot and is_stopped(member.old) and mode_of(member.spec) is Mode.REPLICATED:
-            own = [one for one in member.progress.volumes if names[one.name] == 1]
+            own = [copy for copy in member.progress.volumes if names[copy.name] == 1]
             found |= {
-                (one, other.node) for one in own for other in own if other.node != one.node
+                (copy, other.node) for copy in own for other in own if other.node != copy.node
             }
     return sorted(found)
 
 
 def data_constraints(survey: Survey, member: Member) -> list[str]:
-    """Swarm would start a task on any host, with an empty volume, unless it is told not to."""
-    hosts = {one.node for one in member.progress.volumes} & survey.swarm.nodes.keys()
+    """Return constraints that pin a service to the nodes with its volumes."""
+    hosts = {copy.node for copy in member.progress.volumes} & survey.swarm.nodes.keys()
     others = [
         node.id
         for node in survey.swarm.nodes.values()
@@ -116,16 +118,23 @@ def data_constraints(survey: Survey, member: Member) -> list[str]:
     if not hosts or not others or mode_of(member.spec) is not Mode.REPLICATED:
         return []
     return (
-        [f"node.id=={min(hosts)}"] if len(hosts) == 1 else [f"node.id!={one}" for one in others]
+        [f"node.id=={min(hosts)}"]
+        if len(hosts) == 1
+        else [f"node.id!={node_id}" for node_id in others]
     )
 
 
 async def go_back(clusters: Clusters, plan: Return, seconds: float) -> None:
-    """The Swarm starts the tasks afterwards. Shoal keeps its volumes, networks and secrets."""
+    """Move a group back without waiting for its tasks.
+
+    Shoal keeps its volumes, networks and secrets.
+    """
     members = plan.group.begun
-    copied = [one for one in members if one.is_copied]
-    # From here on an import creates them again, should this command not get to its end.
-    moved = [one for one in copied if one.phase is Phase.MOVED and is_stopped(one.old)]
+    copied = [member for member in members if member.is_copied]
+    # If this command is interrupted from here on, an import recreates the services.
+    moved = [
+        member for member in copied if member.phase is Phase.MOVED and is_stopped(member.old)
+    ]
     await services.set_phase(clusters.swarm, moved, Phase.COPIED)
     await _remove_from_shoal(clusters, plan, copied, seconds)
     if plan.sources:
@@ -138,18 +147,18 @@ async def go_back(clusters: Clusters, plan: Return, seconds: float) -> None:
         await volumes.copy_within_swarm(
             clusters.engines[copy.node], clusters.engines[host], copy.name
         )
-    # Before any of them runs: else a repetition would copy over what that one writes.
+    # Set this before any service starts, or a rerun would overwrite its new data.
     await services.set_phase(
         clusters.swarm, [m for m in copied if is_stopped(m.old)], Phase.STOPPED
     )
-    for one in members:
-        await services.start(clusters.swarm, one, data_constraints(plan.survey, one))
+    for member in members:
+        await services.start(clusters.swarm, member, data_constraints(plan.survey, member))
 
 
 async def _remove_from_shoal(
     clusters: Clusters, plan: Return, members: list[Member], seconds: float
 ) -> None:
-    there = [s for one in members if (s := plan.survey.shoal.services.get(one.name))]
+    there = [s for member in members if (s := plan.survey.shoal.services.get(member.name))]
     for service in there:
         print(f"Removing {service.name} from Shoal", flush=True)
         with suppress(NotFound):
@@ -157,7 +166,9 @@ async def _remove_from_shoal(
     await services.wait_until_stopped(clusters.shoal, there, seconds)
 
     async def users() -> str:
-        found = [user for one in plan.sources.values() for user in (await one.use()).users]
+        found = [
+            user for source in plan.sources.values() for user in (await source.use()).users
+        ]
         return f"{found[0].name} to stop" if found else ""
 
     await services.wait(users, seconds)

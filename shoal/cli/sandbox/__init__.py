@@ -1,6 +1,6 @@
-"""`shoal sandbox`: several hosts on one machine, as network namespaces with the real daemons.
+"""`shoal sandbox`: runs several hosts on one machine, in network namespaces, with real daemons.
 
-`command` parses the arguments, `lifecycle` runs the verbs, and one module each handles the
-kernel's objects: `network`, `boot`, `processes`, `cgroups`, `mounts`. `plan` derives all names
-and addresses of a sandbox, `registry` stores it on disk. Design: docs/design/sandbox.md.
+`command` parses the arguments, `lifecycle` implements the subcommands, and `network`, `boot`,
+`processes`, `cgroups` and `mounts` manage kernel objects. `plan` derives a sandbox's names and
+IP addresses; `registry` stores it on disk. Design: docs/design/sandbox.md.
 """

@@ -1,4 +1,4 @@
-"""Control groups, by which the processes of a host are found again.
+"""Tracks a host's processes with cgroups.
 
 A host's daemons, and commands that `exec` has started, are in one group of one hierarchy, which
 is enough to find them. Containers are in groups that the agent creates in every hierarchy.
@@ -17,7 +17,7 @@ from shoal.model.errors import Internal
 
 @cache
 def hierarchies() -> tuple[Path, ...]:
-    """Return where control groups are mounted, v2 first. On v1 there are several."""
+    """Return the cgroup mount points, v2 first. v1 has several."""
     found: list[tuple[bool, Path]] = []
     for line in Path("/proc/self/mounts").read_text().splitlines():
         _, where, kind, *_ = line.split(" ")
@@ -36,7 +36,7 @@ def join(group: str, pid: int) -> None:
 
 
 def members(group: str) -> set[int]:
-    """Return every process in the group and in those below it, in all hierarchies."""
+    """Return the PIDs in the group and its descendants, in all hierarchies."""
     found: set[int] = set()
     for root in hierarchies():
         for directory, _, files in os.walk(root / group):
@@ -48,12 +48,12 @@ def members(group: str) -> set[int]:
 def _read(path: Path) -> set[int]:
     try:
         return {int(line) for line in path.read_text().split()}
-    except OSError:  # removed by now, or a threaded group, whose parent lists the same
+    except OSError:  # already removed, or a threaded group, whose parent lists the same PIDs
         return set()
 
 
 def thaw(group: str) -> None:
-    """Thaw the group and those below it. On v1, SIGKILL does not end a frozen process."""
+    """Thaw the group and its descendants. On v1, SIGKILL does not kill a frozen process."""
     for root in hierarchies():
         for directory, _, files in os.walk(root / group):
             if "freezer.state" in files:
@@ -62,7 +62,7 @@ def thaw(group: str) -> None:
 
 
 def remove(group: str) -> list[Path]:
-    """Remove the empty group and those below it; return what could not be removed."""
+    """Remove the empty group and its descendants; return those that remain."""
     left = []
     for root in hierarchies():
         for directory, _, _ in os.walk(root / group, topdown=False):
@@ -76,7 +76,7 @@ def remove(group: str) -> list[Path]:
 
 
 def remove_when_empty(group: str, seconds: float = 2) -> list[Path]:
-    """Remove the group, and retry for a while: ended processes stay in it for a moment."""
+    """Remove the group, with retries: exited processes stay in it briefly."""
     deadline = time.monotonic() + seconds
     while left := remove(group):
         if time.monotonic() > deadline:

@@ -1,6 +1,6 @@
 """Form a cluster of a sandbox's hosts, with the stock `docker` CLI as a user would.
 
-Called by `lifecycle` when all hosts answer.
+Called by `lifecycle` once all hosts are up.
 """
 
 import os
@@ -16,7 +16,7 @@ _MAX_SECONDS = 120
 
 
 def docker(host: HostPlan, *arguments: str) -> str:
-    """Run the stock CLI against a host. If it fails, the error has its output."""
+    """Run the `docker` CLI against a host. On failure, the error includes its output."""
     command = [boot.program("docker"), "-H", host.docker_host, *arguments]
     environment = {name: v for name, v in os.environ.items() if not name.startswith("DOCKER_")}
     try:
@@ -34,7 +34,7 @@ def docker(host: HostPlan, *arguments: str) -> str:
 
 
 def form(hosts: list[HostPlan], say: Callable[[str], None]) -> None:
-    """Run init on the first host and join on the others, managers one after the other."""
+    """Run `swarm init` on the first host and join the others, managers one at a time."""
     first, *others = hosts
     say(f"{first.name}: docker swarm init --advertise-addr {first.address}")
     docker(first, "swarm", "init", "--advertise-addr", first.address)

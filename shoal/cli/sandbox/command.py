@@ -1,6 +1,6 @@
 """`shoal sandbox ...`: options, output, exit codes. Progress goes to stderr, results to stdout.
 
-`lifecycle` runs the verbs. Called by `shoal.cli.__main__`.
+`lifecycle` implements the subcommands. Called by `shoal.cli.__main__`.
 """
 
 import argparse
@@ -24,24 +24,27 @@ _BASE_VARIABLE = "SHOAL_SANDBOX_DIR"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Declare the verbs of `shoal sandbox` and their options."""
     verbs = parser.add_subparsers(dest="sandbox_verb", required=True, metavar="VERB")
-    up = _verb(verbs, "up", "make hosts and, unless --bare, one cluster of them")
+    up = _verb(verbs, "up", "create hosts and, unless --bare, join them into a cluster")
     up.add_argument("--managers", type=int, default=3, metavar="M")
     up.add_argument("--workers", type=int, default=2, metavar="W")
-    up.add_argument("--bare", action="store_true", help="hosts run, but form no cluster yet")
     up.add_argument(
-        "--uplink", action="store_true", help="hosts reach what this machine reaches"
+        "--bare", action="store_true", help="start the hosts without forming a cluster"
+    )
+    up.add_argument(
+        "--uplink", action="store_true", help="give the hosts this machine's network access"
     )
     up.add_argument("--json", action="store_true", help="print the hosts as JSON")
-    _verb(verbs, "down", "remove the sandbox without a trace")
-    ls = _verb(verbs, "ls", "show hosts of all sandboxes, or of the one named")
+    _verb(verbs, "down", "remove the sandbox and all its data")
+    ls = _verb(verbs, "ls", "list the hosts of all sandboxes, or of the named one")
     ls.set_defaults(name=None)
     ls.add_argument("--json", action="store_true", help="print the hosts as JSON")
     run_in = _verb(verbs, "exec", "run a command on a host: exec HOST -- CMD")
     run_in.add_argument("host")
     run_in.add_argument("command", nargs="*", metavar="-- CMD")
-    _verb(verbs, "stop", "end a host's daemons in order; containers stay").add_argument("host")
+    _verb(
+        verbs, "stop", "stop a host's daemons gracefully; containers keep running"
+    ).add_argument("host")
     kill = _verb(verbs, "kill", "cut a host's power, or kill one of its daemons")
     kill.add_argument("host")
     kill.add_argument("what", nargs="?", default="", choices=["", *DAEMONS, "daemons"])
@@ -53,7 +56,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     link.add_argument(
         "action",
         choices=["down", "up", "drop", "loss"],
-        help="`up` also ends `drop` and `loss`",
+        help="`up` also clears `drop` and `loss`",
     )
     link.add_argument("peer", nargs="?", metavar="PEER|PERCENT")
 
@@ -65,16 +68,16 @@ def _verb(verbs: Any, name: str, text: str) -> argparse.ArgumentParser:
         "--dir",
         type=Path,
         default=Path(os.environ.get(_BASE_VARIABLE, DEFAULT_BASE)),
-        help=f"where sandboxes keep their files (${_BASE_VARIABLE}; default {DEFAULT_BASE})",
+        help=f"directory for sandbox files (${_BASE_VARIABLE}; default {DEFAULT_BASE})",
     )
     return parser
 
 
 def run(args: argparse.Namespace) -> int:
-    """Run a verb. An error is one sentence on stderr and exit code 1."""
+    """Run a subcommand. On error, print one line to stderr and return 1."""
     try:
         if os.geteuid() != 0:
-            print("shoal sandbox needs root: it makes network namespaces", file=sys.stderr)
+            print("shoal sandbox needs root: it creates network namespaces", file=sys.stderr)
             return 1
         return _run(args)
     except ClusterError as error:
@@ -107,7 +110,7 @@ def _run(args: argparse.Namespace) -> int:
         case "link":
             _link(lifecycle, args)
         case _:
-            raise InvalidArgument(f"shoal sandbox has no verb {args.sandbox_verb}")
+            raise InvalidArgument(f"shoal sandbox has no command {args.sandbox_verb}")
     return 0
 
 

@@ -1,4 +1,4 @@
-"""The verbs of `shoal sandbox`: up, down, start, stop, kill, link. Each locks the sandbox.
+"""Implements `shoal sandbox` up, down, start, stop, kill and link. Each locks the sandbox.
 
 `kill` without a daemon is a power cut: all processes of the host are killed, its namespaces and
 mounts removed and its run directory emptied, like a tmpfs. Its state directory stays, and
@@ -32,7 +32,7 @@ Say = Callable[[str], None]
 
 
 class Lifecycle:
-    """Runs the verbs on the sandboxes of one registry. Progress messages go to `say`."""
+    """Manages the sandboxes of one registry. Progress messages go to `say`."""
 
     def __init__(self, registry: Registry, say: Say) -> None:
         self._registry = registry
@@ -57,7 +57,7 @@ class Lifecycle:
             try:
                 self._start_hosts(plan, bare=bare)
             except BaseException:
-                self._say(f"that failed; removing what there is of sandbox {name}")
+                self._say(f"startup failed; removing sandbox {name}")
                 self._remove(plan)
                 raise
         return plan
@@ -77,7 +77,7 @@ class Lifecycle:
             plan = self._registry.get(name)
             host = plan.host(host_name)
             if processes.supervisor(host) is not None:
-                self._say(f"{host.name} runs already")
+                self._say(f"{host.name} is already running")
                 return
             self._kill_orphans(host)
             if not network.netns_exists(plan.link_netns):
@@ -89,19 +89,19 @@ class Lifecycle:
         boot.wait_until_up(host, BOOT_SECONDS)
 
     def stop(self, name: str, host_name: str) -> None:
-        """Stop the daemons in order. Containers keep running."""
+        """Stop the daemons gracefully. Containers keep running."""
         with sandbox_lock(name):
             host = self._registry.get(name).host(host_name)
             pid = processes.supervisor(host)
             if pid is None:
-                self._say(f"the daemons of {host.name} do not run")
+                self._say(f"the daemons of {host.name} are not running")
                 return
             every = {pid, *processes.daemons(host).values()}
             processes.send_signal(pid, signal.SIGTERM)
             if not processes.wait_until_ended(every, STOP_SECONDS):
                 raise Unavailable(
-                    f"the daemons of {host.name} did not end within {STOP_SECONDS} s; "
-                    f"`shoal sandbox kill {host.name} daemons` ends them at once"
+                    f"the daemons of {host.name} did not stop within {STOP_SECONDS} s; run"
+                    f" `shoal sandbox kill {host.name} daemons` to kill them"
                 )
 
     def kill(self, name: str, host_name: str, what: str) -> None:
@@ -126,7 +126,7 @@ class Lifecycle:
                 raise Unavailable(f"daemons of {host.name} outlived SIGKILL by 10 s")
 
     def link(self, name: str, host_name: str, action: str, peer_name: str | None) -> None:
-        """Unplug the host's cable, plug it in and undo all drops, or drop packets to a peer."""
+        """Set the host's link down, set it up and clear all faults, or cut off a peer."""
         if (action == "drop") != (peer_name is not None):
             raise InvalidArgument("`link HOST drop PEER` names a peer; `up` and `down` do not")
         with sandbox_lock(name):
@@ -166,7 +166,7 @@ class Lifecycle:
         }
 
     def state(self, plan: SandboxPlan, host: HostPlan) -> str:
-        """Return whether the daemons run, and what is wrong with the host's link."""
+        """Describe the daemons' state and any link faults."""
         if not network.netns_exists(host.netns):
             return "off"
         runs = processes.supervisor(host) is not None
@@ -187,8 +187,8 @@ class Lifecycle:
         shape += ", with an uplink" if plan.uplink else ""
         if present_size != (managers, workers, uplink):
             raise AlreadyExists(
-                f"sandbox {plan.name} is up in another shape ({shape}); "
-                f"`shoal sandbox down --name {plan.name}` removes it"
+                f"sandbox {plan.name} is up with other settings ({shape}); `shoal sandbox"
+                f" down --name {plan.name}` removes it"
             )
         self._say(f"sandbox {plan.name} is already up ({shape})")
         for host in plan.hosts:

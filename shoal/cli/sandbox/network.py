@@ -43,7 +43,7 @@ def tunnel_sockets(host: HostPlan) -> list[Path]:
         return []
     shown = json.loads(_run("ip", "-n", host.netns, "-j", "link"))
     links = {link["ifname"] for link in shown}
-    return [each for each in found if each.stem in links]
+    return [path for path in found if path.stem in links]
 
 
 def make_link(plan: SandboxPlan) -> None:
@@ -69,7 +69,7 @@ def make_link(plan: SandboxPlan) -> None:
 
 
 def remove_link(plan: SandboxPlan) -> None:
-    """Remove what `make_link` has created, even if it failed half-way."""
+    """Remove the bridge and interface, even if `make_link` failed halfway."""
     _remove_interface(plan.machine_link)
     remove_netns(plan.link_netns)
 
@@ -113,7 +113,7 @@ def create_host_network(plan: SandboxPlan, host: HostPlan) -> None:
 
 
 def remove_host_network(plan: SandboxPlan, host: HostPlan) -> None:
-    """Remove the host's namespace, with everything that its daemons have created in it."""
+    """Remove the host's network namespace and everything in it."""
     if netns_exists(plan.link_netns):
         _remove_interface(host.name, netns=plan.link_netns)
     remove_netns(host.netns)
@@ -122,7 +122,7 @@ def remove_host_network(plan: SandboxPlan, host: HostPlan) -> None:
 def set_cable(plan: SandboxPlan, host: HostPlan, state: str) -> None:
     """Unplug the host's cable (`down`) or plug it in (`up`).
 
-    The host sees the change of carrier.
+    The host sees the carrier change.
     """
     _run("ip", "-n", plan.link_netns, "link", "set", host.name, state)
 
@@ -197,13 +197,13 @@ def _bridge_rules(plan: SandboxPlan, table: str) -> list[dict[str, Any]]:
 
 
 def packet_loss(plan: SandboxPlan) -> dict[str, float]:
-    """Return the percentage of lost packets, by the name of each host that loses some."""
+    """Return the packet loss percentage by host name, for hosts with loss."""
     comments = (rule["comment"] for rule in _bridge_rules(plan, "loss") if "comment" in rule)
     return {name: float(percent) for name, percent in map(str.split, comments)}
 
 
 def set_packet_loss(plan: SandboxPlan, host: HostPlan, percent: float) -> None:
-    """Drop a random share of the packets that the host sends or receives; 0 ends that."""
+    """Drop a random share of the host's packets in both directions; 0 disables it."""
     before = packet_loss(plan)
     if before.get(host.name, 0) != percent:
         _nft_in_link(plan, _loss_table(before | {host.name: percent}))
@@ -233,7 +233,7 @@ def _loss_table(percents: Mapping[str, float]) -> str:
 
 
 def open_uplink(plan: SandboxPlan) -> str:
-    """Let the hosts reach what the machine reaches. Return the previous value of ip_forward."""
+    """Enable NAT for the hosts. Return the previous value of ip_forward."""
     before = _FORWARDING.read_text().strip()
     _FORWARDING.write_text("1\n")
     _run(

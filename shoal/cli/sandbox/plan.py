@@ -38,7 +38,7 @@ class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def mac(self) -> str:
-        """Always the same, so that other hosts need not learn a new one after a power cut."""
+        """A fixed MAC address, so that peers' ARP entries survive a power cut."""
         return f"02:53:0a:4d:{self.subnet:02x}:{self.number:02x}"
 
     @property
@@ -72,7 +72,7 @@ class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def cgroup(self) -> str:
-        """For the host's daemons and commands of `exec`. Containers have their own."""
+        """The cgroup of the host's daemons and `exec` commands, but not its containers."""
         return f"shoal-sandbox/{self.sandbox}/{self.name}"
 
     @property
@@ -141,28 +141,28 @@ class SandboxPlan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def check_name(name: str) -> None:
-    """Refuse a name that cannot be part of a path, a namespace's name and a cgroup's name."""
+    """Reject a name that is invalid in a path, namespace name or cgroup name."""
     if not _NAME.fullmatch(name):
         raise InvalidArgument(
-            f"{name!r} is not a name for a sandbox: use up to 24 of a-z, 0-9 and inner dashes",
+            f"{name!r} is not a valid sandbox name: use up to 24 of a-z, 0-9 and inner dashes",
             field="name",
         )
 
 
 def check_path_length(base: Path, name: str) -> None:
-    """Refuse a directory whose hosts' sockets would have longer paths than Linux allows."""
+    """Reject a directory whose socket paths would exceed the Linux limit."""
     longest = base / name / f"w{MAX_WORKERS}" / "run" / "docker-readonly.sock"
     over = len(os.fsencode(longest)) - _MAX_SOCKET_PATH
     if over > 0:
         raise InvalidArgument(
-            f"{base / name} is {over} bytes too long for the sockets of its hosts: take a"
+            f"{base / name} is {over} bytes too long for the sockets of its hosts: use a"
             " shorter directory or name",
             field="dir",
         )
 
 
 def check_size(managers: int, workers: int) -> None:
-    """Refuse a number of hosts for which there are no addresses, and no managers at all."""
+    """Require at least one manager, and no more hosts than there are IP addresses."""
     if not 1 <= managers <= MAX_MANAGERS:
         raise InvalidArgument(
             f"--managers must be from 1 to {MAX_MANAGERS}, not {managers}", field="managers"

@@ -1,7 +1,7 @@
 """Find and kill the processes of a host.
 
-A process belongs to a host if it is in one of the host's control groups or network namespaces,
-or is a descendant of such a process. Names do not count. Called by `lifecycle`.
+A process belongs to a host if it is in one of the host's cgroups or network namespaces, or
+descends from such a process. Process names are ignored. Called by `lifecycle`.
 """
 
 import os
@@ -21,9 +21,9 @@ DAEMONS = ("host", "agent", "manager", "etcd")
 
 
 def is_alive(pid: int) -> bool:
-    """Whether the process runs. One that has ended but was not reaped does not.
+    """Whether the process is running and is not a zombie.
 
-    While a process is being killed, its first thread may end before the others.
+    While a process is being killed, its main thread may exit before the others.
     """
     state = _state(pid)
     return state not in ("", "Z", "X") or (state == "Z" and _threads(pid) > 1)
@@ -32,8 +32,7 @@ def is_alive(pid: int) -> bool:
 def daemons(host: HostPlan) -> dict[str, int]:
     """Return the running daemons by name, from the file that the host process writes.
 
-    A process id in the file counts only while that process is in the host's control groups:
-    after the daemon's end, another process may get the same id.
+    A PID is valid only while it is in the host's cgroups, because PIDs are reused.
     """
     try:
         written = msgspec.json.decode((host.run / "pids.json").read_bytes())
@@ -49,7 +48,7 @@ def daemons(host: HostPlan) -> dict[str, int]:
 
 
 def supervisor(host: HostPlan) -> int | None:
-    """Return the host process, from a file written at its start, before it writes its own."""
+    """Return the PID of `shoal host` from host.pid, which exists before pids.json."""
     try:
         pid = int((host.directory / "host.pid").read_text())
     except (FileNotFoundError, ValueError):
@@ -74,8 +73,8 @@ def processes_of(host: HostPlan) -> set[int]:
 def network_namespaces(host: HostPlan) -> list[Path]:
     """Return the host's own namespace, and those that its agent created for containers."""
     paths = [network.NETNS_DIRECTORY / host.netns, *container_namespaces(host)]
-    # By their type, without touching any: a plugin's mount may be dead or hang.
-    bound = (each.mount_point for each in mounts() if each.filesystem == "nsfs")
+    # Filter by file system type, without accessing them: a plugin's mount may hang.
+    bound = (mount.mount_point for mount in mounts() if mount.filesystem == "nsfs")
     return paths + [path for path in bound if path.is_relative_to(host.directory)]
 
 
@@ -91,7 +90,7 @@ def container_namespaces(host: HostPlan) -> list[Path]:
 
 
 def kill_until_none(find: Callable[[], Iterable[int]], what: str, seconds: float = 15) -> None:
-    """Kill what `find` returns, again and again, until it returns nothing.
+    """Kill the processes that `find` returns until there are none left.
 
     Fails if their number has not decreased for `seconds`: killing hundreds may take longer in
     total.
@@ -103,12 +102,12 @@ def kill_until_none(find: Callable[[], Iterable[int]], what: str, seconds: float
         for pid in found:
             send_signal(pid, signal.SIGKILL)
         if time.monotonic() > deadline:
-            raise Internal(f"processes of {what} do not end: {sorted(found)}")
+            raise Internal(f"processes of {what} do not exit: {sorted(found)}")
         wait_until_ended(found, 0.2)
 
 
 def send_signal(pid: int, number: signal.Signals) -> None:
-    """Send a signal. It is no error if the process has ended."""
+    """Send a signal, ignoring a process that has already exited."""
     try:
         os.kill(pid, number)
     except ProcessLookupError:
@@ -116,7 +115,7 @@ def send_signal(pid: int, number: signal.Signals) -> None:
 
 
 def wait_until_ended(pids: Iterable[int], seconds: float) -> bool:
-    """Wait until all processes have ended. Return False if some still run after `seconds`."""
+    """Wait for all processes to exit. Return False on timeout."""
     deadline = time.monotonic() + seconds
     left = set(pids)
     while left := {pid for pid in left if is_alive(pid)}:

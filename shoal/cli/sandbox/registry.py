@@ -1,8 +1,8 @@
 """The sandboxes of this machine: one directory with a `sandbox.json` each.
 
-The file is written before any kernel object is created, and removed after all of them are gone.
-So `down` can clean up after any crash. Each verb that changes a sandbox locks it; a second
-lock, for the whole machine, is held while an address range is chosen.
+The file is written before any kernel object is created and removed after all are gone, so
+`down` can clean up after any crash. Each command that changes a sandbox locks it; a
+machine-wide lock is held while a subnet is chosen.
 """
 
 import fcntl
@@ -28,7 +28,7 @@ _RECORD = "sandbox.json"
 def _locked(path: Path) -> Iterator[None]:
     """Hold an exclusive lock whose file is removed afterwards.
 
-    A process that has waited for a removed file tries again with a new one.
+    If the file was removed while waiting for the lock, retry with a new one.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     while True:
@@ -53,7 +53,7 @@ def machine_lock() -> AbstractContextManager[None]:
 
 
 def sandbox_lock(name: str) -> AbstractContextManager[None]:
-    """Held by each verb that changes the sandbox."""
+    """Held by each command that changes the sandbox."""
     return _locked(_LOCKS / f"shoal-sandbox-{name}.lock")
 
 
@@ -82,7 +82,7 @@ class Registry:
         plan = self.find(name)
         if plan is None:
             raise NotFound(
-                f"there is no sandbox {name}; `shoal sandbox up --name {name}` makes one"
+                f"there is no sandbox {name}; `shoal sandbox up --name {name}` creates one"
             )
         return plan
 

@@ -1,1 +1,1 @@
-"""`shoal deploy --watch`: follows `develop.watch` for the replicas on all hosts."""
+"""`shoal deploy --watch`: applies `develop.watch` to the replicas on all nodes."""

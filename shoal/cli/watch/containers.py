@@ -1,4 +1,4 @@
-"""Changes the container of a replica. A manager forwards each request to the right host."""
+"""Syncs, restarts and runs commands in a replica's container, through a manager."""
 
 import asyncio
 import io
@@ -28,7 +28,7 @@ class _Ended(Struct, frozen=True, rename="pascal"):
 
 
 class Container:
-    """A running container. `say` gets the lines that commands print."""
+    """A running container. Command output goes to `say`."""
 
     def __init__(self, client: Client, container_id: str, say: Callable[[str], None]) -> None:
         self._client = client
@@ -36,7 +36,7 @@ class Container:
         self._say = say
 
     async def sync(self, rule: Rule, changes: Changes) -> None:
-        """Write and remove files. Removing comes last: it fails in images without `rm`."""
+        """Write and remove files. Removal comes last: it fails in images without `rm`."""
         waiting = deque(changes.written)
         if waiting:
             parents = [posixpath.dirname(rule.in_container(path)) for path in waiting]
@@ -58,7 +58,10 @@ class Container:
         await self._client.send("POST", f"{self._path}/restart")
 
     async def run(self, command: Command) -> None:
-        """Run a command to its end. A failure is only said: a repeat would fail, too."""
+        """Run a command to completion.
+
+        A failure is only printed, since a retry would fail too.
+        """
         config = {
             "Cmd": command.command,
             "Env": [f"{name}={value}" for name, value in command.environment.items()],
@@ -77,10 +80,10 @@ class Container:
                         self._say(line)
         code = (await self._client.get(f"{path}/json", _Ended)).exit_code
         if code != 0:
-            self._say(f"{command.command[0]} has ended with exit code {code}")
+            self._say(f"{command.command[0]} exited with code {code}")
 
     async def _nearest_directory(self, path: str) -> str:
-        """Return where to unpack. `/` would do, unless only a volume in it is writable."""
+        """Return the nearest existing directory to unpack in: `/` may be read-only."""
         while path != "/":
             try:
                 await self._client.send("HEAD", f"{self._path}/archive", query={"path": path})
@@ -100,7 +103,7 @@ def _pack(rule: Rule, waiting: deque[str], directory: str) -> bytes:
             name = posixpath.relpath(rule.in_container(path), directory)
             try:
                 archive.add(rule.path.resolve() / path, name, recursive=False, filter=_as_root)
-            except FileNotFoundError:  # the next snapshot shows that it is gone
+            except FileNotFoundError:  # the next snapshot records the removal
                 continue
     return content.getvalue()
 

@@ -1,4 +1,4 @@
-"""The rules of `develop.watch`, checked: each key takes effect or is refused."""
+"""Parses and validates `develop.watch` rules. Unsupported keys are rejected."""
 
 import posixpath
 from collections.abc import Iterable, Mapping, Sequence
@@ -50,16 +50,16 @@ class Rule(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     first: Snapshot
 
     def in_container(self, path: str) -> str:
-        """Return where a path of a snapshot belongs."""
+        """Map a snapshot path to its path in the container."""
         name = path or (self.path.name if self.target.endswith("/") else "")
         return posixpath.normpath(posixpath.join("/", self.target, name))
 
 
 def watch_rules(project: Project, names: Iterable[str]) -> list[Rule]:
-    """Return the rules of services. Call it before they are built, so that no change is missed.
+    """Return the services' watch rules. Call it before the build, so that no change is missed.
 
     Raises:
-        InvalidArgument: a rule is wrong, or there is none.
+        InvalidArgument: a rule is invalid, or there are no rules.
     """
     rules = []
     for name in names:
@@ -100,12 +100,12 @@ def _check(entry: Mapping[str, Any], service: Mapping[str, Any]) -> None:
 def _rule(project: Project, name: str, entry: Mapping[str, Any]) -> Rule:
     path = Path(entry["path"])
     filters = [
-        FileFilter(f"**/{each}" for each in _EDITOR_FILES),
+        FileFilter(f"**/{pattern}" for pattern in _EDITOR_FILES),
         FileFilter((*entry.get("ignore", ()), *project.private_files)),
         *_not_in_image(project, name, path),
     ]
     if entry.get("include"):
-        filters.append(FileFilter(("**", *(f"!{each}" for each in entry["include"]))))
+        filters.append(FileFilter(("**", *(f"!{pattern}" for pattern in entry["include"]))))
     try:
         first = take_snapshot(path, filters)
     except OSError as error:
@@ -123,7 +123,7 @@ def _rule(project: Project, name: str, entry: Mapping[str, Any]) -> Rule:
 
 
 def _needs_deploy(project: Project, name: str, entry: Mapping[str, Any]) -> bool:
-    """Whether a bind brings the rule's files to the containers, so only a deploy changes them.
+    """Whether the rule's files come from a bind mount, which only a deploy updates.
 
     A sync into the bind's volume would count as the app's own writes, which deploys keep.
     """
@@ -141,13 +141,13 @@ def _needs_deploy(project: Project, name: str, entry: Mapping[str, Any]) -> bool
 
 
 def _not_in_image(project: Project, name: str, path: Path) -> list[FileFilter]:
-    """Return the filter of `.dockerignore`, unless the rule names what that leaves out."""
+    """Return the `.dockerignore` filter, unless it excludes the watched path itself."""
     if "build" not in project.services[name]:
         return []
     settings = build_settings(project, name)
     if not path.is_relative_to(settings.context):
         return []
-    # A change of the Dockerfile counts even where it is kept out of the context.
+    # Watch the Dockerfile even if it is excluded from the context.
     lines = [*ignored_files(settings), f"!{settings.dockerfile}"]
     ignored = FileFilter(lines, path.relative_to(settings.context).parts)
     return [] if ignored.ignores("") else [ignored]

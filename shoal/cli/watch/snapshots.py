@@ -1,4 +1,4 @@
-"""The state of watched files, and what has changed between two states.
+"""Snapshots of watched files, and the differences between two snapshots.
 
 Files are polled. That skips ignored trees such as `node_modules`, which use up the kernel's
 watches, and also works on shared folders and for directories that a tool deletes and recreates.
@@ -14,28 +14,30 @@ from shoal.cli.build.file_listing import FileFilter, list_files
 
 
 class FileState(NamedTuple):
-    """Differs once a file was written or replaced. Of a directory, only the mode counts."""
+    """Changes when a file is written or replaced. For a directory, only the mode is kept."""
 
     mode: int
     size: int = 0
     modified: int = 0
     inode: int = 0
-    changed: int = 0  # unlike `modified`, no program can set it back
+    changed: int = 0  # ctime: unlike `modified`, programs cannot reset it
 
 
 Snapshot = Mapping[str, FileState]
-"""By path in the watched directory, each directory before its content; a watched file is ""."""
+"""Keyed by relative path, each directory before its content. A single watched file has the key
+"".
+"""
 
 
 class Changes(NamedTuple):
-    """Paths of a snapshot. One that has become another kind of file is in both lists."""
+    """Changed paths. A path whose file type changed is in both lists."""
 
     removed: Sequence[str]
     written: Sequence[str]
 
 
 def take_snapshot(path: Path, filters: Sequence[FileFilter]) -> Snapshot:
-    """Return the state of a file or directory; empty if there is none.
+    """Snapshot a file or directory; the result is empty if it does not exist.
 
     Raises:
         OSError: it cannot be read.
@@ -53,12 +55,13 @@ def _state(status: os.stat_result) -> FileState:
 
 
 def changes_between(old: Snapshot, new: Snapshot, root: Path) -> Changes:
-    """Compare two states of `root`."""
+    """Compare two snapshots of `root`."""
 
     def is_gone(path: str) -> bool:
         if path in new:
             return stat.S_IFMT(new[path].mode) != stat.S_IFMT(old[path].mode)
-        # A directory also leaves the list with its last included file, and may have others.
+        # A directory drops out of the snapshot with its last included file, but may still
+        # exist.
         return not (stat.S_ISDIR(old[path].mode) and os.path.isdir(root / path))
 
     gone = {path for path in old if is_gone(path)}

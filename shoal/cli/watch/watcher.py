@@ -1,7 +1,7 @@
-"""Keeps the replicas of watched services in step with the user's files.
+"""Keeps the replicas of watched services in sync with local files.
 
-For each container the watcher knows which state of the files it has. So a replica that starts
-later, from the image, gets all that was synced since the build.
+The watcher tracks each container's snapshot, so a replica that starts later from the image
+receives every change since the build.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from shoal.model.errors import ClusterError, Unavailable
 _Files = Mapping[Rule, Snapshot]
 _PAUSE_SECONDS, _REPLICAS_SECONDS = 0.25, 2.0
 _PAUSE_PER_SCAN = 4
-"""Large trees are polled less often, so that it takes at most a fifth of a processor."""
+"""Large trees are polled less often, to use at most a fifth of a CPU."""
 
 
 class Running(NamedTuple):
@@ -32,10 +32,10 @@ class Running(NamedTuple):
 
 
 class Deployment(NamedTuple):
-    """What the watcher needs of `shoal deploy`.
+    """The `shoal deploy` callbacks that the watcher uses.
 
     Attributes:
-        redeploy: builds and deploys services of a project, and tells the user how that went.
+        redeploy: builds and deploys services of a project, and prints the result.
         running: looks a service up by its name in the project.
     """
 
@@ -50,7 +50,7 @@ async def watch(
     deployment: Deployment,
     say: Callable[[str], None],
 ) -> None:
-    """Follow the rules until cancelled. What fails is said, and watching goes on."""
+    """Apply the rules until cancelled. Errors are printed and watching continues."""
     for rule in rules:
         say(f"Watching {rule.path} for {rule.service}: {_describe(rule)}")
     deploying = asyncio.Lock()
@@ -78,7 +78,7 @@ def _describe(rule: Rule) -> str:
 
 
 class ServiceWatcher:
-    """Follows the rules of one service."""
+    """Applies the watch rules of one service."""
 
     def __init__(
         self,
@@ -100,7 +100,7 @@ class ServiceWatcher:
         self._failed: dict[str, _Files] = {}
 
     async def run(self) -> None:
-        """Poll. Changes are applied once the files are quiet, or when replicas are due."""
+        """Poll files. Apply changes once they settle, or at the periodic replica check."""
         now = asyncio.get_running_loop().time
         seen, due, problem = self._handled, now(), ""
         while True:
@@ -109,7 +109,7 @@ class ServiceWatcher:
                 before, seen = seen, await asyncio.to_thread(self.scan)
                 pause = max(_PAUSE_SECONDS, _PAUSE_PER_SCAN * (now() - started))
                 if before == self._handled != seen:
-                    due = now() + _REPLICAS_SECONDS  # the first of perhaps many changes
+                    due = now() + _REPLICAS_SECONDS  # more changes may follow
                 if before == seen != self._handled or now() >= due:
                     await self.apply(seen)
                     due, problem = now() + _REPLICAS_SECONDS, ""
@@ -123,7 +123,7 @@ class ServiceWatcher:
         return {rule: take_snapshot(rule.path, rule.filters) for rule in self._rules}
 
     async def apply(self, files: _Files) -> None:
-        """Bring the service and each of its replicas to a state of the files."""
+        """Sync the service and all its replicas to these snapshots."""
         running = await self._deployment.running(self._name)
         self._note_containers(running)
         actions = {rule.action for rule in self._rules if files[rule] != self._handled[rule]}
@@ -151,14 +151,15 @@ class ServiceWatcher:
     def _note_containers(self, running: Running) -> None:
         known = self._in_containers
         self._in_containers = {
-            each: known.get(each) or self._at_start() for each in running.replicas
+            container_id: known.get(container_id) or self._at_start()
+            for container_id in running.replicas
         }
         self._failed = {
-            key: each for key, each in self._failed.items() if key in running.replicas
+            key: files for key, files in self._failed.items() if key in running.replicas
         }
 
     def _at_start(self) -> dict[Rule, Snapshot]:
-        """Return what a new container has. It needs no restart for earlier changes."""
+        """Return a new container's snapshots. It needs no restart for earlier changes."""
         found = {rule: self._handled[rule] for rule in self._rules if rule.action == RESTART}
         for rule in self._rules:
             if rule.action.startswith(SYNC):

@@ -113,7 +113,7 @@ def test_up_twice_exec_and_names(sandbox: Sandbox) -> None:
     assert json.loads(again.stdout) == told
     other = sandbox.call("up", "--bare", "--managers", "3")
     assert other.returncode == 1
-    assert "in another shape" in other.stderr
+    assert "with other settings" in other.stderr
     inside = sandbox.run("exec", "w1", "--", "sh", "-c", 'hostname; echo "$DOCKER_HOST"')
     assert inside.split() == ["w1", told["hosts"][1]["docker_host"]]
     assert (sandbox.base / sandbox.name / "w1" / "run" / "hostname").read_text() == "w1"
