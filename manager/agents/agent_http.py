@@ -1,5 +1,6 @@
 """HTTP requests from a manager to the agents of other hosts, each on a new connection."""
 
+from collections.abc import Mapping
 from functools import partial
 
 from manager.agents.connector import AgentConnector
@@ -24,6 +25,7 @@ async def ask(
     agents: AgentConnector,
     node: NodeID,
     target: str,
+    headers: Mapping[str, str] | None = None,
     *,
     content: bytes = b"",
     limit: int = 1 << 20,
@@ -33,7 +35,8 @@ async def ask(
     Raises:
         Unavailable: the agent does not answer, or sends more than `limit` bytes.
     """
-    request = Request(method, target, [JSON_CONTENT] if content else [], content)
+    sent = [*(headers or {}).items(), *([JSON_CONTENT] if content else [])]
+    request = Request(method, target, sent, content)
     return await agent_client(agents, node).fetch(request, limit)
 
 
