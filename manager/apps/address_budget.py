@@ -1,7 +1,7 @@
 """Limits how many services of a deploy replace their tasks at once. Pure.
 
 A new task needs an IP address while the old one still has its own. If all services of a large
-app began together, most would find none, and their updates would run into the deadline.
+app updated together, most would get none, and their updates would time out.
 """
 
 from collections import Counter
@@ -16,14 +16,14 @@ from shoal.model.defaults import update_rule
 from shoal.model.ids import NetworkID
 
 MAX_UPDATES = 100
-"""Services that replace tasks at once: a node has addresses for about 1,000 tasks in all."""
+"""Maximum concurrent service updates: a node has IP addresses for about 1,000 tasks."""
 
 
 class AddressBudget:
-    """The free addresses at one moment, without those that the running updates will take.
+    """A snapshot of free IP addresses, minus those reserved for running updates.
 
     Attributes:
-        frees_room: an update is under way, so that old tasks will soon release what they hold.
+        frees_room: an update is in progress, so old tasks will soon release their resources.
     """
 
     def __init__(self, view: View, begun: Iterable[ServiceStep]) -> None:
@@ -35,7 +35,10 @@ class AddressBudget:
             self.reserve(step)
 
     def allows(self, step: ServiceStep) -> bool:
-        """Whether the step may begin. The first one on a network always may, or fails there."""
+        """Whether the step may start.
+
+        The first on a network always may, even if it then fails.
+        """
         if not _is_rolling_update(step):
             return True
         needed = self._extra_tasks(step)
@@ -46,7 +49,7 @@ class AddressBudget:
         )
 
     def reserve(self, step: ServiceStep) -> None:
-        """Count a step that has begun, until its old tasks have ended."""
+        """Reserve addresses for a started step until its old tasks have stopped."""
         service = self._view.service_named(step.spec.name)
         if not _is_rolling_update(step) or service is None:
             return

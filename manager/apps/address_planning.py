@@ -1,8 +1,8 @@
-"""Plans an app's addresses on networks whose subnet the user chose. Pure.
+"""Plans an app's IP addresses on networks with a user-defined subnet. Pure.
 
 Fixed addresses are reserved before any service is written. Such a subnet never grows, and
-Compose needs one address for each container. So if it has no room for virtual IPs the app goes
-without them there, and if it has none for one more task, updates stop the old task first.
+Compose needs one address per container. So the app gets no virtual IPs there if they do not
+fit, and updates stop the old task first if one more task does not fit.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -39,7 +39,10 @@ class PlannedAddresses(msgspec.Struct, frozen=True):
 
 
 def plan_addresses(view: View, target: Target, now: datetime) -> PlannedAddresses:
-    """`view` has the deploy's networks, and the services as they are before it."""
+    """Plan the app's addresses.
+
+    `view` has the deploy's networks and the services from before it.
+    """
     if not target.app.name:  # an edit of a service of no app
         return PlannedAddresses()
     stored = view.keyed(AddressPlan, target.app.name)
@@ -93,7 +96,7 @@ def _no_virtual_ips(network: Network) -> str:
 
 
 def _is_on(network: Network, spec: ServiceSpec) -> bool:
-    """A project's specs name their networks, stored ones have the ids."""
+    """Whether the spec uses the network, by name (project) or ID (stored)."""
     return any(
         attachment.target in (network.name, network.id)
         for attachment in spec.task_template.networks
@@ -160,7 +163,7 @@ def _task_count(view: View, spec: ServiceSpec) -> int:
 
 
 def with_stop_first(spec: ServiceSpec, full_networks: frozenset[str]) -> ServiceSpec:
-    """Change the default update order of a service that gets no address for a second task."""
+    """Default to stop-first if a second task would get no IP address."""
     if full_networks.isdisjoint(
         attachment.target for attachment in spec.task_template.networks
     ):
@@ -175,7 +178,7 @@ def with_stop_first(spec: ServiceSpec, full_networks: frozenset[str]) -> Service
 def check_addresses_free(
     view: View, spec: ServiceSpec, before: ServiceSpec | None, releasing: Sequence[str]
 ) -> None:
-    """Refuse a new fixed address that something has once the whole deploy is in `view`."""
+    """Reject a new fixed address that is taken. `view` includes the whole deploy."""
     for network in networks_with_options(view, spec):
         kept = fixed_addresses(before.task_template, network.id) if before is not None else ()
         for address in fixed_addresses(spec.task_template, network.id):

@@ -1,6 +1,7 @@
 """Writes an app's origin and its manual edits.
 
-They only inform later warnings, so a write that fails is logged and fails no request.
+They are only used for later warnings, so a failed write is logged and does not fail the
+request.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -44,7 +45,7 @@ class AppRecords:
         await self._write(decide)
 
     async def record_edits(self, changes: Collection[SpecChange]) -> None:
-        """Note that the current caller has changed services outside the project's files."""
+        """Record that the caller changed services outside the project's files."""
 
         def decide() -> Change | None:
             edits = edits_of(self._memory, self._app)
@@ -55,7 +56,10 @@ class AppRecords:
         await self._write(decide)
 
     async def forget_edits(self, services: Collection[str], unscaled: Collection[str]) -> None:
-        """Note that services match the project, which gives no replicas for `unscaled`."""
+        """Forget the edits of services that match the project again.
+
+        Replica edits are kept for `unscaled`, where the project sets none.
+        """
         if not edits_of(self._memory, self._app):
             return
 
@@ -86,4 +90,4 @@ class AppRecords:
         try:
             await uninterrupted(self._operations.writer.write(group))
         except ClusterError as error:
-            _log.warning("record of an app not stored", app=self._app, reason=str(error))
+            _log.warning("failed to store app record", app=self._app, reason=str(error))

@@ -1,7 +1,7 @@
-"""The writes of one deploy. Each may be repeated, and none happens once a newer deploy began.
+"""The writes of one deploy: idempotent, and rejected once a newer deploy starts.
 
-There is no lock, so a client or a manager that dies blocks nobody. A write that has begun is
-finished even if the client leaves, because other users' writes may share its transaction.
+There is no lock, so a dead client or manager blocks nothing. A started write completes even if
+the client disconnects, because other users' writes may share its transaction.
 """
 
 from collections.abc import Callable
@@ -43,7 +43,7 @@ class AppWriter:
                 raise Conflict(f"version {other.number} ({other.source}) has taken over")
 
     async def apply(self, step: ServiceStep) -> None:
-        """Give a service its spec and its credentials."""
+        """Write a service's spec and registry credentials."""
 
         def decide() -> Change | None:
             present = self._memory.service_named(step.spec.name)
@@ -55,7 +55,7 @@ class AppWriter:
         await self._write(decide)
 
     async def restore_credentials(self, step: ServiceStep) -> None:
-        """Give a service that was rolled back the credentials for its earlier image."""
+        """Restore a rolled-back service's credentials for its previous image."""
 
         def decide() -> Change | None:
             present = self._memory.service_named(step.spec.name)
@@ -91,7 +91,7 @@ class AppWriter:
         await self._write(decide)
 
     async def roll_back(self, service: Service) -> None:
-        """Return a service to its previous spec, unless it has another spec by now."""
+        """Roll a service back, unless its spec has changed since."""
 
         def decide() -> Change | None:
             present = self._memory.service(service.id)
@@ -105,7 +105,7 @@ class AppWriter:
         await self._write(decide)
 
     async def clear_rollback(self, step: ServiceStep) -> None:
-        """Forget that an unchanged service was rolled back: it is what the app wants now."""
+        """Clear the rollback status of a service that already has the desired spec."""
 
         def decide() -> Change | None:
             present = self._memory.service_named(step.spec.name)
@@ -117,7 +117,7 @@ class AppWriter:
             await self._write(decide)
 
     async def finish(self, state: VersionState) -> None:
-        """Store how the deploy ended. A version that has worked once stays a good one."""
+        """Store the deploy's result. A version that succeeded once stays deployed."""
 
         def decide() -> Change | None:
             version = self._memory.find(self._version.id)

@@ -1,4 +1,4 @@
-"""Chooses the images for one path of the project from what the client has found there. Pure."""
+"""Chooses the images for a project path from the client's scan of it. Pure."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -23,13 +23,13 @@ _DIGEST = re.compile(r"[0-9a-f]{64}")
 
 
 class Root(msgspec.Struct, frozen=True, kw_only=True):
-    """A path whose files services see: what the cluster has for it, and what the client has.
+    """A project path that services mount, with its state in the cluster and on the client.
 
     Attributes:
-        service: one of the chosen services that see it.
+        service: one of the selected services that mount it.
         volume: None for a read-only path.
         is_known: an earlier deploy has given the path this volume.
-        current: the images that services have for it; None if none mounts it.
+        current: the images that services use for it now; None if none mounts it.
         reusable: images by content digest.
         local: None if the client has not described the path.
     """
@@ -51,12 +51,12 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def keeps_data(self) -> bool:
-        """Whether the volume may hold data of the app, so that it gets no untracked files."""
+        """Whether the volume may hold app data, and so gets no untracked files."""
         return self.state.may_be_written or (self.local is not None and self.local.is_written)
 
     @property
     def wanted_volume(self) -> BindVolume | None:
-        """The volume for the folder as it is now. A file that a clone lacks stays a file."""
+        """The volume for the path's current type. A file missing from a clone stays a file."""
         if self.volume is None or self.local is None or (self.is_missing and self.state.exists):
             return self.volume
         return replace(self.volume, is_file=self.local.kind == PathKind.FILE)
@@ -80,7 +80,10 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def images(self) -> Images:
-        """In a plan, content that is yet to be uploaded gets a made-up manifest digest."""
+        """The images to mount.
+
+        In a plan, content not yet uploaded gets a placeholder digest.
+        """
         current, volume = self.current or Images(), self.wanted_volume
         if self.tracked is None and volume is not None and (self.keeps_data or volume.is_file):
             return current

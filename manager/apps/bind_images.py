@@ -1,4 +1,4 @@
-"""Finds the uploaded images that a deploy can use again instead of a new upload."""
+"""Finds uploaded images that a deploy can reuse instead of uploading again."""
 
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
@@ -29,7 +29,7 @@ _OK = 200
 
 
 class ReusableImages:
-    """For one request. Only images of the app's own services and last version count."""
+    """Lookup for one request. Only images of the app's services and last version count."""
 
     def __init__(self, operations: Operations, app: str, ask: AskAgent) -> None:
         self._operations = operations
@@ -52,7 +52,7 @@ class ReusableImages:
     ) -> dict[str, str]:
         """Return images by content digest, for a volume or (without one) a read-only path.
 
-        `preferred` are those that the services have now, so that they need not restart.
+        `preferred` are the images that services use now; reusing them avoids a restart.
         """
         images = list(filter(is_uploaded, dict.fromkeys((*preferred, *self._in_specs(volume)))))
         trusted = [image for image in images if image in self._trusted]
@@ -77,10 +77,10 @@ class ReusableImages:
         try:
             return any([await self._operations.writer.privileges(spec) for spec in specs])
         except Unavailable:
-            return True  # a node does not say whether a volume is a host mount
+            return True  # a node did not report whether a volume is a host mount
 
     async def _exists(self, image: str) -> bool:
-        """Managers' hosts keep the copies, so the others are asked last."""
+        """Whether any node has the image. Managers keep the copies, so query them first."""
         if image not in self._found:
             ready = {node.id for node in self._view.nodes() if node.state is NodeState.READY}
             me, managers = {self._operations.me}, ready & managers_in(self._view).keys()

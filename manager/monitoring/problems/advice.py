@@ -1,4 +1,4 @@
-"""Chooses the one or two actions that help against the cause of a service's trouble."""
+"""Chooses one or two actions that address the cause of a service's problem."""
 
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
@@ -22,7 +22,7 @@ from shoal.model.resources import reservations_of
 from shoal.model.states import NodeState, UpdateState
 
 ADD_HOST = Action(
-    label="Add a host", command="docker swarm join-token worker", link="/hosts?add=1"
+    label="Add a node", command="docker swarm join-token worker", link="/hosts?add=1"
 )
 _RECENT_SECONDS = 3600
 _MIB, _CENTI_CPU = 1 << 20, 10**7
@@ -33,13 +33,19 @@ _LEAST_MIB = 6
 def advice(
     view: View, standings: Sequence[Standing], cause: Cause, task: Task | None
 ) -> tuple[Action, ...]:
-    """Return the actions for services with one cause, which the first one's `task` shows."""
-    make, first = ServiceActions([one.service.spec.name for one in standings]), standings[0]
+    """Return actions for services that share a cause.
+
+    `task` belongs to the first service and shows the cause.
+    """
+    make, first = (
+        ServiceActions([standing.service.spec.name for standing in standings]),
+        standings[0],
+    )
     if cause.kind is ProblemKind.ROLLED_BACK:
         return make.edit(), make.resume("Dismiss")
     own = list(islice(_against(view, first, cause, task, make), 2))
-    if all(_follows_update(one.service, task) for one in standings):
-        # No earlier spec has a better password.
+    if all(_follows_update(standing.service, task) for standing in standings):
+        # A rollback does not fix a rejected password.
         own.insert(cause.kind is ProblemKind.REGISTRY_LOGIN, make.roll_back())
     return tuple(own[:2])
 
@@ -94,9 +100,13 @@ def _against_failure(
     view: View, standing: Standing, cause: Cause, task: Task | None, make: ServiceActions
 ) -> Iterator[Action]:
     container = standing.service.spec.task_template.container_spec
-    secrets = {one.secret_name: one for one in container.secrets} if container else {}
+    secrets = (
+        {reference.secret_name: reference for reference in container.secrets}
+        if container
+        else {}
+    )
     if cause.kind is ProblemKind.WRONG_SECRET and cause.subject in secrets:
-        successor = successor_name(cause.subject, {one.name for one in view.secrets()})
+        successor = successor_name(cause.subject, {secret.name for secret in view.secrets()})
         yield make.replace_secret(secrets[cause.subject], successor)
     elif cause.kind is ProblemKind.WRONG_SECRET:
         yield make.edit("Add the secret", "--secret-add SECRET")
@@ -113,9 +123,9 @@ def _against_failure(
 
 
 def other_port(view: View, service: Service, taken: int) -> Action:
-    """Return the action that moves a published port to the next one that seems free."""
+    """Return an action that moves a published port to the next unused one."""
     make = ServiceActions([service.spec.name])
-    used = {port.published_port for one in view.services() for port in one.endpoint.ports}
+    used = {port.published_port for other in view.services() for port in other.endpoint.ports}
     used |= {port.port for node in view.nodes() for port in node.taken_ports}
     candidates = chain(range(taken + 1, 1 << 16), range(1024, taken))
     free = next((number for number in candidates if number not in used), 0)
@@ -161,7 +171,7 @@ def _fewer_replicas(standing: Standing, make: ServiceActions) -> Iterator[Action
 def _smaller_reservation(
     view: View, standing: Standing, make: ServiceActions
 ) -> Iterator[Action]:
-    """Propose amounts with which all replicas fit."""
+    """Suggest smaller reservations so that all replicas fit."""
     service, memory, cpus = standing.service, [], []
     wanted, constraints = (
         reservations_of(service.spec.task_template),
@@ -182,12 +192,12 @@ def _smaller_reservation(
     if (share := _share(wanted.nano_cpus, cpus, count)) < wanted.nano_cpus:
         value = f"{share // _CENTI_CPU / 100:g}"
         inputs["cpu"] = Input(name="ReserveCpu", label="CPUs for each task", value=value)
-    flags = " ".join(f"--reserve-{kind} {one.value}" for kind, one in inputs.items())
+    flags = " ".join(f"--reserve-{kind} {field.value}" for kind, field in inputs.items())
     yield make.change("Reserve less", flags, *inputs.values()) if inputs else make.edit()
 
 
 def _share(wanted: int, free: Sequence[int], tasks: int) -> int:
-    """Halve an amount until so many tasks fit into what the hosts have free."""
+    """Halve an amount until `tasks` tasks fit into the nodes' free resources."""
     while wanted and sum(max(amount, 0) // wanted for amount in free) < tasks:
         wanted //= 2
     return wanted

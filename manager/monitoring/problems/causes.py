@@ -1,7 +1,7 @@
-"""Reads the cause of a task's trouble from its error and its output.
+"""Determines why a task fails from its error message and its output.
 
-Errors are sentences, because the stored status is Docker's and agents of any version write it.
-`tests/e2e/dashboard/test_ten_faults.py` keeps the patterns in step with real daemons.
+Errors are free text, because the stored status has Docker's format and agents of any version
+write it. `tests/e2e/dashboard/test_ten_faults.py` checks the patterns against real daemons.
 """
 
 import re
@@ -34,7 +34,7 @@ _UNREADABLE = re.compile(
     r"no such file|not found|not exist|missing|can.?(no)?t ", re.IGNORECASE
 )
 _LAST_WORDS = 5
-"""Earlier log lines are more likely about the program's clients than about its end."""
+"""Earlier log lines are more likely about the program's clients than about its exit."""
 _EXIT_CODES = {
     126: "That usually means that its command is not executable",
     127: "That usually means that a command was not found",
@@ -44,7 +44,10 @@ _EXIT_CODES = {
 
 
 class Cause(Struct, frozen=True):
-    """`summary` ends a title. `subject` is the image, registry, port or secret in question."""
+    """A diagnosed cause.
+
+    `summary` ends the title; `subject` is the affected image, registry, port or secret.
+    """
 
     kind: ProblemKind
     summary: str
@@ -53,7 +56,10 @@ class Cause(Struct, frozen=True):
 
 
 def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
-    """Return None for a task that only takes its time. So many `failures` came in a row."""
+    """Return a task's failure cause, or None if it is only slow.
+
+    `failures` counts consecutive failures.
+    """
     error = task.status.err
     if error.endswith("unhealthy container") or (output.is_failing and not task.ended):
         reason = sentences(f"The health check {output.health or 'has failed too often'}")
@@ -81,12 +87,12 @@ def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
 
 
 def awaits_owner(task: Task) -> bool:
-    """Whether it is a sidecar's task that has nothing to join yet."""
+    """Whether a sidecar task is waiting for its owner task."""
     return task.status.err.startswith(WAITS_FOR_OWNER)
 
 
 def owner_cause(task: Task, kind: ProblemKind) -> Cause:
-    """Return the cause for such a task."""
+    """Return the cause for a sidecar task that waits for its owner."""
     summary = f"it {task.status.err.partition(',')[0]}"
     return Cause(kind, summary, sentences(f"A task {task.status.err}"))
 
@@ -97,9 +103,13 @@ def _waiting(task: Task) -> Cause:
     error = task.status.err
     said = f"The scheduler says: {error}"
     if error.startswith(("waits for volume", "no host has all its volumes")):
-        return Cause(ProblemKind.NO_HOST, "it waits for the host of its volume", said)
+        return Cause(
+            ProblemKind.NO_HOST, "it is waiting for the node that has its volume", said
+        )
     if error.startswith("waits for host path"):
-        return Cause(ProblemKind.NO_HOST, "it waits for the node of its host path", said)
+        return Cause(
+            ProblemKind.NO_HOST, "it is waiting for the node that has its host path", said
+        )
     if error.startswith("waits for a node: volume"):
         return Cause(ProblemKind.NO_HOST, "it would get an outdated copy of its volume", said)
     if "not enough" in error or "max replicas" in error:
@@ -107,10 +117,10 @@ def _waiting(task: Task) -> Cause:
         amounts = [f"{size(wanted.memory_bytes)} of memory"] if wanted.memory_bytes else []
         amounts += [f"{wanted.nano_cpus / 1e9:g} CPUs"] if wanted.nano_cpus else []
         reserves = f"Each task reserves {listed(amounts)}" if amounts else ""
-        return Cause(ProblemKind.NO_ROOM, "no host has room", sentences(reserves, said))
+        return Cause(ProblemKind.NO_ROOM, "no node has room", sentences(reserves, said))
     if task.status.state is TaskState.NEW:
         return _not_started(task)
-    return Cause(ProblemKind.NO_HOST, "no host is suitable", sentences(said))
+    return Cause(ProblemKind.NO_HOST, "no node is suitable", sentences(said))
 
 
 def _image(task: Task) -> Cause:
@@ -140,9 +150,13 @@ def _image(task: Task) -> Cause:
 
 
 def _secret_files(task: Task) -> dict[str, str]:
-    """Return the names of the task's secrets by those of their files."""
+    """Map the task's secret file names to secret names."""
     secrets = task.spec.container_spec.secrets if task.spec.container_spec else ()
-    return {one.file.name.rpartition("/")[2]: one.secret_name for one in secrets if one.file}
+    return {
+        reference.file.name.rpartition("/")[2]: reference.secret_name
+        for reference in secrets
+        if reference.file
+    }
 
 
 def _not_started(task: Task) -> Cause:
@@ -154,7 +168,7 @@ def _not_started(task: Task) -> Cause:
 
 
 def _secret(task: Task, output: TaskOutput) -> Cause | None:
-    """Only the program knows that a secret is wrong, so this is a guess from its last words."""
+    """Guess from the last log lines whether a secret is wrong or missing."""
     files, ended = _secret_files(task), f"The program {trouble_of(task)}"
     for line in reversed(output.logs[-_LAST_WORDS:]):
         path = _SECRET_FILE.search(line)
@@ -189,6 +203,6 @@ def _exit(task: Task, failures: int) -> Cause:
 
 
 def memory_limit(task: Task) -> int:
-    """Return 0 if there is none."""
+    """Return the task's memory limit, or 0 if it has none."""
     resources = task.spec.resources
     return resources.limits.memory_bytes if resources and resources.limits else 0

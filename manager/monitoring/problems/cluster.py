@@ -1,4 +1,4 @@
-"""The problems of the cluster as a whole: quorum, store, backup, certificates and routes."""
+"""Cluster-wide problems: quorum, store, backup, certificates and routes."""
 
 from collections.abc import Container, Iterator
 from shlex import quote
@@ -26,7 +26,10 @@ from shoal.model.store_usage import DATA_LIMIT, store_warning
 
 
 def quorum_problems(view: View, facts: Facts) -> Iterator[Problem]:
-    """A lost manager's own problem tells of the risk that it causes."""
+    """Yield quorum problems.
+
+    The risk from a lost manager is reported in that node's problem.
+    """
     quorum = quorum_of(view)
     if not facts.quorum:
         yield _lost_quorum(view, facts)
@@ -37,7 +40,8 @@ def quorum_problems(view: View, facts: Facts) -> Iterator[Problem]:
             kind=ProblemKind.QUORUM_AT_RISK,
             severity=Severity.WARNING,
             title="The quorum is at risk: there are two managers",
-            reason="If either is lost, nothing can be changed. Of three, one may be lost.",
+            reason="If either is lost, the cluster cannot be changed. Three managers"
+            " tolerate the loss of one.",
             actions=(Action(label="Add a third manager", command=promote, link="/hosts"),),
         )
 
@@ -47,7 +51,7 @@ def _lost_quorum(view: View, facts: Facts) -> Problem:
     lost = [n for n in view.nodes() if n.manager and (n.id in facts.silent or is_lost(n))]
     names = sorted(map(name_of, lost))
     anew = Action(
-        label="If they are gone for good, go on with this manager alone",
+        label="If they are permanently lost, continue with this manager alone",
         command="docker swarm init --force-new-cluster",
     )
     check = Action(label="Check each manager", command="shoal doctor")
@@ -58,8 +62,8 @@ def _lost_quorum(view: View, facts: Facts) -> Problem:
         title="The managers have no quorum",
         reason=sentences(
             f"The cluster needs {quorum.needed} of its {quorum.managers} managers",
-            f"There is no answer from {listed(names) or 'their store'}",
-            "Containers run on, but nothing can be changed and no task is replaced",
+            f"There is no response from {listed(names) or 'their store'}",
+            "Containers keep running, but nothing can be changed and no task is replaced",
         ),
         since=facts.now,
         hosts=tuple(names),
@@ -70,7 +74,7 @@ def _lost_quorum(view: View, facts: Facts) -> Problem:
 def store_problems(
     view: View, facts: Facts, full_disks: Container[NodeID]
 ) -> Iterator[Problem]:
-    """A store that is only short of disk space is part of that disk's problem."""
+    """Yield a problem for the fullest store, unless a full disk explains it."""
     members = [
         (usage, name_of(node))
         for identity, usage in facts.stores.items()
@@ -115,15 +119,20 @@ def backup_problems(view: View, facts: Facts) -> Iterator[Problem]:
 
 
 def certificate_problems(facts: Facts) -> Iterator[Problem]:
-    """Names with the same trouble, such as those of one certificate, make one problem."""
+    """Yield one problem for each group of domains with the same message."""
     groups: dict[str, list[CertificateStatus]] = {}
-    for one in facts.certificates:
-        is_ending = one.state is CertificateState.READY and _ends_soon(one, facts)
-        if is_ending or one.state in (CertificateState.FAILING, CertificateState.EXPIRED):
-            groups.setdefault(one.message, []).append(one)
+    for certificate in facts.certificates:
+        is_ending = certificate.state is CertificateState.READY and _ends_soon(
+            certificate, facts
+        )
+        if is_ending or certificate.state in (
+            CertificateState.FAILING,
+            CertificateState.EXPIRED,
+        ):
+            groups.setdefault(certificate.message, []).append(certificate)
     for group in groups.values():
         first = group[0]
-        severity, state = Severity.WARNING, f"ends on {first.not_after:%Y-%m-%d}"
+        severity, state = Severity.WARNING, f"expires on {first.not_after:%Y-%m-%d}"
         if first.state is CertificateState.EXPIRED:
             is_served = first.source is Source.CLUSTER
             severity, state = Severity.CRITICAL if is_served else severity, "has expired"
@@ -140,7 +149,7 @@ def certificate_problems(facts: Facts) -> Iterator[Problem]:
 
 
 def _ends_soon(status: CertificateStatus, facts: Facts) -> bool:
-    """A certificate that is renewed by itself has no message."""
+    """Whether it expires soon. One that renews automatically has no message."""
     if status.source is Source.CLUSTER or status.not_after is None:
         return False
     return bool(status.message) and status.not_after - facts.now < WARN_BEFORE
@@ -164,11 +173,11 @@ def _certificate_actions(status: CertificateStatus) -> Iterator[Action]:
 
 
 def route_problems(facts: Facts, troubled: Container[str]) -> Iterator[Problem]:
-    """Yield what the ingress says about services that have no other trouble."""
+    """Yield ingress errors for services that have no other problem."""
     messages: dict[str, list[str]] = {}
-    for one in facts.routes:
-        if one.service not in troubled:
-            messages.setdefault(one.service, []).append(one.message)
+    for route in facts.routes:
+        if route.service not in troubled:
+            messages.setdefault(route.service, []).append(route.message)
     for name, said in messages.items():
         yield Problem(
             id=f"route/{name}",

@@ -1,4 +1,4 @@
-"""Makes the list of problems: one for each cause, the worst first."""
+"""Builds the list of problems: one per cause, most severe first."""
 
 from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence
@@ -16,11 +16,11 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.states import TaskState
 
-_RANKS: dict[str, int] = {one: rank for rank, one in enumerate((*Severity, *ProblemKind))}
+_RANKS: dict[str, int] = {name: rank for rank, name in enumerate((*Severity, *ProblemKind))}
 
 
 def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[Problem, ...]:
-    """Return all problems; `standings` may leave out the services that are calm."""
+    """Return all problems. `standings` may omit healthy services."""
     lost = [node for node in view.nodes() if is_lost(node)]
     filling = {
         node.id: (node, usage)
@@ -28,7 +28,9 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         if (usage := facts.usages.get(node.id)) and not is_lost(node)
         if hosts.disk_fullness(usage) >= hosts.DISK_WARNING
     }
-    troubles = [found for one in standings if (found := trouble_of_service(one, facts))]
+    troubles = [
+        found for standing in standings if (found := trouble_of_service(standing, facts))
+    ]
     by_host: dict[NodeID, list[Trouble]] = defaultdict(list)
     by_id: dict[str, list[Trouble]] = defaultdict(list)
     for trouble in sorted(troubles, key=lambda one: one.name):

@@ -1,4 +1,4 @@
-"""What a diagnosis needs to know beside the stored objects."""
+"""The inputs of a diagnosis besides the stored objects."""
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
@@ -13,12 +13,12 @@ from shoal.model.store_usage import StoreUsage
 
 
 class TaskOutput(Struct, frozen=True, kw_only=True):
-    """What a task's host knows of it.
+    """A task's logs and health check state, as reported by its node.
 
     Attributes:
-        health: how its last health check has failed; empty if it has not.
+        health: the failure of its last health check; empty if none.
         is_failing: that failure counts, because the start period is over.
-        is_passing: its last check has passed, perhaps only a trial ahead of the first.
+        is_passing: its last check passed, possibly an early probe before the first regular one.
     """
 
     logs: tuple[str, ...] = ()
@@ -29,9 +29,11 @@ class TaskOutput(Struct, frozen=True, kw_only=True):
 
 
 class Facts(Struct, frozen=True, kw_only=True):
-    """Without a `quorum`, `now` is when there last was one. `silent` hosts do not answer.
+    """Observed cluster state. Without a `quorum`, `now` is the last time there was one.
 
-    `eager` is for people who look: they also want to know what is too early for an alert.
+    `silent` nodes do not respond.
+
+    `eager` is for interactive users: it includes problems that are too recent for an alert.
     """
 
     now: datetime

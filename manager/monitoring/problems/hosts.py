@@ -1,4 +1,4 @@
-"""The problems of hosts: lost ones, full disks, and ports that other programs hold."""
+"""Node problems: lost nodes, full disks, and ports used by other programs."""
 
 from collections.abc import Iterator, Sequence
 from itertools import islice
@@ -34,14 +34,14 @@ def bring_back(node: Node) -> Action:
 
 
 def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble]) -> Problem:
-    """Return the problem of a lost host, which has caused these troubles."""
+    """Return the problem for a lost node and the service troubles it caused."""
     name = name_of(node)
     risk = quorum.sentence if node.manager is not None else ""
     state, cause = (
         "is down",
-        "Its agent does not answer: it is off, cut off, or Shoal has stopped",
+        "Its agent does not respond: the host is off or disconnected, or Shoal has stopped",
     )
-    outlook = "" if troubles else "No service waits for it"
+    outlook = "" if troubles else "No service is waiting for it"
     if node.left:
         state, cause = "has left the cluster", "It stays in the list until it is removed"
     elif node.state is not NodeState.DOWN:
@@ -55,18 +55,18 @@ def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble
         label="Remove the host",
         command=f"{demote}docker node rm --force {quote(name)}",
         request=Request(path=f"{NODES_PATH}/{node.id}/remove"),
-        confirm=f"{name} can come back only by joining again. Its volumes stay on its disk.",
+        confirm=f"{name} can only return by joining again. Its volumes remain on its disk.",
     )
     restores = [first for t in troubles for first in islice(volume_actions(view, t.task), 1)]
     at_risk = ": the quorum is at risk" if risk and not quorum.spare else ""
     return Problem(
         id=f"host/{node.id}",
         kind=ProblemKind.HOST_LOST,
-        severity=worst(own, *(one.severity for one in troubles)),
+        severity=worst(own, *(trouble.severity for trouble in troubles)),
         title=f"Host {name} {state}{at_risk}",
         reason=sentences(cause, risk, _effects(troubles), outlook),
         since=node.lost_since or node.down_since,
-        services=tuple(one.name for one in troubles),
+        services=tuple(trouble.name for trouble in troubles),
         hosts=(name,),
         actions=(*restores, remove) if node.left else (bring_back(node), *restores, remove),
     )
@@ -81,13 +81,13 @@ def _used(free: int, total: int) -> float:
 
 
 def disk_fullness(usage: HostUsage) -> float:
-    """Return the used part of the bytes or of the inodes, whichever is larger."""
+    """Return the used fraction of bytes or inodes, whichever is larger."""
     inodes = _used(usage.free_inodes, usage.inodes)
     return max(inodes, _used(usage.free_disk_bytes, usage.disk_bytes))
 
 
 def filling_disk(node: Node, usage: HostUsage, troubles: Sequence[Trouble]) -> Problem:
-    """Return the problem of a disk, which has caused these troubles."""
+    """Return the problem for a filling disk and the service troubles it caused."""
     name, fullness = name_of(node), disk_fullness(usage)
     left = f"{size(usage.free_disk_bytes)} of {size(usage.disk_bytes)}"
     if fullness > _used(usage.free_disk_bytes, usage.disk_bytes):
@@ -97,39 +97,40 @@ def filling_disk(node: Node, usage: HostUsage, troubles: Sequence[Trouble]) -> P
         label="Remove unused images",
         command=on_host(node, "'docker image prune -af && docker builder prune -af'"),
         request=Request(path=f"{NODES_PATH}/{node.id}/prune"),
-        confirm=f"This removes the build cache of {name} and the images that it does not use."
-        " Those that no registry has would have to be built again.",
+        confirm=f"This removes the build cache and unused images of {name}. Images that are"
+        " not in a registry would have to be rebuilt.",
     )
     disk = f'"$(stat -c %m {quote(usage.directory)})"'
     look = on_host(node, quote(f"du -xah {disk} | sort -h | tail -30"))
     return Problem(
         id=f"disk/{node.id}",
         kind=ProblemKind.DISK_FILLING,
-        severity=worst(own, *(one.severity for one in troubles)),
+        severity=worst(own, *(trouble.severity for trouble in troubles)),
         title=f"The disk of {name} is {'' if usage.is_disk_full else f'{fullness:.0%} '}full",
         reason=sentences(
             f"{left} are free for {usage.directory}",
-            "On a full disk no task starts, no image is pulled and no volume grows",
+            "On a full disk, tasks cannot start, images cannot be pulled and volumes cannot"
+            " grow",
             _effects(troubles),
         ),
-        services=tuple(one.name for one in troubles),
+        services=tuple(trouble.name for trouble in troubles),
         hosts=(name,),
         actions=(
             prune,
             Action(
-                label="If that is not enough, find what is largest and remove it", command=look
+                label="If that is not enough, find and remove the largest files", command=look
             ),
         ),
     )
 
 
 def taken_ports(view: View) -> Iterator[Problem]:
-    """Yield a problem for each port of the routing mesh that some hosts cannot open."""
+    """Yield a problem for each routing mesh port that some nodes cannot open."""
     nodes = [node for node in view.nodes() if not is_lost(node)]
     taken: dict[tuple[int, str], list[tuple[Node, str]]] = {}
     for node in nodes:
-        for one in node.taken_ports:
-            taken.setdefault((one.port, one.protocol), []).append((node, one.reason))
+        for entry in node.taken_ports:
+            taken.setdefault((entry.port, entry.protocol), []).append((node, entry.reason))
     for service in view.services() if taken else ():
         for port in ingress_ports(service.endpoint.ports):
             number, protocol, name = port.published_port, protocol_of(port), service.spec.name
@@ -145,7 +146,7 @@ def taken_ports(view: View) -> Iterator[Problem]:
                 severity=Severity.CRITICAL if len(hosts) == len(nodes) else Severity.ERROR,
                 title=f"{name} cannot be reached on {listed(hosts)}: port {number} is taken",
                 reason=sentences(
-                    f"Something else has port {number}/{protocol} on {name_of(node)}: {why}",
+                    f"Another program uses port {number}/{protocol} on {name_of(node)}: {why}",
                     "The service gets the port as soon as it is free",
                 ),
                 services=(name,),

@@ -1,4 +1,4 @@
-"""The problems that visitors see although all tasks run: no ingress, and server errors."""
+"""Problems that visitors see although all tasks run: no ingress, and 5xx responses."""
 
 from collections import defaultdict
 from collections.abc import Container, Iterator, Sequence
@@ -24,10 +24,11 @@ from shoal.model.objects import Service
 _CAUSES = {
     502: "The ingress cannot connect to its tasks, or gets no HTTP response. Check that the"
     " program listens on 0.0.0.0, at the port that the route names",
-    503: "The program answers so itself, or the ingress has no healthy task for the route",
-    504: "Its tasks do not answer the ingress in time",
+    503: "The program returns this status itself, or the ingress has no healthy task for"
+    " the route",
+    504: "Its tasks do not respond to the ingress in time",
 }
-_PROGRAM_ERROR = "The program answers so itself; its logs may say why"
+_PROGRAM_ERROR = "The program returns this status itself; check its logs"
 
 
 def missing_ingress(view: View) -> Iterator[Problem]:
@@ -73,7 +74,7 @@ def missing_ingress(view: View) -> Iterator[Problem]:
 
 
 def failing_routes(view: View, facts: Facts, troubled: Container[str]) -> Iterator[Problem]:
-    """Yield a problem for each untroubled service with a route that answers mostly 5xx."""
+    """Yield a problem for each otherwise healthy service with mostly 5xx responses."""
     reports: dict[str, list[tuple[str, FailingRoute]]] = defaultdict(list)
     for node in view.nodes() if proxy_service(view) is not None else ():
         if (usage := facts.usages.get(node.id)) and node.id not in facts.silent:
@@ -93,7 +94,7 @@ def failing_routes(view: View, facts: Facts, troubled: Container[str]) -> Iterat
 
 
 def _last_change(view: View, service: Service) -> datetime:
-    """Errors from before an update or a new task say nothing about the present."""
+    """Return the time of the last update or new task; older errors are stale."""
     tasks = (task for task in view.tasks_of_service(service.id) if gets_requests(view, task))
     return max([service.updated_at, *(task.status.timestamp for task in tasks)])
 

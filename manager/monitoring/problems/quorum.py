@@ -1,4 +1,4 @@
-"""How many managers answer, and how many have to."""
+"""Counts reachable managers against the quorum."""
 
 from collections.abc import Container
 
@@ -22,7 +22,7 @@ class Quorum(Struct, frozen=True):
 
     @property
     def spare(self) -> int:
-        """How many more may be lost; negative without a quorum."""
+        """How many more managers can be lost; negative without a quorum."""
         return self.reachable - self.needed
 
     @property
@@ -42,6 +42,6 @@ def is_lost(node: Node) -> bool:
 
 
 def quorum_of(view: View, without: Container[NodeID] = ()) -> Quorum:
-    """Count the managers; those of `without` count as lost."""
+    """Count the managers, treating those in `without` as lost."""
     managers = [node for node in view.nodes() if node.manager is not None]
     return Quorum(len(managers), sum(not (is_lost(n) or n.id in without) for n in managers))

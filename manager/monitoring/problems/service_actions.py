@@ -12,7 +12,7 @@ from shoal.model.spec.task import SecretReference
 
 
 class ServiceActions:
-    """Makes actions for the services that have one problem; links lead to the first."""
+    """Builds actions for services that share a problem. Links point to the first service."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._names = names
@@ -32,7 +32,7 @@ class ServiceActions:
         return Action(label="Roll back", command=command, request=self._request("rollback"))
 
     def resume(self, label: str) -> Action:
-        """An update without a change also clears the status of the last one."""
+        """Return an empty update, which clears the status of the last one."""
         return Action(label=label, command=self._update(), request=self._request("resume"))
 
     def restart(self) -> Action:

@@ -1,4 +1,4 @@
-"""The troubles of services: what is wrong with each, and the problem that says so."""
+"""Diagnoses each service's trouble and turns it into a problem."""
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
@@ -26,7 +26,7 @@ _NO_OUTPUT = TaskOutput()
 class Trouble(Struct, frozen=True):
     """What is wrong with one service, and the task that shows it.
 
-    What `is_early` may still be an ordinary start.
+    `is_early` marks a trouble that may still be a normal start.
     """
 
     standing: Standing
@@ -46,13 +46,13 @@ class Trouble(Struct, frozen=True):
 
     @property
     def serving(self) -> int:
-        """Tasks that run between two crashes do not count, or the list would jump about."""
+        """Serving tasks, excluding those between two crashes, to avoid flapping."""
         standing = self.standing
         looping = (
-            one
-            for one in standing.failures
-            if one.over_at and self.task and one.over_at > self.task.status.timestamp
-            if one.task.status.timestamp - one.task.created_at < SLOW
+            failure
+            for failure in standing.failures
+            if failure.over_at and self.task and failure.over_at > self.task.status.timestamp
+            if failure.task.status.timestamp - failure.task.created_at < SLOW
         )
         return max(standing.serving - sum(1 for _ in looping), 0)
 
@@ -71,7 +71,7 @@ class Trouble(Struct, frozen=True):
 
     @property
     def effect(self) -> str:
-        """What users notice, as the beginning of a title."""
+        """The user-visible effect, used as the start of the title."""
         standing, desired = self.standing, self.standing.tasks.desired
         if self.is_early:
             return (
@@ -98,7 +98,7 @@ class Trouble(Struct, frozen=True):
 
 
 def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
-    """Return None if the service is well, or on its way there."""
+    """Return a service's trouble, or None if it is healthy or converging."""
     service, task, now = standing.service, standing.witness(facts.now), facts.now
     failure, status = standing.failure(now), service.update_status
     output = facts.outputs.get(task.id, _NO_OUTPUT) if task else _NO_OUTPUT
@@ -108,7 +108,7 @@ def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
         return Trouble(standing, cause, task, since)
     if standing.tasks.lacks_nodes:
         cause = Cause(
-            ProblemKind.NO_HOST, "no host is suitable", sentences(NO_NODE.capitalize())
+            ProblemKind.NO_HOST, "no node is suitable", sentences(NO_NODE.capitalize())
         )
         return Trouble(standing, cause, None, service.updated_at)
     if status and update_state(service) in PAUSED:
@@ -120,9 +120,9 @@ def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
     if status and was_rolled_back(service) and now - status.started_at < _ROLLBACK_SHOWN:
         if standing.undone and task is not standing.undone:
             cause = cause_of(standing.undone, _NO_OUTPUT, 0)
-        summary = cause.summary if cause else "a new task did not come to run"
+        summary = cause.summary if cause else "a new task failed to start"
         reason = sentences(
-            cause.reason if cause else "", "The service has its earlier spec again"
+            cause.reason if cause else "", "The service runs its previous spec again"
         )
         cause = Cause(ProblemKind.ROLLED_BACK, summary, reason)
         return Trouble(standing, cause, standing.undone, status.started_at)
@@ -135,23 +135,27 @@ def worst(*severities: Severity) -> Severity:
 
 def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Problem:
     """Return the problem of services whose troubles have one `problem_id`."""
-    first, names = troubles[0], tuple(one.name for one in troubles)
+    first, names = troubles[0], tuple(trouble.name for trouble in troubles)
     task, cause = first.task, first.cause
     effect = first.effect if len(troubles) == 1 else f"{listed(names)} cannot start tasks"
-    nodes = (view.node(one.task.node_id) for one in troubles if one.task and one.task.node_id)
+    nodes = (
+        view.node(trouble.task.node_id)
+        for trouble in troubles
+        if trouble.task and trouble.task.node_id
+    )
     return Problem(
         id=first.problem_id,
         kind=cause.kind,
-        severity=worst(*(one.severity for one in troubles)),
+        severity=worst(*(trouble.severity for trouble in troubles)),
         title=f"{effect}: {cause.summary}",
         reason=f"{cause.reason} {_outlook(first)}".strip(),
-        since=min(one.since for one in troubles),
+        since=min(trouble.since for trouble in troubles),
         services=names,
         hosts=tuple(dict.fromkeys(name_of(node) for node in nodes if node)),
         task_id=task.id if task else "",
         exit_code=exit_code_of(task) if task else None,
         logs=facts.outputs.get(task.id, _NO_OUTPUT).logs if task else (),
-        actions=advice(view, [one.standing for one in troubles], cause, task),
+        actions=advice(view, [trouble.standing for trouble in troubles], cause, task),
     )
 
 
@@ -161,5 +165,5 @@ def _outlook(trouble: Trouble) -> str:
     rollout = f"The rollout {state} with {tasks.ready} of {tasks.desired} tasks updated"
     return sentences(
         rollout if standing.is_rolling_out else "",
-        "The restart policy allows no further try" if tasks.given_up else "",
+        "The restart policy allows no more attempts" if tasks.given_up else "",
     )

@@ -1,4 +1,4 @@
-"""Says what a task waits for that reports no error and does not come to run."""
+"""Explains why a task that reports no error is not running yet."""
 
 from datetime import timedelta
 
@@ -12,15 +12,15 @@ from shoal.model.objects import Task
 from shoal.model.states import TaskState
 
 SLOW = timedelta(seconds=20)
-"""Such a task is a problem after so long."""
+"""After this time, a slow task is a problem."""
 _NOTICED = timedelta(seconds=3)
-"""People who look get a warning after so long, since a hang looks like a slow start."""
+"""Interactive users get a warning after this time, since a hang looks like a slow start."""
 _STILL = timedelta(seconds=1)
-"""But none for a task that has just made a step."""
+"""No early warning for a task whose status changed within this time."""
 
 
 def slowness(standing: Standing, task: Task, facts: Facts) -> Cause | None:
-    """Return None while it is too early to say, or if all goes as the spec asks."""
+    """Return why a task is slow, or None if it is too early or the wait is normal."""
     output, status = facts.outputs.get(task.id, TaskOutput()), task.status
     age = facts.now - task.created_at
     is_still = age >= _NOTICED and facts.now - status.timestamp >= _STILL
@@ -39,17 +39,19 @@ def slowness(standing: Standing, task: Task, facts: Facts) -> Cause | None:
         return Cause(ProblemKind.UNHEALTHY, "its health check fails so far", reason)
     if output.has_check:
         summary = (
-            "its health check gives no answer" if facts.eager else "a task is not healthy yet"
+            "its health check does not respond" if facts.eager else "a task is not healthy yet"
         )
-        return Cause(kind, summary, "The container runs, but no health check has ended yet.")
+        return Cause(
+            kind, summary, "The container is running, but no health check has finished yet."
+        )
     if status.state is TaskState.READY:
-        reason = "It starts when the task before it has stopped and the restart delay is over"
+        reason = "It starts once the previous task has stopped and the restart delay is over"
         return Cause(kind, "a task waits for its turn", sentences(reason))
     report = f"Its last report is: {status.err or status.message or status.state.api_name}"
     if status.state is TaskState.PREPARING:
         image = image_of(task.service_spec).partition("@")[0]
         reason = sentences(
-            "Its host has not got and unpacked the image yet",
+            "Its node has not pulled and unpacked the image yet",
             f"It may be large, or registry {image_registry(task.service_spec)} may not answer",
             report if status.message != status.state.api_name else "",
         )
@@ -58,7 +60,10 @@ def slowness(standing: Standing, task: Task, facts: Facts) -> Cause | None:
 
 
 def _has_short_wait(standing: Standing, task: Task) -> bool:
-    """In most rollouts a task waits while the one before it uses up its grace period."""
+    """Whether the task is just waiting out a short stop grace period.
+
+    That is normal in a rollout.
+    """
     if task.status.state is not TaskState.READY and not task.status.err:
         return False
     container = (

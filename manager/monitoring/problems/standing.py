@@ -1,6 +1,6 @@
-"""How a service stands, and the task that shows what is wrong with it.
+"""A service's current state, and the task that shows what is wrong with it.
 
-A `Standing` takes a look at every task but not at the clock, so callers keep it until the
+A `Standing` is computed from every task but not from the clock, so callers cache it until the
 service, its tasks or the nodes change.
 """
 
@@ -17,12 +17,12 @@ from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState, UpdateState
 
 SETTLING = timedelta(seconds=2)
-"""Tasks wait so long in the ordinary course of things, as for the port of the one before."""
+"""A wait this long is normal, for example for the previous task's port."""
 _LEAST_CALM, _MOST_CALM = timedelta(seconds=30), timedelta(minutes=30)
 
 
 class Failure(Struct, frozen=True, kw_only=True):
-    """The last of the `count` tasks that have failed in a row in one slot.
+    """The latest of `count` consecutive task failures in one slot.
 
     `over_at` is None while nothing runs there.
     """
@@ -37,11 +37,11 @@ class Standing(Struct, frozen=True, kw_only=True):
     """A service and its tasks.
 
     Attributes:
-        serving: how many tasks run, of whichever spec.
-        failures: the most telling first.
-        blocked: the oldest task that says why it cannot go on.
-        slowest: the task that has been on its way for longest; last those that wait their turn.
-        undone: the task for which an update was rolled back.
+        serving: the number of running tasks, of any spec version.
+        failures: most significant first.
+        blocked: the oldest task that reports why it cannot proceed.
+        slowest: the task that has been starting longest; tasks waiting their turn rank last.
+        undone: the task that caused a rollback.
         ailing: a task that runs, but whose last health check has failed.
     """
 
@@ -60,16 +60,20 @@ class Standing(Struct, frozen=True, kw_only=True):
 
     @property
     def is_calm(self) -> bool:
-        """Whether it has no problem, whatever the time is."""
+        """Whether the service has no problem, regardless of the time."""
         is_updated = not self.is_rolling_out and not was_rolled_back(self.service)
         return self.tasks.is_ready and is_updated and not self.failures
 
     def failure(self, now: datetime) -> Failure | None:
-        current = (one for one in self.failures if one.over_at is None or now < one.over_at)
+        current = (
+            failure
+            for failure in self.failures
+            if failure.over_at is None or now < failure.over_at
+        )
         return next(current, None)
 
     def witness(self, now: datetime) -> Task | None:
-        """Return the task to look at for a cause."""
+        """Return the task that best shows the cause of a problem."""
         if self.blocked is not None and now - self.blocked.created_at >= SETTLING:
             return self.blocked
         if (failure := self.failure(now)) is not None:
@@ -79,7 +83,7 @@ class Standing(Struct, frozen=True, kw_only=True):
 
 
 def standing_of(view: View, service: Service) -> Standing:
-    """Look at all tasks of a service."""
+    """Compute a service's standing from all of its tasks."""
     everyone, tasks = view.tasks_of_service(service.id), readiness_of(view, service)
     coming = [task for task in tasks.coming if task.status.state < TaskState.RUNNING]
     blocked = (
@@ -112,13 +116,16 @@ def standing_of(view: View, service: Service) -> Standing:
 
 
 def was_rolled_back(service: Service) -> bool:
-    """Whether the updater has undone the last update; a user's rollback leaves a spec."""
+    """Whether the last update was rolled back automatically.
+
+    A manual rollback leaves a previous spec.
+    """
     states = (UpdateState.ROLLBACK_STARTED, UpdateState.ROLLBACK_COMPLETED)
     return update_state(service) in states and service.previous_spec is None
 
 
 def exit_code_of(task: Task) -> int | None:
-    """Return None unless the task's program has run and ended."""
+    """Return the exit code, or None unless the task's program ran and exited."""
     container, state = task.status.container, task.status.state
     if container is None or not container.container_id or not task.ended:
         return None
@@ -128,7 +135,9 @@ def exit_code_of(task: Task) -> int | None:
 
 def _failures(everyone: Sequence[Task], tasks: Readiness) -> Iterator[Failure]:
     crashed = {task.id for task in (*tasks.crashed, *tasks.given_up)}
-    running = {one.id for one in (*tasks.running, *tasks.coming) if is_wanted_and_running(one)}
+    running = {
+        task.id for task in (*tasks.running, *tasks.coming) if is_wanted_and_running(task)
+    }
     for slot in by_slot(everyone if crashed else ()).values():
         if not (row := _last_in_a_row(slot, crashed)):
             continue
@@ -136,7 +145,7 @@ def _failures(everyone: Sequence[Task], tasks: Readiness) -> Iterator[Failure]:
         if any(task.id in running for task in slot):
             if len(row) == 1 or not _has_run(last):
                 continue
-            # A loop is over when a task has clearly outlived the one before it.
+            # A crash loop is over once a task has clearly outlived its predecessor.
             life = last.status.timestamp - last.created_at
             over_at = last.status.timestamp + min(max(2 * life, _LEAST_CALM), _MOST_CALM)
         since = row[-1].status.timestamp
@@ -144,7 +153,7 @@ def _failures(everyone: Sequence[Task], tasks: Readiness) -> Iterator[Failure]:
 
 
 def _last_in_a_row(slot: Sequence[Task], crashed: Container[str]) -> list[Task]:
-    """Return the slot's last ended tasks as far as they have crashed, the newest first."""
+    """Return the slot's most recent consecutive crashes, newest first."""
     row: list[Task] = []
     for task in (one for one in reversed(slot) if one.ended):
         is_long_ago = (

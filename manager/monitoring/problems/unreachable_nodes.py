@@ -16,7 +16,7 @@ from shoal.model.states import NodeState
 
 
 def unreachable_nodes(view: View, facts: Facts) -> Iterator[Problem]:
-    """Yield a problem for as few nodes as explain all broken paths."""
+    """Yield problems for the fewest nodes that explain all broken paths."""
     if not facts.quorum:
         return
     nodes = {n.id: n for n in view.nodes() if n.state is NodeState.READY and not is_lost(n)}
@@ -43,8 +43,8 @@ def unreachable_nodes(view: View, facts: Facts) -> Iterator[Problem]:
 def _broken_paths(nodes: Mapping[NodeID, Node], facts: Facts) -> dict[NodeID, set[NodeID]]:
     """Return each node's peers without a VXLAN path.
 
-    Both ends must report it, unless one cannot be asked: a single report may be from the time
-    when the other node was down.
+    Both ends must report it, unless one does not respond: a single report may date from when
+    the other node was down.
     """
     reports = {
         node: {NodeID(peer) for peer in usage.unreachable_nodes}
@@ -82,7 +82,8 @@ def _problem(node: Node, peers: Sequence[str], *, is_silent: bool) -> Problem:
         hosts=(name,),
         actions=(
             Action(
-                label="Check its firewall and its paths", command=on_host(node, "shoal doctor")
+                label="Check its firewall and connectivity",
+                command=on_host(node, "shoal doctor"),
             ),
             Action(
                 label="Until then, move its tasks away; those with local volumes stop",

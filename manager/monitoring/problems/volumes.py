@@ -1,4 +1,4 @@
-"""Problems and advice about volumes. The actions are commands only: they decide about data."""
+"""Volume problems and advice. Actions are commands only, because they affect data."""
 
 from collections import defaultdict
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ _SHOWN_FOR = timedelta(days=7)
 
 
 def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
-    """Yield the ways on for a task that waits for its volumes; the first keeps the data."""
+    """Yield options for a task waiting for its volumes; the first keeps the data."""
     if task is not None and task.status.err.startswith("waits for host path"):
         spec = current_spec(view, task)
         for pin in pins_of(view, spec)[:1]:

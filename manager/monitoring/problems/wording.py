@@ -1,4 +1,4 @@
-"""Pieces of the sentences in problems."""
+"""Text helpers for problem descriptions."""
 
 from collections.abc import Iterable
 
@@ -6,7 +6,7 @@ _NAMED = 3
 
 
 def listed(names: Iterable[str]) -> str:
-    """Return `a, b and c`; of many names only the first."""
+    """Format names as `a, b and c`, truncating long lists."""
     words = list(names)
     if len(words) > _NAMED + 1:
         words[_NAMED:] = [f"{len(words) - _NAMED} more"]
@@ -24,7 +24,7 @@ def capitalized(text: str) -> str:
 
 
 def size(count: int) -> str:
-    """Return a number of bytes for people."""
+    """Format a byte count for display."""
     if count < 1 << 30:
         return f"{count >> 20} MiB"
     return f"{count / (1 << 30):.1f}".removesuffix(".0") + " GiB"

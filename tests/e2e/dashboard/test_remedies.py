@@ -71,7 +71,7 @@ def test_fixes_dismiss_a_rollback_and_resume_a_paused_update(
 @pytest.mark.parametrize(
     ("flag", "label", "shown"),
     [
-        ("--reserve-memory=64T", "Add a host", "docker swarm join --token"),
+        ("--reserve-memory=64T", "Add a node", "docker swarm join --token"),
         ("=".join(NOWHERE), "Edit the placement", "Compose file.*nowhere"),
         ("--restart-delay=1h", "Read the logs", "Jump to a time.*No such file"),
         ("--restart-delay=1h", "Add the secret", "Compose file"),

@@ -63,7 +63,7 @@ def test_insufficient_memory_is_reported_and_fixed(
     workloads: Workloads, screen: Screen
 ) -> None:
     workloads.create("large", "--reserve-memory=64T")
-    problem = screen.await_problem("large is down: no host has room")
+    problem = screen.await_problem("large is down: no node has room")
     expect(problem).to_contain_text("not enough memory")
     screen.press(problem, "Reserve less")
     screen.await_healthy("large")

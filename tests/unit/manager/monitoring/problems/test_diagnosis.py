@@ -77,7 +77,7 @@ def test_a_task_that_starts_is_a_problem_only_when_it_takes_long() -> None:
     [
         (TaskState.ASSIGNED, TaskOutput(), "a task is still assigned"),
         (TaskState.PREPARING, TaskOutput(), "a task waits for image app:1"),
-        (TaskState.STARTING, TaskOutput(has_check=True), "its health check gives no answer"),
+        (TaskState.STARTING, TaskOutput(has_check=True), "its health check does not respond"),
         (TaskState.STARTING, TaskOutput(health="fails"), "its health check fails so far"),
         (TaskState.STARTING, TaskOutput(has_check=True, is_passing=True), ""),
         (TaskState.READY, TaskOutput(), ""),
