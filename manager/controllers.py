@@ -118,7 +118,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "election entry",
         Scope.LEADER,
-        lambda m, c: partial(note_election, m.memory, m.node, m.clock, c.commit),
+        lambda m, c: partial(note_election, m.memory, m.node, m.clock.now(), c.commit),
     ),
     Controller(
         "demotions",

@@ -1,18 +1,21 @@
 """Puts each new leader on the time line."""
 
+from datetime import datetime
+
 from manager.store import keys, timeline
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from shoal.common.clock import Clock
 from shoal.model.audit import SHOAL, Entry
 from shoal.model.changes import Group
 from shoal.model.ids import NodeID
 
 
-async def note_election(memory: Memory, me: NodeID, clock: Clock, commit: Commit) -> None:
+async def note_election(
+    memory: Memory, me: NodeID, elected_at: datetime, commit: Commit
+) -> None:
     """Controller: write the entry, once in each epoch."""
     if (node := memory.node(me)) is not None and node.hostname:
         entry = Entry(
-            time=clock.now(), caller=SHOAL, kind="node", action="lead", name=node.hostname
+            time=elected_at, caller=SHOAL, kind="node", action="lead", name=node.hostname
         )
         await commit.commit([Group((), records=(timeline.record_of(keys.EVENTS, entry, me),))])
