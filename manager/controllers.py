@@ -11,8 +11,8 @@ from pathlib import Path
 
 from manager.audit import stored_log
 from manager.audit.elections import note_election
-from manager.backup.duty import ScheduledBackups
 from manager.backup.returning_managers import ReturningManagers
+from manager.backup.scheduled_backups import ScheduledBackups
 from manager.ca.root_rotation import RootRotation
 from manager.controller_runner import Context, Controller, Reconcile, Scope
 from manager.disk_reserve import keep_disk_reserve

@@ -11,7 +11,7 @@ from functools import partial
 from msgspec import Struct
 
 from manager.agents.connector import AgentConnector
-from manager.backup.duty import Save
+from manager.backup.scheduled_backups import Save
 from manager.control.attachments import Attachments
 from manager.control.credentials import registry_auth_of
 from manager.control.operations import Operations, RandomSources

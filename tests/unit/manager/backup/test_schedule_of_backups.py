@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from manager.backup.duty import Save, ScheduledBackups
 from manager.backup.files import BackupFiles
 from manager.backup.schedule import run_now, set_schedule
+from manager.backup.scheduled_backups import Save, ScheduledBackups
 from manager.backup.snapshot import read_snapshot
 from manager.backup.status import backup_status, begun_backup, overdue
 from manager.control.wait_until import wait_until
