@@ -1,7 +1,6 @@
-"""Decides which paths of a project are volumes, and names those. Pure.
+"""Decides which project paths become volumes, and names the volumes. Pure.
 
-Invariant: a path whose volume may hold data of the app keeps that volume, whatever is added to
-the project or removed from it.
+Invariant: a path whose volume may hold app data keeps that volume, however the project changes.
 """
 
 import re
@@ -19,7 +18,7 @@ _MAX_READABLE = 80
 
 
 class Layout:
-    """The volumes of a project by path. Binds outside of them are read-only, and images."""
+    """A project's volumes by path. Binds outside them become read-only image mounts."""
 
     def __init__(self, volumes: Mapping[str, BindVolume]) -> None:
         self.volumes = volumes
@@ -29,7 +28,7 @@ class Layout:
                 self._below.setdefault(parent, {})[root.removeprefix(f"{parent}/")] = root
 
     def root_of(self, path: str) -> str:
-        """Return the path of the innermost volume that contains a path; else the path."""
+        """Return the innermost volume path that contains `path`, or `path` itself."""
         return next((root for root in (path, *_parents(path)) if root in self.volumes), path)
 
     def volumes_below(self, path: str) -> Mapping[str, str]:
@@ -37,7 +36,7 @@ class Layout:
         return self._below.get(path, {})
 
     def roots(self, binds: Iterable[ProjectBind]) -> list[str]:
-        """Return the paths whose files these binds show."""
+        """Return the root paths that these binds mount."""
         found: set[str] = set()
         for bind in binds:
             if not bind.config:
@@ -54,10 +53,10 @@ def layout_of(
     """Return the layout of a whole project.
 
     Args:
-        app: all its services, not only those that a deploy chooses.
-        known: the volumes that the app has, by path.
-        written: the paths of those that may hold data of the app.
-        taken: the names of volumes that stand for something else.
+        app: all its services, not only those selected for a deploy.
+        known: the app's existing volumes, by path.
+        written: the paths of the volumes that may hold app data.
+        taken: volume names in use for other purposes.
     """
     binds = [bind for service in app.services.values() for bind in service.binds]
     paths = {bind.path for bind in binds if not bind.config}
@@ -95,7 +94,7 @@ def layout_of(
 
 
 def _parents(path: str) -> Iterator[str]:
-    """Yield the paths that contain a path, the innermost first."""
+    """Yield the parents of a path, innermost first."""
     while "/" in path and not path.endswith("/.."):
         path = path.rpartition("/")[0]
         yield path
@@ -118,7 +117,10 @@ def _unique(name: str, seed: str, used: Collection[str]) -> str:
 
 
 def _declared_twice(app: AppSpec, volumes: Mapping[str, BindVolume]) -> Iterator[str]:
-    """An external volume of that name is a way to share the data on purpose."""
+    """Report declared volumes whose name clashes with a bind volume.
+
+    External ones are allowed: they share the data on purpose.
+    """
     for path, volume in volumes.items():
         if volume.name in app.volume_keys and volume.name not in app.external_volumes:
             yield (

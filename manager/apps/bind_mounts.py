@@ -1,4 +1,4 @@
-"""Turns a service's binds of the project's folder into mounts. Pure."""
+"""Converts a service's binds of the project directory to mounts. Pure."""
 
 import posixpath
 from collections.abc import Iterable, Iterator, Mapping
@@ -24,7 +24,7 @@ from shoal.model.stack_labels import APP_LABEL
 
 
 class Images(msgspec.Struct, frozen=True):
-    """The images with the files of one path. A read-only path has only the first."""
+    """The images that hold one path's files. A read-only path has only `tracked`."""
 
     tracked: str = ""
     untracked: str = ""
@@ -38,7 +38,7 @@ class Images(msgspec.Struct, frozen=True):
 
 
 class BindMounts(msgspec.Struct, frozen=True):
-    """Makes the mounts of one app; `images` has an entry for each path that they show."""
+    """Builds an app's mounts. `images` has an entry for each mounted path."""
 
     app: str
     layout: Layout
@@ -53,7 +53,7 @@ class BindMounts(msgspec.Struct, frozen=True):
         )
 
     def of(self, service: AppService, bind: ProjectBind) -> Iterator[Mount]:
-        """Yield the mount of a bind, and on top of it the volumes of paths below it."""
+        """Yield the mount of a bind, then the mounts of volumes nested below it."""
         if bind.config:
             return
         yield self._mount(bind.path, bind.target, read_only=bind.read_only)
@@ -96,7 +96,7 @@ class BindMounts(msgspec.Struct, frozen=True):
 
 
 def with_seeds(spec: ServiceSpec, seeds: Mapping[str, Images]) -> ServiceSpec:
-    """Return the spec with other images for those of its bind volumes that `seeds` names."""
+    """Return the spec with the seed images of the volumes in `seeds` replaced."""
     if not has_bind_volume(spec):
         return spec
     mounts = (
@@ -109,7 +109,7 @@ def with_seeds(spec: ServiceSpec, seeds: Mapping[str, Images]) -> ServiceSpec:
 
 
 def seeds_of(specs: Iterable[ServiceSpec]) -> dict[str, Images]:
-    """Return the images of bind volumes by volume; if specs disagree, the first counts."""
+    """Return the seed images by bind volume name. If specs disagree, the first wins."""
     mounts = [mount for spec in specs for mount in mounts_in(spec) if bind_path(mount)]
     return {mount.source: Images.of(mount) for mount in reversed(mounts)}
 

@@ -1,4 +1,4 @@
-"""Says what the binds of the project's folder become, and which of that is risky. Pure."""
+"""Notices and risks about how a project's bind mounts are converted. Pure."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -21,7 +21,7 @@ _NAMED = 5
 def bind_lines(
     view: View, app: AppSpec, service: AppService, mounts: BindMounts, roots: Mapping[str, Root]
 ) -> Iterator[tuple[str, bool]]:
-    """Yield a line for each bind of a service, and whether the deploy creates or changes it."""
+    """Yield a description of each bind, and whether the deploy creates or changes it."""
     present = view.service_named(service.spec.name)
     before = present.spec if present is not None else ServiceSpec()
     for bind in service.binds:
@@ -53,7 +53,7 @@ def _outcome(spec: ServiceSpec, bind: ProjectBind, root: Root) -> str:
             return "does not exist, and becomes an empty read-only directory"
         return f"becomes part of the version, read-only ({_amount(root.contents)})"
     if bind.path != root.path:
-        return f"becomes part of volume {volume.name}, which stands for {root.path}"
+        return f"becomes part of volume {volume.name}, which backs {root.path}"
     if not root.is_writable:
         why = "has data that the app wrote" if root.keeps_data else "another service uses"
         return f"stays volume {volume.name}, which {why}; the service stays on its node"
@@ -88,13 +88,13 @@ def _amount(contents: Sequence[Content]) -> str:
 def silence_notices(root: Root) -> Iterator[str]:
     if root.volume is not None and root.state.silent and not root.state.is_written:
         yield (
-            f"{root.path}: {', '.join(root.state.silent)} does not say whether the app has"
+            f"{root.path}: {', '.join(root.state.silent)} did not report whether the app has"
             f" written to volume {root.volume.name}, so it gets only files that Git tracks"
         )
 
 
 def changed_notices(root: Root) -> Iterator[str]:
-    """For a dry run: name the project's files that the app has changed in the volume."""
+    """For a dry run, list the project files that the app has changed in the volume."""
     for node, copy in sorted(root.state.copies.items()):
         if root.volume is not None and copy.changed:
             yield (
@@ -104,7 +104,7 @@ def changed_notices(root: Root) -> Iterator[str]:
 
 
 def left_out_notices(path: str, volume: str, state: VolumeState) -> Iterator[str]:
-    """After a rollout: name the project's files that did not reach the volume."""
+    """After a rollout, list the project files that were not copied to the volume."""
     for node, copy in sorted(state.copies.items()):
         if copy.left_out:
             yield (
@@ -136,7 +136,7 @@ def root_risks(root: Root) -> Iterator[RiskyChange]:
 
 
 def _untracked_risk(root: Root, volume: str) -> str:
-    """Say how the untracked files in an unwritten volume change; "" if they do not."""
+    """Describe the change to untracked files in an unwritten volume; "" if none."""
     untracked, earlier = root.untracked, (root.current or Images()).untracked
     has_untracked = any(len(copy.applied) > 1 for copy in root.state.copies.values())
     if untracked is not None and root.state.has_applied(untracked.digest):
@@ -174,7 +174,10 @@ def _untracked_risk(root: Root, volume: str) -> str:
 def takeover_risks(
     view: View, service: AppService, app: AppSpec, former: Mapping[str, str]
 ) -> Iterator[RiskyChange]:
-    """A declared volume may have the name of a path's; `former` has those paths by volume."""
+    """Warn when a declared volume reuses the name of a former bind volume.
+
+    `former` maps those volumes to their paths.
+    """
     present = view.service_named(service.spec.name)
     before = {mount.source for mount in mounts_in(present.spec)} if present else set()
     declared = {mount.source for mount in mounts_in(service.spec)} - app.external_volumes

@@ -1,4 +1,4 @@
-"""Finds the volumes that stand for an app's paths, and the nodes that have them. Pure."""
+"""Finds the volumes that back an app's bind mounts, and the nodes that have them. Pure."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
@@ -43,7 +43,7 @@ def _exists(view: View, volume: str) -> bool:
 
 
 def taken_names(view: View, app: str) -> set[str]:
-    """Return the names of volumes that services, versions or other apps use otherwise."""
+    """Return the volume names in use for anything other than this app's binds."""
     specs = [service.spec for service in view.services()]
     specs += [
         spec for version in view.all_keyed(AppVersion) for spec in version.services.values()
@@ -88,7 +88,7 @@ def record_changes(
     uploaded_by_admin: Iterable[str],
     now: datetime,
 ) -> Iterator[Change]:
-    """Yield the change that adds to an app's record, and drops what nothing uses any more."""
+    """Yield the change that updates an app's bind record and prunes unused entries."""
     stored = view.keyed(AppBinds, app)
     specs = [
         spec for version in stored_versions(view, app) for spec in version.services.values()

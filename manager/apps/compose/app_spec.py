@@ -1,4 +1,4 @@
-"""What a Compose document becomes: the specs of an app's objects, and their order."""
+"""The result of converting a Compose document: an app's specs in dependency order."""
 
 from collections.abc import Mapping
 from enum import StrEnum
@@ -11,7 +11,7 @@ from shoal.model.spec.service import ServiceSpec
 
 
 class Condition(StrEnum):
-    """What a service waits for in another one."""
+    """A `depends_on` condition."""
 
     STARTED = "service_started"
     HEALTHY = "service_healthy"
@@ -19,11 +19,11 @@ class Condition(StrEnum):
 
 
 class Dependency(msgspec.Struct, frozen=True, kw_only=True):
-    """A service that another one waits for.
+    """An entry of `depends_on`.
 
     Attributes:
         service: its key in `AppSpec.services`.
-        restart: the waiting service restarts when a deploy has replaced this one's tasks.
+        restart: the dependent service restarts when a deploy replaces this one's tasks.
         required: if false, its failure is only a warning.
     """
 
@@ -34,11 +34,11 @@ class Dependency(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ProjectBind(msgspec.Struct, frozen=True, kw_only=True):
-    """A bind mount of the project's folder.
+    """A bind mount from the project directory.
 
     Attributes:
         path: `.`, `./data` or `../shared`.
-        config: the config that it has become. Without one, the spec has no mount for it yet.
+        config: the config that it was converted to. If empty, the spec has no mount for it yet.
     """
 
     path: str
@@ -53,8 +53,8 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         spec: as a client sends it, except that secrets and configs have no ids yet.
-        pull_policy: `always` asks the registry what the tag means now, `missing` only if the
-            cluster lacks the image, `never` not at all. Empty if the document does not say.
+        pull_policy: `always` resolves the tag at the registry, `missing` only if the cluster
+            lacks the image, `never` not at all. Empty if unset.
         required_paths: the host paths that must not be created (`create_host_path: false`).
     """
 
@@ -66,12 +66,12 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AppSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything that a deploy creates or updates. What else its services name is external.
+    """The objects that a deploy creates or updates. Other referenced objects are external.
 
     Attributes:
-        services: by their names in the document; each comes after those that it depends on.
+        services: by their keys in the document, in dependency order.
         volume_keys: the keys of the top-level volumes, by their names in the cluster.
-        notices: sentences for the user on what works otherwise than under Compose.
+        notices: messages for the user about differences from Docker Compose.
     """
 
     name: str

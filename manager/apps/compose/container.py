@@ -1,7 +1,7 @@
-"""Converts the elements of a service that make its container spec. Pure.
+"""Converts the keys of a Compose service to a container spec. Pure.
 
-Orders and empty values are those of `docker stack deploy`, because any difference in a task
-template replaces the tasks when one tool takes over from the other.
+Ordering and empty values match `docker stack deploy`, because any difference in a task template
+replaces the tasks when a user switches tools.
 """
 
 import re
@@ -24,13 +24,13 @@ _SWARM_PLACEHOLDER = re.compile(r"\.(Service|Node|Task)\.")
 def container_spec(
     document: Document, service: Element, image: str, mounts: Mounts, privileges: Privileges
 ) -> ContainerSpec:
-    """Return the container of a service."""
+    """Return the container spec of a service."""
     added, dropped = _capabilities(service)
     entrypoint = service["entrypoint"]
     return ContainerSpec(
         image=image,
         labels=_labels(document, service["labels"]),
-        # One empty word removes the image's entrypoint.
+        # A single empty string clears the image's entrypoint.
         command=(entrypoint.texts() or ("",)) if entrypoint.is_given else (),
         args=service["command"].texts(),
         hostname=service["hostname"].text(),
@@ -78,7 +78,7 @@ def _environment(document: Document, service: Element) -> tuple[str, ...]:
 
 
 def _with_foreign_braces_quoted(value: Element, context: Context) -> str:
-    """Keep Swarm's placeholders; other `{{`, as in passwords, reach the program unchanged."""
+    """Escape `{{`, as in passwords, unless the value is a valid Swarm template."""
     text = value.text()
     try:
         expand(text, context)
@@ -118,7 +118,7 @@ def _dns(service: Element) -> DNSConfig | None:
 
 
 def _capabilities(service: Element) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return those added and those dropped: `ALL` stands alone, and adding wins."""
+    """Return added and dropped capabilities. `ALL` replaces other names; adding wins."""
     added, dropped = (
         {capability(name.strip()) or name for name in service[key].texts()}
         for key in ("cap_add", "cap_drop")

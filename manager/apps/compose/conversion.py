@@ -1,7 +1,7 @@
-"""Converts a loaded Compose document to an app, or refuses it with every reason. Pure.
+"""Converts a loaded Compose document to an app, or rejects it with all errors. Pure.
 
-The client has merged and interpolated the document and brought it into the long form. What
-depends on the cluster's state (ids, free ports, external objects) is left to `manager.apps`.
+The client has merged, interpolated and normalized the document to the long syntax. Anything
+that depends on cluster state (IDs, free ports, external objects) is left to `manager.apps`.
 """
 
 from collections.abc import Mapping
@@ -31,7 +31,7 @@ from shoal.model.spec.network import NetworkSpec
 
 MAX_SERVICES = 500
 MAX_APP_PORTS = 5000
-"""A few lines with ranges make many ports, and each is compared with all others."""
+"""Port ranges expand to many ports, and the conflict check is quadratic."""
 
 
 def convert(
@@ -41,12 +41,12 @@ def convert(
     images: Mapping[str, str],
     written_paths: frozenset[str] = frozenset(),
 ) -> AppSpec:
-    """Return the app. `images` has the references of images that were built, by service.
+    """Convert a document to an app. `images` maps services to their built images.
 
-    `written_paths` are the paths of the project whose volumes hold data of the app.
+    `written_paths` are the project paths whose volumes hold app data.
 
     Raises:
-        InvalidArgument: with one line for each element that is refused.
+        InvalidArgument: with one line for each rejected element.
     """
     findings = Findings()
     app = convert_with_gaps(name, document, files, images, findings, written_paths)
@@ -63,7 +63,7 @@ def convert_with_gaps(
     findings: Findings,
     written_paths: frozenset[str] = frozenset(),
 ) -> AppSpec:
-    """Like `convert`, but leave out what is refused, and add that to `findings`."""
+    """Like `convert`, but skip rejected elements and record them in `findings`."""
     root = Element(document, "", findings)
     try:
         _check_top_level(root)
@@ -71,14 +71,14 @@ def convert_with_gaps(
         app = _app(replace(source, writable_paths=writable_paths(source)), images, findings)
         root.refuse_unknown_keys()
     except TooManyRefusals:
-        last = f"only the first {MAX_REFUSALS} faults are shown"
+        last = f"only the first {MAX_REFUSALS} errors are shown"
         raise InvalidArgument.listing((*findings.refusals, last)) from None
     return app
 
 
 def _check_top_level(root: Element) -> None:
     root["name"].settle()  # the client has chosen the app's name
-    root["version"].settle()  # without meaning, by the specification
+    root["version"].settle()  # obsolete in the Compose specification
     root["include"].refuse_if_set(UNRESOLVED)
     root["models"].refuse_if_set(NO_MODELS)
     count = len(root["services"].entries())
@@ -93,14 +93,14 @@ def _check_top_level(root: Element) -> None:
 def _app(document: Document, images: Mapping[str, str], findings: Findings) -> AppSpec:
     dependencies, aliases = ordered_dependencies(document), further_names(document)
     jobs = {
-        one.service
+        dependency.service
         for waits in dependencies.values()
-        for one in waits
-        if one.condition is Condition.COMPLETED
+        for dependency in waits
+        if dependency.condition is Condition.COMPLETED
     }
     external_volumes, ports = _external_volumes(document), 0
     secrets = payload_specs(document, "secrets")
-    configs = {one.name: one for one in payload_specs(document, "configs")}
+    configs = {config.name: config for config in payload_specs(document, "configs")}
     networks = _declared_networks(document)
     services: dict[str, AppService] = {}
     keys_by_name: dict[str, str] = {}
@@ -113,7 +113,7 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
                 f"{service.path}.ports: an app publishes at most {MAX_APP_PORTS} ports: use"
                 " network_mode: host"
             )
-        if len(findings.refusals) == refused_before:  # else the spec has gaps
+        if len(findings.refusals) == refused_before:  # otherwise the spec is incomplete
             check_converted_service(service, spec)
         if (first := keys_by_name.setdefault(spec.name.lower(), key)) != key:
             service.refuse(f"{first} is named {spec.name} too: rename one of the two")
@@ -124,12 +124,14 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
             required_paths=required_paths(service),
             binds=converted.binds,
         )
-        configs.update({one.name: one for one in converted.configs})
+        configs.update({config.name: config for config in converted.configs})
         if converted.network is not None:
             networks[converted.network.name] = converted.network
     check_owners(document, services)
     used = {
-        one.target for each in services.values() for one in each.spec.task_template.networks
+        attachment.target
+        for member in services.values()
+        for attachment in member.spec.task_template.networks
     }
     return AppSpec(
         name=document.app,
@@ -148,7 +150,7 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
 
 
 def _external_volumes(document: Document) -> frozenset[str]:
-    """Check all volumes, also those that no service mounts, and name the external ones."""
+    """Validate all volumes, even unused ones, and return the external ones' names."""
     found = set()
     for key, declared in document.root["volumes"].entries().items():
         name = document.name_of("volumes", key)

@@ -10,10 +10,10 @@ from manager.apps.compose.sidecars import owner_keys
 
 
 def ordered_dependencies(document: Document) -> dict[str, tuple[Dependency, ...]]:
-    """Return what each service waits for; each comes after its dependencies."""
+    """Return each service's dependencies, in topological order."""
     services = document.root["services"].entries()
     found = {key: tuple(_dependencies(document, services, key)) for key in sorted(services)}
-    graph = {key: [one.service for one in waits] for key, waits in found.items()}
+    graph = {key: [dependency.service for dependency in waits] for key, waits in found.items()}
     try:
         return {key: found[key] for key in TopologicalSorter(graph).static_order()}
     except CycleError as error:
@@ -38,7 +38,7 @@ def _dependencies(
             required=given["required"].flag() or not given["required"].is_given,
         )
         if other not in services and not dependency.required:
-            given.notice("not waited for: it is optional and no part of this deploy")
+            given.notice("not waited for: it is optional and not part of this deploy")
         elif document.check_declared("services", other, given):
             check = services[other]["healthcheck"]
             is_off = check["disable"].flag() or check["test"].texts()[:1] == ("NONE",)

@@ -1,4 +1,4 @@
-"""Converts `deploy`, and the elements of a service that say the same in other words. Pure."""
+"""Converts `deploy` and the equivalent service-level keys. Pure."""
 
 from collections.abc import Callable
 
@@ -36,12 +36,12 @@ _CONDITIONS = {
 
 
 def service_mode(service: Element) -> ServiceMode:
-    """Return the mode that the document names."""
+    """Return the service mode from `deploy.mode` and the replica count."""
     deploy = service["deploy"]
     mode = deploy["mode"].choice(*Mode)
     replicas = _either(service["scale"], deploy["replicas"], Element.integer)
     if mode in (Mode.GLOBAL, Mode.GLOBAL_JOB) and replicas is not None:
-        deploy["mode"].refuse(f"{mode} runs one task on each host: remove replicas and scale")
+        deploy["mode"].refuse(f"{mode} runs one task on each node: remove replicas and scale")
     if mode == Mode.GLOBAL:
         return ServiceMode(global_=Global())
     if mode == Mode.GLOBAL_JOB:
@@ -74,7 +74,7 @@ def restart_policy(service: Element) -> RestartPolicy | None:
 
 
 def _policy_condition(given: Element) -> str:
-    """Compose accepts Swarm's words and those of `restart`."""
+    """Parse a condition. Compose accepts Swarm's values and those of `restart`."""
     if (word := given.text().lower()) in _CONDITIONS:
         return _CONDITIONS[word]
     return given.choice("none", "on-failure", "any", "no", "always", "unless-stopped")
@@ -97,7 +97,7 @@ def update_config(given: Element, *, overlaps: bool) -> UpdateConfig | None:
 
 
 def placement(service: Element) -> Placement:
-    """Return `deploy.placement`, with the hosts that `platform` allows."""
+    """Return `deploy.placement`, restricted to the nodes that match `platform`."""
     given = service["deploy"]["placement"]
     spreads = (
         item["spread"].required_text("node.labels.NAME")
@@ -106,7 +106,8 @@ def placement(service: Element) -> Placement:
     return Placement(
         constraints=given["constraints"].texts(),
         preferences=tuple(
-            PlacementPreference(spread=SpreadOver(spread_descriptor=one)) for one in spreads
+            PlacementPreference(spread=SpreadOver(spread_descriptor=descriptor))
+            for descriptor in spreads
         ),
         max_replicas=given["max_replicas_per_node"].integer() or 0,
         platforms=_platforms(service["platform"]),
@@ -153,17 +154,17 @@ def _reservations(given: Element) -> Resources | None:
         generic_resources=tuple(
             GenericResource(
                 discrete_resource_spec=DiscreteResource(
-                    kind=one["kind"].required_text("a kind that hosts offer, such as gpu"),
-                    value=one["value"].integer() or 0,
+                    kind=resource["kind"].required_text("a kind that nodes offer, such as gpu"),
+                    value=resource["value"].integer() or 0,
                 )
             )
-            for one in generic
+            for resource in generic
         ),
     )
 
 
 def _swap(given: Element, memory: int) -> int | None:
-    """Return swap alone, as specs have it; Compose counts memory and swap together."""
+    """Return the swap limit alone; Compose's value is memory plus swap."""
     total = given.size()
     if not total:
         return None
@@ -175,7 +176,7 @@ def _swap(given: Element, memory: int) -> int | None:
 
 
 def _either(short: Element, long: Element, read: Callable[[Element], int | None]) -> int | None:
-    """Return a number that may be given in two places."""
+    """Return a number that can be set by either of two keys."""
     first, second = read(short), read(long)
     if None not in (first, second) and first != second:
         short.refuse(f"{long.path} has another value: remove one of the two")

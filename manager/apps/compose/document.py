@@ -1,4 +1,4 @@
-"""The document under conversion, and the names and labels of what it declares. Pure."""
+"""The Compose document being converted, with its objects' names and labels. Pure."""
 
 from collections.abc import Mapping
 
@@ -13,12 +13,12 @@ _NAME_LENGTHS = {"networks": NAME_LENGTH, "secrets": 64, "configs": 64}
 
 
 class Document(msgspec.Struct, frozen=True):
-    """A loaded Compose document, and the contents of the files that it names.
+    """A loaded Compose document and the contents of the files that it references.
 
     Attributes:
-        app: empty when a service of no app is edited.
-        written_paths: the paths of the project whose volumes hold data of the app.
-        writable_paths: those that a service binds without `:ro`.
+        app: empty when editing a service that belongs to no app.
+        written_paths: the project paths whose volumes hold app data.
+        writable_paths: the project paths that a service binds without `:ro`.
     """
 
     app: str
@@ -28,11 +28,11 @@ class Document(msgspec.Struct, frozen=True):
     writable_paths: frozenset[str] = frozenset()
 
     def labels(self, given: Element) -> dict[str, str]:
-        """Return the given labels and the one that makes an object part of the app."""
+        """Return the given labels plus the app label."""
         return given.text_map() | ({APP_LABEL: self.app} if self.app else {})
 
     def name_of(self, section: str, key: str) -> str:
-        """Return the name in the cluster of a top-level network, volume, secret or config."""
+        """Return the cluster name of a top-level network, volume, secret or config."""
         declared = self.root[section][key]
         name, external = declared["name"].text(), declared["external"]
         if isinstance(external.value, Mapping):
@@ -41,7 +41,7 @@ class Document(msgspec.Struct, frozen=True):
         return object_name(name, _NAME_LENGTHS[section]) if section in _NAME_LENGTHS else name
 
     def check_declared(self, section: str, key: str, user: Element) -> bool:
-        """Whether a top-level section has the key; if not, `user` is refused."""
+        """Whether a top-level section has the key. If not, reject the `user` element."""
         declared = self.root[section].value
         known = declared if isinstance(declared, Mapping) else {}
         if key not in known:
@@ -50,20 +50,20 @@ class Document(msgspec.Struct, frozen=True):
         return key in known
 
     def read(self, path: str, user: Element) -> bytes | None:
-        """Return a file of the project; if the client has not sent it, `user` is refused."""
+        """Return a project file. If the client did not send it, reject `user`."""
         if path not in self.files:
-            user.refuse(f"{path!r} is no regular file: create it, or correct the path")
+            user.refuse(f"{path!r} is not a regular file: create it, or correct the path")
         return self.files.get(path)
 
 
 def is_external(declared: Element) -> bool:
-    """Whether a top-level object exists apart from the app."""
+    """Whether a top-level object is external."""
     external = declared["external"]
     return isinstance(external.value, Mapping) or external.flag()
 
 
 def note_settings_of_external(declared: Element, *keys: str) -> None:
-    """Say that settings do not apply to an object that the app does not create."""
+    """Add a notice for each setting that does not apply to an external object."""
     for key in keys:
         if declared[key].value:
-            declared[key].notice("not applied: what is external stays as it was created")
+            declared[key].notice("not applied: Shoal does not change external objects")

@@ -1,7 +1,7 @@
 """A value in a Compose document, with its path and typed access to it. Pure.
 
-Faults are collected, not raised, so that users see all of them at once. Invariant: a key that
-no code has asked for is refused by `refuse_unknown_keys`, so none is ignored in silence.
+Errors are collected, not raised, so that users see all of them at once. Invariant:
+`refuse_unknown_keys` rejects every key that no code has read, so none is silently ignored.
 """
 
 import difflib
@@ -25,13 +25,13 @@ _BOOLEANS = {
 
 
 class Findings(msgspec.Struct):
-    """Sentences for the user, each beginning with a path; the dicts are ordered sets."""
+    """Errors and notices, each starting with a path. The dicts are ordered sets."""
 
     refusals: dict[str, None] = {}
     notices: dict[str, None] = {}
 
     def merged_notices(self) -> tuple[str, ...]:
-        """Return the notices; one that many elements have is given once, with their number."""
+        """Return the notices, merging frequent repeats into one with a count."""
         paths: dict[str, list[str]] = {}
         for notice in self.notices:
             path, _, sentence = notice.partition(": ")
@@ -48,7 +48,7 @@ class Findings(msgspec.Struct):
 
 
 class TooManyRefusals(Exception):
-    """Ends the conversion of a document that is wrong all over."""
+    """Aborts the conversion of a document with too many errors."""
 
 
 class Element:
@@ -73,7 +73,7 @@ class Element:
         return self._children[key]
 
     def entries(self) -> dict[str, "Element"]:
-        """Return the values of a mapping whose keys the user chooses."""
+        """Return the values of a mapping with user-defined keys."""
         return {key: self[key] for key in self._mapping()}
 
     def items(self) -> list["Element"]:
@@ -126,7 +126,7 @@ class Element:
         return self._number(_parse_integer, "a whole number")
 
     def size(self) -> int | None:
-        """Return bytes; -1 stands for no limit."""
+        """Return bytes; -1 means no limit."""
         return -1 if self.text() == "-1" else self._number(parse_size, "a size such as 512m")
 
     def duration(self) -> int | None:
@@ -137,13 +137,13 @@ class Element:
         return self._number(_parse_billionths, "a number such as 0.5")
 
     def file_mode(self) -> int | None:
-        """Return a mode: YAML has converted a number already, and a string is octal."""
+        """Return a file mode. A string is octal; YAML has already converted a number."""
         if isinstance(self.value, str):
             return self._number(lambda text: int(text, 8), "a file mode such as 0440")
         return self.integer()
 
     def refuse(self, sentence: str) -> None:
-        """Record why this cannot be deployed, and what to do instead."""
+        """Record an error: why this cannot be deployed, and what to do instead."""
         self._findings.refusals[f"{self.path}: {sentence}"] = None
         if len(self._findings.refusals) >= MAX_REFUSALS:
             raise TooManyRefusals
@@ -153,15 +153,15 @@ class Element:
             self.refuse(sentence)
 
     def notice(self, sentence: str) -> None:
-        """Record how this works otherwise than under Compose."""
+        """Record a difference from Docker Compose."""
         self._findings.notices[f"{self.path}: {sentence}"] = None
 
     def settle(self) -> None:
-        """Accept this with the keys that were not read: they are dealt with in another way."""
+        """Accept this element's unread keys, which are handled elsewhere."""
         self._is_settled = True
 
     def refuse_unknown_keys(self) -> None:
-        """Refuse the keys that nobody has read, in all mappings that were read at all."""
+        """Reject unread keys in every mapping that was accessed."""
         if self._is_settled:
             return
         for key in self._mapping() if self._children else ():
@@ -199,7 +199,7 @@ class Element:
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """Return the question for the closest known word; empty if none is close."""
+    """Suggest the closest known word; empty if none is close."""
     close = difflib.get_close_matches(word[:_MAX_SHOWN].lower(), list(known), n=1, cutoff=0.7)
     return f"did you mean {close[0]}?" if close else ""
 

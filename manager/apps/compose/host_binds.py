@@ -1,4 +1,4 @@
-"""Converts bind mounts of absolute paths, which name files of a node. Pure."""
+"""Converts bind mounts of absolute host paths. Pure."""
 
 from msgspec.structs import replace
 

@@ -30,7 +30,7 @@ _REFUSED_TYPES = {
 
 
 class Mounts(msgspec.Struct):
-    """The mounts of a service, and its binds of the project, and the configs for some."""
+    """A service's mounts, its project binds, and the configs that replace some binds."""
 
     mounts: list[Mount] = []
     binds: list[ProjectBind] = []
@@ -39,7 +39,7 @@ class Mounts(msgspec.Struct):
 
 
 def mounts_of(document: Document, service: Element) -> Mounts:
-    """Return all that a service mounts."""
+    """Return all mounts of a service."""
     found = Mounts()
     own = [(item, _mount(document, item)) for item in service["volumes"].items()]
     inherited = {
@@ -83,7 +83,7 @@ def _mount(document: Document, item: Element) -> Mount:
     given = {"bind": bind, **{key: item[key].value for key in ("volume", "tmpfs", "image")}}
     for other, options in given.items():
         if options and other != kind:
-            item[other].refuse(f"these are no options of a {kind} mount: remove them")
+            item[other].refuse(f"these options do not apply to a {kind} mount: remove them")
     if kind == "image":
         subpath = item["image"]["subpath"].text()
         return replace(mount, image_options=ImageOptions(subpath=subpath) if subpath else None)
@@ -125,7 +125,7 @@ def _volume(document: Document, item: Element, mount: Mount) -> Mount:
 
 
 def volume_options(document: Document, key: str) -> VolumeOptions:
-    """Return how hosts create a top-level volume when a task first needs it."""
+    """Return the options with which nodes create a top-level volume on first use."""
     declared = document.root["volumes"][key]
     if is_external(declared):
         note_settings_of_external(declared, "driver", "driver_opts", "labels")
@@ -163,7 +163,7 @@ def _inherited(document: Document, service: Element) -> Iterator[tuple[Element, 
 
 def _tmpfs(text: str) -> Mount:
     target, _, given = text.partition(":")
-    options = tuple(tuple(one.split("=", 1)) for one in given.split(",") if one)
+    options = tuple(tuple(option.split("=", 1)) for option in given.split(",") if option)
     return Mount(
         type="tmpfs",
         target=posixpath.normpath(target),

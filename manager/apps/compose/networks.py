@@ -1,4 +1,4 @@
-"""Converts networks, the place of services on them, and the names that they answer to. Pure."""
+"""Converts networks, services' network attachments and DNS aliases. Pure."""
 
 import re
 from collections import defaultdict
@@ -63,7 +63,7 @@ def _options(given: Element) -> dict[str, str]:
     options = given.text_map()
     for name, instead in _ISOLATING_OPTIONS.items():
         if options.get(name) in FALSE:
-            given[name].refuse(f"a network across hosts has no such option: {instead}")
+            given[name].refuse(f"a network across nodes has no such option: {instead}")
     return {name: value for name, value in options.items() if name != _BINDING_ADDRESS}
 
 
@@ -84,11 +84,14 @@ def _ipam(ipam: Element) -> IPAM:
 
 
 def isolated_network(document: Document, service: Element, name: str) -> NetworkSpec | None:
-    """Return the network for `network_mode: none`; a task without any would have a way out."""
+    """Return an internal network for `network_mode: none`.
+
+    A task without any network would get a default route.
+    """
     if service["network_mode"].text() != "none":
         return None
     service["network_mode"].notice(
-        "the tasks are alone on an internal network, with no way out"
+        "the tasks are alone on an internal network, with no default route"
     )
     service["ports"].refuse_if_set("network_mode: none has no ports: remove one of the two")
     labels = {APP_LABEL: document.app}
@@ -100,12 +103,12 @@ def isolated_network(document: Document, service: Element, name: str) -> Network
 def attachments_of(
     document: Document, key: str, isolated: NetworkSpec | None
 ) -> tuple[NetworkAttachmentConfig, ...]:
-    """Return the networks of a service by their names."""
+    """Return a service's network attachments, with networks referenced by name."""
     service = document.root["services"][key]
     mode, networks = service["network_mode"], service["networks"]
     if mode.text():
         networks.refuse_if_set("network_mode is given too: remove one of the two")
-        service["mac_address"].refuse_if_set("this needs networks in the place of network_mode")
+        service["mac_address"].refuse_if_set("this needs networks instead of network_mode")
         if names_other_service(mode):
             return ()
         return (
@@ -127,7 +130,7 @@ def attachments_of(
 
 
 def _in_order(document: Document, networks: Element) -> list[tuple[str, Element]]:
-    """Return a service's networks by falling `priority`, then in the docker CLI's order."""
+    """Sort a service's networks by descending `priority`, then like the docker CLI."""
     return sorted(
         (networks.entries() or {DEFAULT: networks[DEFAULT]}).items(),
         key=lambda entry: (
@@ -142,7 +145,7 @@ def _aliases(given: Element) -> tuple[str, ...]:
 
 
 def _is_resolvable(name: str, element: Element) -> bool:
-    """Whether DNS can carry the name. Compose accepts others too, and they do not resolve."""
+    """Whether the name is valid in DNS. Compose accepts other names, which do not resolve."""
     if is_alias(name):
         return True
     element.notice(
@@ -161,7 +164,7 @@ def _predefined(mode: Element) -> str:
 
 
 def binding_address(document: Document, service: Element) -> str:
-    """Return the address that a service's networks prescribe for ports that name none."""
+    """Return the default host IP address for ports, from the networks' options."""
     for key in service["networks"].entries() or (DEFAULT,):
         options = document.root["networks"][key]["driver_opts"].text_map()
         if address := options.get(_BINDING_ADDRESS):
@@ -170,7 +173,7 @@ def binding_address(document: Document, service: Element) -> str:
 
 
 def further_names(document: Document) -> Mapping[str, list[str]]:
-    """Return for each service the names that `container_name` and others' `links` give it."""
+    """Return each service's aliases from `container_name` and other services' `links`."""
     services = document.root["services"].entries()
     owners = {key.lower(): key for key in services}
     found: dict[str, list[str]] = defaultdict(list)
@@ -186,12 +189,12 @@ def further_names(document: Document) -> Mapping[str, list[str]]:
                 continue
             if not _CONTAINER_NAME.fullmatch(name):
                 element.refuse(
-                    f"{name!r} is no host name: use letters, digits, '-', '_' and '.'"
+                    f"{name!r} is not a valid host name: use letters, digits, '-', '_' and '.'"
                 )
             elif not _is_resolvable(name, element):
                 continue
             elif (first := owners.setdefault(name.lower(), owner)) != owner:
-                element.refuse(f"{name!r} already leads to {first}: choose another name")
+                element.refuse(f"{name!r} already points to {first}: choose another name")
             else:
                 found[owner].append(name)
     return {key: sorted(set(names)) for key, names in found.items()}

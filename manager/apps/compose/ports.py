@@ -1,6 +1,6 @@
 """Converts `ports`, `expose` and `x-shoal-domain`. Pure.
 
-Invariant: a port with a host address never gets into the endpoint spec, whose ports are open
+Invariant: a port with a host IP address is never added to the endpoint spec, whose ports listen
 on all addresses.
 """
 
@@ -31,7 +31,7 @@ _PROTOCOLS = ("tcp", "udp", "sctp")
 
 
 class Ports(msgspec.Struct):
-    """The ports that a service publishes on all addresses, and those on one.
+    """A service's published ports: on all IP addresses, or on a specific one.
 
     Attributes:
         of_ingress: the targets of ports that the ingress takes over, by protocol and number.
@@ -89,7 +89,7 @@ def _add_port(found: Ports, item: Element, default_address: str, *, has_domain: 
 
 
 def _address(given: Element, default: str) -> str:
-    """Return the host address of a port; empty for all addresses."""
+    """Return the host IP address of a port; empty for all addresses."""
     text = given.text() or default
     try:
         address = ip_address(text.strip("[]") if text else "::")
@@ -112,7 +112,7 @@ def _port_range(element: Element, text: str) -> range:
 
 
 def ingress_labels(service: Element, ports: Ports) -> dict[str, str]:
-    """Return the labels for `x-shoal-domain`; those that are not needed are empty."""
+    """Return the labels for `x-shoal-domain`; unused ones have empty values."""
     given = _given_routes(service)
     routes = _with_ports(service, ports, given)
     plain, secure = (ports.of_ingress.get(("tcp", number)) for number in (_HTTP, _HTTPS))
@@ -169,7 +169,7 @@ def _given_routes(service: Element) -> Sequence[DomainRoute]:
 def _with_ports(
     service: Element, ports: Ports, routes: Sequence[DomainRoute]
 ) -> list[DomainRoute]:
-    """Return the routes, each with the port that the file names."""
+    """Return the routes, filling in missing ports from the service's ports."""
     given = _domains(service)
     candidates = _exposed(service)
     if candidates and _has_router_without_port(service):
@@ -178,7 +178,7 @@ def _with_ports(
             f" traefik.http.services.NAME.loadbalancer.server.port={min(candidates)}"
         )
     if not candidates and not ports.public:
-        candidates = {one.target for one in ports.of_addresses if one.protocol == "tcp"}
+        candidates = {port.target for port in ports.of_addresses if port.protocol == "tcp"}
     if target := ports.of_ingress.get(("tcp", _HTTP)) or ports.of_ingress.get(("tcp", _HTTPS)):
         candidates = {target}
     entries = []
@@ -198,7 +198,7 @@ def _has_router_without_port(service: Element) -> bool:
 
 
 def _exposed(service: Element) -> set[int]:
-    """Return the exposed TCP ports; of a range two, which shows that there are several."""
+    """Return the exposed TCP ports. A range yields two, enough to detect ambiguity."""
     found: set[int] = set()
     for item in service["expose"].items():
         text, _, protocol = item.text().lower().partition("/")

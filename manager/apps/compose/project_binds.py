@@ -1,6 +1,6 @@
-"""Reads bind mounts of the project's folder, whose sources are relative paths. Pure.
+"""Parses bind mounts with relative sources, from the project directory. Pure.
 
-What they become depends on the volumes that the app has, so `manager.apps.project_binds` turns
+Their conversion depends on the app's existing volumes, so `manager.apps.project_binds` turns
 them into mounts. Only a small read-only file is converted here, to a config.
 """
 
@@ -18,7 +18,7 @@ _MAX_PATH = 1024
 
 
 def project_path(source: str) -> str:
-    """Return a relative path in its one spelling: `.`, `./data` or `../shared`."""
+    """Normalize a relative path to the form `.`, `./data` or `../shared`."""
     path = posixpath.normpath(source)
     return path if path.partition("/")[0] in (".", "..") else f"./{path}"
 

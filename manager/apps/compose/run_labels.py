@@ -1,4 +1,4 @@
-"""Converts the elements that service specs have no field for to labels `shoal.run.*`. Pure."""
+"""Converts Compose keys without a service spec field to `shoal.run.*` labels. Pure."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -12,7 +12,7 @@ from shoal.model.run_options import DOMAINNAME, PREFIX, PUBLISH, AddressPort, jo
 from shoal.model.shoal_labels import OF_SERVICES, label_correction
 
 _Option = tuple[Element, str, str]
-"""An element, its flag of `docker run`, and the value; empty if the flag is not needed."""
+"""An element, its `docker run` flag, and the value (empty if the flag is not needed)."""
 
 _TEXTS = {
     "cgroup": "cgroupns",
@@ -39,7 +39,7 @@ _GPU_CAPABILITIES = {
 def run_labels(
     service: Element, ports: Sequence[AddressPort], security_options: Sequence[str]
 ) -> dict[str, str]:
-    """Return the labels for a service."""
+    """Return the `shoal.run.*` labels of a service."""
     labels = {}
     for element, flag, value in (
         *_simple_options(service),
@@ -103,7 +103,9 @@ def _block_io(config: Element) -> Iterator[_Option]:
     yield config["weight"], "blkio-weight", str(config["weight"].integer() or "")
     lists = [(key, key.replace("_", "-"), "rate") for key in _THROTTLES]
     for key, flag, amount in (*lists, ("weight_device", "blkio-weight-device", "weight")):
-        values = [f"{one['path'].text()}:{one[amount].text()}" for one in config[key].items()]
+        values = [
+            f"{device['path'].text()}:{device[amount].text()}" for device in config[key].items()
+        ]
         yield config[key], flag, join_values(values)
 
 
@@ -134,7 +136,7 @@ def _device(item: Element) -> str:
 
 
 def _requested(request: Element) -> tuple[Sequence[str], int]:
-    """Return the CDI names that a request has, or how many GPUs it asks for; -1 for all."""
+    """Return a request's CDI device names, or its GPU count (-1 for all)."""
     driver, ids = request["driver"].choice("nvidia", "cdi"), request["device_ids"].texts()
     count = -1 if request["count"].text() in ("", "all") else request["count"].integer() or 0
     capabilities = set(request["capabilities"].texts())
@@ -153,7 +155,7 @@ def _requested(request: Element) -> tuple[Sequence[str], int]:
         request["driver"].notice("has no effect: GPUs come from the host's CDI file")
     if driver == "cdi":
         return ids, 0
-    return [f"nvidia.com/gpu={one}" for one in ids], 0 if ids else count
+    return [f"nvidia.com/gpu={device_id}" for device_id in ids], 0 if ids else count
 
 
 def _published(port: AddressPort) -> str:
@@ -171,7 +173,7 @@ def _hooks(given: Element) -> str:
             privileged=item["privileged"].flag(),
             working_dir=item["working_dir"].text(),
             environment=tuple(
-                f"{name}={one.text()}" for name, one in variables if one.is_given
+                f"{name}={variable.text()}" for name, variable in variables if variable.is_given
             ),
         )
         if hook.command:

@@ -1,7 +1,7 @@
-"""Converts secrets and configs, and files of the project that are mounted read-only. Pure.
+"""Converts secrets, configs and project files that are mounted read-only. Pure.
 
-Names never depend on contents: with the label `shoal.replace`, new data makes a new object of
-the same name, and the old one stays for rollbacks.
+Names never depend on contents: with the label `shoal.replace`, new data creates a new object of
+the same name, and the old one is kept for rollbacks.
 """
 
 import hashlib
@@ -105,7 +105,7 @@ def _references(
 
 
 def config_of_bind(document: Document, bind: Element) -> tuple[PayloadSpec, ConfigReference]:
-    """Return the config that brings a file of the project to every host."""
+    """Return the config that distributes a project file to every node."""
     source = bind["source"].text()
     path, data = posixpath.normpath(source), document.files[source]
     readable = re.sub(r"[^a-zA-Z0-9_.-]", "-", f"{document.app}_{posixpath.basename(path)}")

@@ -121,7 +121,7 @@ async def test_volume_on_a_silent_node_counts_as_written(shop: AppCluster) -> No
     app.folder = {"./data": Local(untracked="second")}
     assert (await app.roots(DATA))["./data"].is_written
     assert not (await app.deploy(DATA)).changed
-    assert "does not say whether the app has written" in shop.notices
+    assert "did not report whether the app has written" in shop.notices
     request = await app.request(DATA, upload=True)
     app.states["shop_data"] = state
     assert not (await app.send(request)).changed

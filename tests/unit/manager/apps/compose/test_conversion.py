@@ -118,7 +118,7 @@ def test_a_successor_waits_for_the_hooks_too() -> None:
         ({"Image": "a"}, ".Image: there is no such key: did you mean image?"),
         ({"a\nb": 1}, ".'a\\nb': there is no such key"),
         ({"command": ["\0"]}, ".command: must not contain a NUL"),
-        ({"container_name": "db"}, ".container_name: 'db' already leads to db"),
+        ({"container_name": "db"}, ".container_name: 'db' already points to db"),
         ({"cpus": "1,5"}, ".cpus: give a number such as 0.5, not '1,5'"),
         ({"cpus": 1, "cpu_quota": 5000}, ".cpu_quota: cpus sets this too"),
         ({"depends_on": {"web": {}}}, ".depends_on: web -> web wait for each other"),
