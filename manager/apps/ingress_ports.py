@@ -1,7 +1,7 @@
 """Checks a deploy against the ingress, which needs ports 80 and 443 of every node. Pure.
 
-A service with a domain does not publish them (`manager.apps.compose.ports`). These checks come
-before the plan, because the ingress is only switched on after the services were written.
+A service with a domain does not publish them (`manager.apps.compose.ports`). These checks run
+before planning, because the ingress is enabled only after the services are written.
 """
 
 import re
@@ -31,7 +31,7 @@ from shoal.model.spec.service import PortConfig, ServiceSpec
 
 
 def check_ingress_ports(view: View, target: Target, *, is_admin: bool) -> tuple[str, ...]:
-    """Refuse clashes on ports 80 and 443, with what to write instead. Return notices."""
+    """Reject conflicts on ports 80 and 443 with a suggested fix. Return notices."""
     specs = {name: service.spec for name, service in target.app.services.items()}
     staying = [
         service.spec
@@ -65,7 +65,7 @@ def check_ingress_ports(view: View, target: Target, *, is_admin: bool) -> tuple[
 def with_present_domains(view: View, target: Target) -> Target:
     """Let a rollback keep the domain of a service whose old version published 80 or 443.
 
-    The ingress has these ports now.
+    The ingress now owns these ports.
     """
     if proxy_service(view) is None:
         return target
@@ -91,7 +91,7 @@ def with_present_domains(view: View, target: Target) -> Target:
 
 
 def _domain_labels(labels: Mapping[str, str], taken: list[PortConfig]) -> dict[str, str]:
-    """Return a service's labels for its domain, with the target that port 80 had earlier."""
+    """Return a service's domain labels, with the target that port 80 had earlier."""
     names = (DOMAIN_LABEL, TLS_PORT_LABEL, DOMAIN_FROM_FLAG, DOMAIN_PORT_FROM_FILE)
     kept = {name: labels[name] for name in names if name in labels}
     targets = [str(port.target_port) for port in taken if _number(port) == ("tcp", 80)]
@@ -129,7 +129,7 @@ def _what_to_write(spec: ServiceSpec) -> str:
 def _blocked_ingress(
     view: View, target: Target, specs: Mapping[str, ServiceSpec], holders: list[ServiceSpec]
 ) -> Iterator[str]:
-    """Yield the services that keep this deploy from switching the ingress on."""
+    """Yield an error for each service that prevents enabling the ingress."""
     with_domain = [
         spec
         for spec in specs.values()
@@ -155,7 +155,10 @@ def _has_domain(view: View, name: str) -> bool:
 
 
 def _clashes_with_apps(spec: ServiceSpec, holders: list[ServiceSpec]) -> Iterator[str]:
-    """Two ports in host mode do not clash: their tasks go to different nodes."""
+    """Yield port conflicts with other apps.
+
+    Two host-mode ports do not conflict: their tasks run on different nodes.
+    """
     for holder in holders:
         shared = [
             own

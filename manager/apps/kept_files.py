@@ -11,7 +11,7 @@ from shoal.model.changes import Change, Create, Delete, Group, Update
 
 
 class KeptFiles:
-    """They are encrypted, because people write passwords into comments too."""
+    """Compose file storage. Files are encrypted, since even comments can contain passwords."""
 
     def __init__(self, operations: Operations, clock: Clock) -> None:
         self._operations = operations

@@ -1,6 +1,6 @@
-"""Tracks the settings that people change outside the project's files. Pure.
+"""Tracks settings that users change outside the project's files. Pure.
 
-A deploy makes services match the files, so it would undo these edits without a word.
+A deploy makes services match the files, so it would silently undo these edits.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -23,7 +23,7 @@ from shoal.model.spec_differences import named_fields
 from shoal.model.stack_labels import IMAGE_LABEL
 
 MAX_EDITS = 300
-"""Of one app; older ones are forgotten."""
+"""Per app; older edits are dropped."""
 REPLICAS = "replicas"
 EXISTENCE = "service"
 """The setting that adding or removing a service changes."""
@@ -44,9 +44,9 @@ def edits_of(view: View, app: str) -> tuple[ManualEdit, ...]:
 def with_edit(
     edits: Iterable[ManualEdit], change: SpecChange, caller: Caller, now: datetime
 ) -> tuple[ManualEdit, ...]:
-    """Add the settings that a change touches.
+    """Record the settings that a change modifies.
 
-    Edits that are in effect before it stay, because the update may be rolled back.
+    Edits that were in effect before it are kept, because the update may be rolled back.
     """
     before, after = change
     spec = before or after
@@ -74,7 +74,7 @@ def with_edit(
 
 
 def undone_edits(edits: Iterable[ManualEdit], change: SpecChange) -> Iterator[str]:
-    """Describe each edit of the service that is in effect and that the change would undo."""
+    """Describe each active edit of the service that the change would undo."""
     before, after = change
     spec = before or after
     own = [edit for edit in edits if spec is not None and edit.service == spec.name]
@@ -91,7 +91,7 @@ def undone_edits(edits: Iterable[ManualEdit], change: SpecChange) -> Iterator[st
 
 
 def _subject(edit: ManualEdit, spec: ServiceSpec | None) -> str:
-    """Values are named only if they cannot be secret."""
+    """Describe an edit, including its value only if that cannot be secret."""
     if spec is None or edit.setting == EXISTENCE:
         return "the service, " + ("added" if edit.value else "removed")
     if not edit.value:
@@ -147,7 +147,7 @@ def _container_items(container: ContainerSpec) -> Iterator[tuple[str, str]]:
 
 
 def _without_empty(value: object) -> object:
-    """The docker CLI sends empty objects for the parts of a spec that it leaves alone."""
+    """Drop empty objects, which the docker CLI sends for unset parts of a spec."""
     if not isinstance(value, dict):
         return value
     pruned = {key: _without_empty(item) for key, item in value.items()}

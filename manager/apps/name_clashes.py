@@ -12,11 +12,11 @@ from shoal.model.spec.service import ServiceSpec
 
 _NAMED = 5
 _Names = dict[str, set[str]]
-"""By DNS name, the services that answer to it."""
+"""Service names, keyed by the DNS name that resolves to them."""
 
 
 def name_clash_notices(view: View, app: str) -> list[str]:
-    """Return a notice for each such name; `view` is the cluster after the deploy."""
+    """Return a notice for each DNS name clash; `view` is the state after the deploy."""
     notices: list[str] = []
     for identity in sorted(_networks(view.services_of_app(app))):
         network = view.network(identity)

@@ -1,4 +1,4 @@
-"""Asks for larger networks if an app needs more addresses than they have. Pure."""
+"""Requests larger networks when an app needs more IP addresses than they have. Pure."""
 
 from collections.abc import Iterator
 from datetime import datetime
@@ -22,7 +22,7 @@ def growth_changes(
 ) -> Iterator[tuple[Network, list[Change]]]:
     """Yield the app's networks that are too small; `view` is the cluster after the deploy.
 
-    A new network gets room for updates too. An existing one grows only if it has to.
+    A new network also gets headroom for rolling updates. An existing one grows only when full.
     """
     cluster = view.cluster()
     for network in visible_networks(view):
@@ -60,7 +60,7 @@ def _is_automatic(network: Network) -> bool:
 
 
 def _addresses(view: View, service: Service) -> int:
-    """A job's tasks release their addresses when they end."""
+    """Count a service's IP addresses. Job tasks release theirs when they exit."""
     tasks = readiness_of(view, service).desired
     virtual_ips = int(endpoint_of(service.spec).mode != "dnsrr")
     return virtual_ips + (min(tasks, 1) if is_job(service.spec) else tasks)

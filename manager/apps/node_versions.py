@@ -1,4 +1,4 @@
-"""Refuses a deploy that needs a feature which the version of some node lacks."""
+"""Rejects a deploy that needs a feature which an older node lacks."""
 
 import asyncio
 from collections.abc import Callable
@@ -26,12 +26,12 @@ _BEFORE_0_3 = ("shoal-0.1.", "shoal-0.2.")
 
 
 class Feature(msgspec.Struct, frozen=True):
-    """Something in a service spec that nodes before 0.3 do not implement.
+    """A service spec feature that nodes before 0.3 do not implement.
 
     Attributes:
         name: completes the sentence "service web uses ...".
-        needs_answer: an old node would do harm with it, such as start a task on empty data. So
-            a node that is up and does not report its version blocks the deploy too.
+        needs_answer: an old node would cause damage, such as starting a task on empty data. So
+            a ready node that does not report its version also blocks the deploy.
     """
 
     name: str
@@ -40,7 +40,6 @@ class Feature(msgspec.Struct, frozen=True):
 
 
 FEATURES = (
-    # One row for each feature.
     Feature("x-shoal-overlap", lambda spec: is_on(spec.labels, OVERLAP)),
     Feature("a namespace of another service", is_sidecar),
     Feature("a fixed address or an interface setting", has_endpoint_options),
@@ -55,9 +54,9 @@ class _Version(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 async def check_node_versions(view: View, plan: DeployPlan, ask: AskAgent) -> None:
-    """Raise `InvalidArgument` if the plan needs newer nodes. Nodes that are down do not count.
+    """Raise `InvalidArgument` if the plan needs newer nodes. Nodes that are down are ignored.
 
-    Nodes are asked only if a service begins to use a feature, or a network gets a subnet.
+    Nodes are queried only if a service starts using a feature, or a network gets a new subnet.
     """
     new_uses = [
         (after, feature)
@@ -90,7 +89,7 @@ async def check_node_versions(view: View, plan: DeployPlan, ask: AskAgent) -> No
 
 
 async def _old_and_silent_nodes(view: View, ask: AskAgent) -> tuple[list[str], list[str]]:
-    """Return the ready nodes that run a version before 0.3, and those that do not answer."""
+    """Return the ready nodes that are older than 0.3, and the unresponsive ones."""
     old: list[str] = []
     silent: list[Node] = []
     connections = asyncio.Semaphore(_AT_ONCE)

@@ -1,4 +1,4 @@
-"""Asks nodes what they have at host paths. Only admins may learn that."""
+"""Queries nodes for the state of host paths. Admins only."""
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
@@ -27,7 +27,7 @@ _AT_ONCE = 16
 
 
 async def survey_paths(view: View, ask: AskAgent, paths: Iterable[str]) -> PathSurvey:
-    """Return the state of each absolute path on each node; `UNKNOWN` where there is no answer.
+    """Return each absolute path's state on each node; `UNKNOWN` without a response.
 
     Raises:
         PermissionDenied: the caller is a deployer.
@@ -66,7 +66,7 @@ async def _states(node: Node, paths: Sequence[str], ask: AskAgent) -> Mapping[st
             status, body = await ask(node.id, f"{HOST_PATHS_PATH}?{query}", {})
     except (ClusterError, TimeoutError):
         return unknown("it does not answer")
-    if status != 200:  # a worker of version 0.2 refuses what it takes for a manager's route
+    if status != 200:  # a 0.2 worker rejects this as a manager route
         return unknown(OLD_VERSION if status in (404, 501, 503) else f"status {status}")
     try:
         states = msgspec.json.decode(body, type=dict[str, PathState])

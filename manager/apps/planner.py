@@ -1,4 +1,4 @@
-"""Carries a deploy out on a draft of the cluster, to find every refusal before the first write.
+"""Simulates a deploy on a draft of the cluster, to find all errors before any write.
 
 The checks are those of the Engine API. Nothing here awaits or writes.
 """
@@ -57,7 +57,7 @@ from shoal.model.volumes.data_mounts import Storage, data_mounts
 
 
 class Action(StrEnum):
-    """What happens to an object. A service is recreated if its mode changes."""
+    """A planned action on an object. A service is recreated if its mode changes."""
 
     CREATE = "create"
     UPDATE = "update"
@@ -81,7 +81,7 @@ class ObjectStep(msgspec.Struct, frozen=True):
 
 
 class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
-    """What happens to one service; `before` is the service as it was when this was planned."""
+    """The planned action on one service; `before` is the service at planning time."""
 
     action: Action
     spec: ServiceSpec
@@ -101,23 +101,24 @@ class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def new_storage(self) -> list[Storage]:
-        """The named volumes and host paths that the service begins to write to."""
+        """The named volumes and host paths that the service newly writes to."""
         old = data_mounts(self.before.spec).values() if self.before is not None else ()
         new = dict.fromkeys(data_mounts(self.spec).values())
         return [storage for storage in new if storage not in old]
 
 
 class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
-    """A deploy that the cluster accepts.
+    """A validated deploy plan.
 
     Attributes:
         version: the app's newest version once `version_changes` are written.
-        is_last_version: that is the one to deploy. If not, an earlier one runs and stays.
-        all_changes: those of networks, secrets, configs and services, as if made at once.
-        extended_networks: those that get a further subnet.
-        notices: those that only the plan shows, beside the notices of the target.
+        is_last_version: `version` is the one to deploy. If false, an earlier version keeps
+            running.
+        all_changes: the combined changes to networks, secrets, configs and services.
+        extended_networks: the networks that get an additional subnet.
+        notices: the plan's own notices, in addition to the target's.
         details: notices that only a dry run shows.
-        placement_changes: those of `version_changes` that the scheduler reads.
+        placement_changes: the part of `version_changes` that the scheduler reads.
     """
 
     objects: tuple[ObjectStep, ...]
@@ -136,7 +137,7 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
 def service_change(
     view: View, spec: ServiceSpec, now: datetime, ids: IdSource
 ) -> Service | None:
-    """Return the service to store; None if it has this spec and its update is not paused."""
+    """Return the service to store; None if it is unchanged and not paused."""
     present = view.service_named(spec.name)
     if present is None:
         return new_service(view, spec, ServiceID(ids.new()), now)
@@ -157,7 +158,7 @@ def _check_owner(present: Service, spec: ServiceSpec) -> None:
 
 
 class Planner:
-    """Makes one plan."""
+    """Builds the plan of one deploy."""
 
     def __init__(
         self, view: Tables, target: Target, sealer: Sealer, now: datetime, ids: IdSource
@@ -175,7 +176,7 @@ class Planner:
         self._addresses = PlannedAddresses()
 
     def plan(self) -> DeployPlan:
-        """Return the plan. Raises `InvalidArgument` with a line for each refusal."""
+        """Return the plan. Raises `InvalidArgument` with a line for each error."""
         for stage in (
             self._plan_objects,
             self._plan_addresses,
@@ -241,7 +242,7 @@ class Planner:
         self._apply(*self._addresses.changes)
 
     def _check_addresses(self) -> None:
-        # A service that waits for others might wait for the one that needs its address.
+        # A service with dependencies might be waiting for the one that needs its IP address.
         releasing = [
             name
             for name, step in self._steps.items()
@@ -259,14 +260,14 @@ class Planner:
                     action=Action.REMOVE, spec=orphan.spec, before=orphan
                 )
         waiting = list(self._target.app.services.values())
-        while waiting:  # a service may need a port that a later one gives up
+        while waiting:  # a service may need a port that a later one releases
             self._refusals.clear()
             for service in waiting:
                 with self._checking("service", short_name(service.spec)):
                     self._steps[service.spec.name] = self._plan_service(service)
             if len(self._refusals) == len(waiting):
                 return
-            waiting = [one for one in waiting if one.spec.name not in self._steps]
+            waiting = [pending for pending in waiting if pending.spec.name not in self._steps]
 
     def _plan_service(self, service: AppService) -> ServiceStep:
         before = self._view.service_named(service.spec.name)
@@ -296,7 +297,7 @@ class Planner:
         )
 
     def _plan_network_sizes(self) -> tuple[str, ...]:
-        """Add to the steps of networks that are too small. Return those that exist already."""
+        """Grow networks that are too small. Return the names of those that already exist."""
         extended = []
         steps = {(step.kind, step.name): step for step in self._objects}
         for network, changes in list(
@@ -311,7 +312,7 @@ class Planner:
         return tuple(extended)
 
     def _check_orphans(self) -> None:
-        """Refuse to start a renamed service on the files that its predecessor writes to."""
+        """Refuse to start a renamed service on data that the old service still writes."""
         writers = {
             storage: orphan.spec.name
             for orphan in filter(None, map(self._view.service_named, self._target.orphans))
@@ -330,7 +331,7 @@ class Planner:
         ]
 
     def _force_update(self, service: AppService, spec: ServiceSpec, before: Service) -> int:
-        """Return the present counter, or a higher one if the same tasks have to start again."""
+        """Return the `force_update` counter, incremented if unchanged tasks must restart."""
         count = before.spec.task_template.force_update
         if not compare_specs(before.spec, with_force_update(spec, count))[0]:
             return count
@@ -345,12 +346,12 @@ class Planner:
             return count + 1
         for last in versions.stored_versions(self._view, self._target.app.name)[-1:]:
             if last.state is VersionState.UNFINISHED and spec.name in last.services:
-                # A restart that an interrupted deploy still owes.
+                # An interrupted deploy left this restart pending.
                 return max(count, last.services[spec.name].task_template.force_update)
         return count
 
     def _gets_new_tasks(self, name: str) -> bool:
-        """Whether the plan replaces a service's tasks, or those whose namespaces they share."""
+        """Whether the plan replaces the tasks of a service or of its namespace owners."""
         step = self._steps.get(name)
         owners = owner_names(step.spec) if step is not None else ()
         return (step is not None and step.replaces_tasks) or any(
@@ -358,19 +359,22 @@ class Planner:
         )
 
     def _plan_version(self) -> None:
-        """Add the version, unless it is the last one already; that stops earlier deploys."""
+        """Add the version unless it is already the latest.
+
+        This supersedes unfinished deploys.
+        """
         app, draft = self._target.app.name, self._draft
         if (unstored := versions.unstored_version(self._view, app)) is not None:
             self._apply(*versions.adding(draft, unstored))
         stored, version = versions.stored_versions(draft, app), self._new_version()
-        unfinished = [one for one in stored if one.state is VersionState.UNFINISHED]
+        unfinished = [earlier for earlier in stored if earlier.state is VersionState.UNFINISHED]
         is_same = all(step.action is Action.KEEP for step in self._steps.values())
         if stored and stored[-1].services == version.services:
             if not is_same and stored[-1].state is VersionState.FAILED:
                 again = replace(stored[-1], state=VersionState.UNFINISHED, updated_at=self._now)
                 self._apply(Update(again))
         elif unfinished or not is_same or not versions.current_number(self._view, app):
-            self._apply(*(Update(self._closed(one)) for one in unfinished))
+            self._apply(*(Update(self._closed(earlier)) for earlier in unfinished))
             self._apply(*versions.adding(draft, version))
 
     def _plan_bind_record(self) -> None:
@@ -380,7 +384,7 @@ class Planner:
         )
 
     def _closed(self, version: AppVersion) -> AppVersion:
-        """End an unfinished version. It may have come to run after its client had left."""
+        """Close an unfinished version. It may have succeeded after its client disconnected."""
         version = versions.settled(self._view, version)
         if version.state is VersionState.UNFINISHED:
             return replace(version, state=VersionState.SUPERSEDED)
@@ -394,9 +398,9 @@ class Planner:
         before = versions.current_specs(self._view, version.app)
         waits = dict(version.depends_on) | {
             name: {
-                one.service: one.condition.value
-                for one in step.depends_on
-                if one.required or restores
+                dependency.service: dependency.condition.value
+                for dependency in step.depends_on
+                if dependency.required or restores
             }
             for name, step in self._steps.items()
             if name not in self._target.reseeded

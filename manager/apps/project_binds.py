@@ -1,4 +1,4 @@
-"""Resolves the binds of the project's folder for a plan or a deploy.
+"""Resolves the bind mounts of the project directory for a plan or a deploy.
 
 See `shoal.model.apps.project_binds`, and "Binds of the project's folder" in
 docs/design/apps.md.
@@ -59,7 +59,7 @@ class ProjectBinds:
         self._states: dict[str, VolumeState] = {}
 
     async def roots(self) -> list[BindRoot]:
-        """Return the paths whose files the client has to describe."""
+        """Return the paths that the client must scan."""
         _, layout, roots = await self._survey(await self._document(has_files=True))
         return [
             BindRoot(
@@ -74,7 +74,7 @@ class ProjectBinds:
         ]
 
     async def resolved(self) -> tuple[AppSpec, BindOutcome]:
-        """Return the project, with the mounts of binds in the specs of the chosen services."""
+        """Return the app with bind mounts added to the selected services' specs."""
         document = await self._document(has_files=bool(self._request.binds))
         app, layout, roots = await self._survey(document)
         if refusals := [refusal for root in roots.values() for refusal in root.refusals()]:
@@ -114,7 +114,10 @@ class ProjectBinds:
         return {key: service for key, service in app.services.items() if key in keys}
 
     async def _document(self, *, has_files: bool) -> Document:
-        """For a client that sends no files, absolute paths keep their meaning."""
+        """Return the document with project paths made relative.
+
+        If the client sends no files, absolute paths keep their meaning.
+        """
         document, origin = self._request.document, self._request.origin
         if origin is None:
             return document
@@ -132,7 +135,7 @@ class ProjectBinds:
             view, [volume.name for volume in self._known.values()], self._ask
         )
         mounted = bind_volumes(self._current.values())
-        # A service that a profile leaves out keeps running, and may write at any time.
+        # A service of an inactive profile keeps running, and may write at any time.
         inactive = set(map(service_key, request.inactive_services))
         in_use = bind_volumes(s for s in self._current.values() if short_name(s) in inactive)
         written = frozenset(in_use).union(
@@ -162,7 +165,7 @@ class ProjectBinds:
         return app, layout, roots
 
     async def _root(self, layout: Layout, path: str, uses: Sequence[_Use]) -> Root:
-        """`uses` are the binds that show the path, first those of the chosen services."""
+        """Build a `Root`. `uses` are the binds of the path, selected services first."""
         volume = layout.volumes.get(path)
         name = volume.name if volume is not None else ""
         state = self._states.get(name, VolumeState())
@@ -186,7 +189,7 @@ class ProjectBinds:
     def _current_images(
         self, uses: Sequence[_Use], volume: str, sharing: Sequence[ServiceSpec]
     ) -> Images | None:
-        """Return the images that services have for a path; None if none mounts it."""
+        """Return the images that currently back a path; None if no service mounts it."""
         running = [(self._current[s.name], bind) for s, bind in uses if s.name in self._current]
         if volume:
             return seeds_of([*(spec for spec, _ in running), *sharing]).get(volume)

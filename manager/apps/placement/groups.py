@@ -1,7 +1,7 @@
-"""Joins an app's services to groups that run on one node.
+"""Groups an app's services that should run on the same node.
 
-Services are joined as long as a node is left that suits them all: first those that cannot work
-apart, then those that merely should be together. So constraints, data and running tasks win.
+Services are merged while some node suits them all: first those that must be co-located, then
+those that only should be. So constraints, data and running tasks take precedence.
 """
 
 from collections import defaultdict
@@ -31,7 +31,7 @@ from shoal.model.volumes.data_mounts import is_data_path
 from shoal.model.volumes.local_volumes import local_volumes, volumes_of_slot
 
 _RUNTIME_DIRECTORIES = ("/run/", "/var/run/", "/dev/shm/")  # noqa: S108
-"""Services share directories there for their sockets."""
+"""Services share Unix sockets through directories under these paths."""
 
 
 class Reason(Enum):
@@ -57,10 +57,10 @@ class Candidate(msgspec.Struct, kw_only=True, eq=False):
 
     Attributes:
         required: the nodes that constraints and data allow.
-        possible: those of them that also need no running task to move.
+        possible: the subset of those nodes that needs no running task to move.
         suitable: the nodes that could run a task of each member now.
         has_data: a member has a local volume or a pinned path.
-        is_settled: a member has data or tasks already.
+        is_settled: a member already has data or tasks.
         left: as in `NodeGroup`.
     """
 
@@ -78,7 +78,7 @@ class Candidate(msgspec.Struct, kw_only=True, eq=False):
 
 
 class Grouping:
-    """`by_service` has the group of each service that can be on one node."""
+    """Builds the groups. `by_service` maps each single-node service to its group."""
 
     def __init__(
         self, view: View, members: Sequence[Member], needs: Sequence[PathNeed], room: Room
@@ -102,7 +102,7 @@ class Grouping:
             self._join(link)
 
     def volume_nodes(self, member: Member) -> dict[str, Nodes]:
-        """Return the nodes of those volumes of a service that exist."""
+        """Return the nodes of each existing volume of a service."""
         names = list(local_volumes(member.spec, self._is_shared))
         if member.before is not None:
             expanded = volumes_of_slot(member.before, 1, self._is_shared)
@@ -176,9 +176,9 @@ class Grouping:
                 yield Link(Reason.DIRECTORY, names, f"host path {need.path}")
 
     def _join(self, link: Link) -> None:
-        """Each service joins the first of the link's groups that it can."""
+        """Merge each service into the first compatible group of the link."""
         names = [name for name in link.services if name in self.by_service]
-        if link.reason is not Reason.SOCKET:  # there the socket's user comes first
+        if link.reason is not Reason.SOCKET:  # socket links list the socket's user first
             names.sort(key=lambda name: len(self.by_service[name].possible))
         joined: list[Candidate] = []
         for name in names:

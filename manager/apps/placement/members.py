@@ -1,4 +1,4 @@
-"""The services of an app as a deploy leaves them, with the nodes on which they run now."""
+"""An app's services as they will be after a deploy, with their current nodes."""
 
 from collections.abc import Mapping, Sequence
 
@@ -22,14 +22,14 @@ from shoal.model.spec.service import ServiceSpec
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True):
-    """One service.
+    """A service being placed.
 
     Attributes:
         is_changed: the deploy creates or updates it.
-        is_replaced: none of its tasks stays.
-        running: the nodes of its present tasks.
+        is_replaced: all its tasks are replaced.
+        running: the nodes of its current tasks.
         allowed: the nodes that its constraints allow and that it has not abandoned.
-        rules: the stored ones, by path.
+        rules: its stored path rules, by path.
         must_exist: the paths with `create_host_path: false`.
     """
 
@@ -48,7 +48,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def members_of(view: View, target: Target, steps: Sequence[ServiceStep]) -> list[Member]:
-    """Return all services of the app, also those that the deploy leaves alone."""
+    """Return all services of the app, including those the deploy does not change."""
     record = view.keyed(AppPlacement, target.app.name)
     planned = {
         service.spec.name: ServiceStep(action=Action.KEEP, spec=service.spec, before=service)
@@ -85,7 +85,10 @@ def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathR
 
 
 def staying_tasks(view: View, step: ServiceStep) -> list[Task]:
-    """Return the tasks that go on; new constraints replace only those that they rule out."""
+    """Return the tasks that keep running.
+
+    New constraints replace only tasks that violate them.
+    """
     if step.before is None or step.action in (Action.REMOVE, Action.RECREATE):
         return []
     if not compare_specs(step.before.spec, step.spec)[1]:
@@ -99,7 +102,7 @@ def staying_tasks(view: View, step: ServiceStep) -> list[Task]:
 
 
 def nodes_using(view: View, member: Member, path: str) -> frozenset[NodeID]:
-    """Return where the service's tasks use a path; without a stored rule also where one did."""
+    """Return the nodes whose tasks use a path, or last did if it has no stored rule."""
     tasks = view.tasks_of_service(member.before.id) if member.before is not None else ()
     users = [t for t in tasks if has_started(t) and path in host_paths(t.service_spec)]
     current = [task for task in users if task.wanted and not task.ended]

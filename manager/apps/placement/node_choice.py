@@ -14,7 +14,7 @@ from shoal.model.states import NodeRole
 
 
 class NodeChoice:
-    """`me` is the manager to which the deploy was sent."""
+    """Assigns nodes to groups. `me` is the manager that received the deploy."""
 
     def __init__(self, view: View, app: str, me: NodeID, room: Room) -> None:
         self._view = view
@@ -37,7 +37,7 @@ class NodeChoice:
                 )
 
     def choose(self, groups: Iterable[Candidate]) -> dict[Candidate, NodeID]:
-        """Groups with the least choice come first, and attract the others."""
+        """Place the most constrained groups first; the others prefer their nodes."""
         ordered = sorted(
             groups, key=lambda g: (len(g.possible) > 1, not _wants_me(g), not g.needs)
         )
@@ -87,7 +87,10 @@ class NodeChoice:
 
 
 def _wants_me(group: Candidate) -> bool:
-    """The user's browser, reverse proxy and files are most likely where the deploy is sent."""
+    """Whether to prefer the manager that received the deploy.
+
+    The user's browser, reverse proxy and files are most likely there.
+    """
     return bool(group.reasons & {Reason.LOOPBACK, Reason.SOCKET}) or any(
         need.use is PathUse.PINNED and need.present for need in group.needs
     )

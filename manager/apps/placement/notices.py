@@ -1,4 +1,4 @@
-"""Tells the user which services an app keeps on one node, and which it could not."""
+"""Notices about which of an app's services are co-located, and which could not be."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -20,7 +20,7 @@ def group_notices(
     is_cluster = sum(1 for _ in view.nodes()) > 1
     for link in grouping.links:
         groups = {name: grouping.by_service.get(name) for name in link.services}
-        # Only the socket's first user decides where that app is kept.
+        # Only the socket's first user determines the app's node.
         leaders = list(groups.values())[: 1 if link.reason is Reason.SOCKET else None]
         main = next((group for group in leaders if group in nodes), None)
         home = nodes[main] if main is not None else None

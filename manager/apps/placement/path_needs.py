@@ -1,4 +1,4 @@
-"""Decides for each host path of each service how it is used, and which nodes it allows."""
+"""Classifies each service's host paths, and finds the nodes that each path allows."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -25,13 +25,13 @@ _NOT_ASKED = PathState(kind=PathKind.UNKNOWN, error="it was not asked")
 
 
 class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
-    """One path of one service.
+    """One host path of one service.
 
     Attributes:
-        states: of all nodes.
-        using: the nodes on which the service uses it already.
+        states: the path's state on every node.
+        using: the nodes on which the service already uses it.
         pin: the node that has the service's data, with its host name.
-        root: the topmost writable path of the app that has this one at or below it.
+        root: the app's topmost writable path that contains or equals this one.
     """
 
     member: Member
@@ -62,7 +62,7 @@ class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def holders(self) -> Nodes:
-        """The nodes that have the content, as far as that is known."""
+        """The nodes that are known to have the content."""
         if self.on_network:
             return self.on_network & (self.present | self.creatable)
         rule = self.member.rules.get(self.path)
@@ -73,7 +73,7 @@ class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def may_create(self) -> bool:
-        """A directory must not take the place of a file, a socket or a device."""
+        """Whether the path may be created as a directory: not for a file, socket or device."""
         return not (
             self.host_path.is_device
             or self.path in self.member.must_exist
@@ -104,7 +104,7 @@ class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def path_needs(view: View, members: Sequence[Member], survey: PathSurvey) -> list[PathNeed]:
-    """Return the needs for the paths in the survey."""
+    """Return a `PathNeed` for each service and surveyed path."""
     needs = [
         PathNeed(
             member=member,
@@ -138,7 +138,7 @@ def _with_use(view: View, need: PathNeed, written: set[str]) -> PathNeed:
         return replace(need, use=PathUse.PINNED, root=min(roots, key=len), pin=pin)
     spec, is_writable = need.member.spec, need.host_path.is_writable
     stored, allowed = need.member.rules.get(need.path), need.member.allowed
-    # An empty directory attracts tasks only if the user has made it.
+    # Prefer a node with an empty directory only if the user created it.
     was_created = stored is not None and stored.use is PathUse.PER_NODE
     is_unused = was_created or is_spread(spec) or not is_data_path(need.path)
     is_anywhere = (
@@ -152,7 +152,7 @@ def _with_use(view: View, need: PathNeed, written: set[str]) -> PathNeed:
 
 
 def _pins(view: View, need: PathNeed) -> Iterator[tuple[NodeID, str]]:
-    """Yield the nodes on which the app has written to the path, unless it is gone there."""
+    """Yield the nodes where the app has written to the path, unless it was deleted."""
     member = need.member
     for identity, hostname in _earlier_nodes(view, need):
         state = need.states.get(identity)

@@ -1,4 +1,4 @@
-"""Turns the need for a path into its rule and its line in the plan, or into a refusal."""
+"""Turns a `PathNeed` into a placement rule and a line in the plan, or into an error."""
 
 from collections.abc import Iterable
 
@@ -31,9 +31,9 @@ def _name(view: View, identity: NodeID) -> str:
 
 
 class PathOutcome:
-    """What becomes of one path of one service.
+    """The placement result for one host path of one service.
 
-    `chosen` is the node of the service's group; `possible` are all that it could have had.
+    `chosen` is the node of the service's group; `possible` are all its candidates.
     """
 
     def __init__(
@@ -44,7 +44,8 @@ class PathOutcome:
         self._possible = possible
         self._subject = f"device {need.path}" if need.host_path.is_device else need.path
         self._known = (need.holders | need.present) & need.member.allowed
-        # Among nodes that cannot be asked, the first task that starts shows where the path is.
+        # If the candidates cannot be queried, the first task that starts reveals where the path
+        # is.
         is_guess = chosen in need.unknown - need.holders and len(possible) > 1
         self._chosen = need.pin[0] if need.pin is not None else None if is_guess else chosen
 
@@ -89,7 +90,7 @@ class PathOutcome:
 
     @property
     def refusal(self) -> str:
-        """Say why the service cannot start, or could start on the wrong data; "" if neither."""
+        """Why the service cannot start or might use the wrong data; "" if neither."""
         need, allowed = self._need, self._need.member.allowed
         if need.pin is not None:
             is_ruled_out = self._view.node(need.pin[0]) and need.pin[0] not in allowed

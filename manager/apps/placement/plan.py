@@ -1,4 +1,4 @@
-"""Makes the `AppPlacement` that a deploy writes together with its version."""
+"""Builds the `AppPlacement` that a deploy writes together with its version."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -26,11 +26,14 @@ from shoal.model.host_paths import api_sockets, host_paths
 from shoal.model.ids import NodeID
 
 _KEPT_PINS = 200
-"""Of paths that the app no longer mounts."""
+"""The limit on pins kept for paths that the app no longer mounts."""
 
 
 def has_placement(view: View, target: Target) -> bool:
-    """An edit or a rollback leaves a stack of `docker stack deploy` as in Swarm."""
+    """Whether placement applies.
+
+    A `docker stack deploy` stack keeps Swarm's behavior through edits and rollbacks.
+    """
     record = view.keyed(AppPlacement, target.app.name)
     is_project = not (target.is_edit or target.restores)
     return is_project or (record is not None and not record.is_removed)

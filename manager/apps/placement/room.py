@@ -1,4 +1,4 @@
-"""Whether a node has room for several services at once."""
+"""Checks whether a node has capacity for several services at once."""
 
 from collections.abc import Sequence
 
@@ -17,7 +17,7 @@ from shoal.model.ids import NodeID
 
 
 class Usage(msgspec.Struct, frozen=True):
-    """What new tasks reserve together. A host port that is listed twice fits nowhere."""
+    """The combined reservations of new tasks. A duplicate host port fits on no node."""
 
     nano_cpus: int = 0
     memory_bytes: int = 0
@@ -32,7 +32,7 @@ class Usage(msgspec.Struct, frozen=True):
 
 
 class Room:
-    """The free resources of nodes once the tasks that the deploy stops are gone."""
+    """The free resources of nodes, excluding the tasks that the deploy stops."""
 
     def __init__(self, view: Tables, steps: Sequence[ServiceStep]) -> None:
         self._view = Draft(view)

@@ -160,7 +160,7 @@ def test_one_fault_is_one_line_with_its_place(web: dict[str, Any], sentence: str
 def test_large_documents_get_short_refusals() -> None:
     with pytest.raises(InvalidArgument, match="at most 500, not 501"):
         convert("app", {"services": {f"s{number}": {} for number in range(501)}}, {}, {})
-    with pytest.raises(InvalidArgument, match="only the first 100 faults"):
+    with pytest.raises(InvalidArgument, match="only the first 100 errors"):
         app_of({f"key{number}": 1 for number in range(10_000)})
 
 
