@@ -1,7 +1,7 @@
-"""Begins deploys and rollbacks, and answers dry runs. Called by `manager.api.apps`.
+"""Starts deploys and rollbacks, and serves dry runs. Called by `manager.api.apps`.
 
-Plans are made in a thread, on a copy of the cluster: a large app takes seconds, and a leader
-that is busy for so long loses its lease.
+Planning runs in a thread, on a copy of the cluster state: a large app takes seconds, and a
+leader blocked that long loses its lease.
 """
 
 import asyncio
@@ -62,7 +62,7 @@ _BATCH_OBJECTS = 200
 
 
 class UnconfirmedRisks(Conflict):
-    """The client wants to ask its user about risky changes first. Nothing was written."""
+    """The client must confirm risky changes first. Nothing was written."""
 
     def __init__(self, risks: tuple[RiskyChange, ...]) -> None:
         super().__init__("; ".join(risk.message for risk in risks))
@@ -79,7 +79,7 @@ class Deployer:
         self._ask_agent = ask_agent
 
     async def project(self, app: str, request: DeployRequest) -> Target:
-        """Return what a project asks for, with its images pinned."""
+        """Return the deploy target for a project, with its images pinned."""
         spec, binds = await (await self._binds(app, request)).resolved()
         pinner = ImagePinner(self._memory, self._operations.me, self._ask_agent, request)
         target = await self.with_volumes_checked(project_target(self._memory, spec, request))
@@ -104,7 +104,7 @@ class Deployer:
         return origin_of(KeptFiles(self._operations, self._clock).read(app_owner(app)))
 
     async def with_volumes_checked(self, target: Target) -> Target:
-        """A host reports a volume that was just created with its next heartbeat."""
+        """Check external volumes, waiting one heartbeat for newly created ones."""
         app = (await self._with_options_checked(target)).app
         wait = heartbeat_interval(self._memory.cluster()).total_seconds() + _REPORT_SECONDS
         deadline = self._clock.monotonic() + wait
@@ -117,17 +117,19 @@ class Deployer:
             await asyncio.sleep(1)
 
     async def _with_options_checked(self, target: Target) -> Target:
-        """A rollback is never refused, nor is a mismatch that a service has already."""
+        """Check volume options. Rollbacks and existing mismatches only get a notice."""
         app = target.app
         specs = (service.spec for service in app.services.values())
         found = await changed_volumes(self._memory, specs, self._ask_agent)
-        if refusals := [each.sentence for each in found if each.is_new and not target.restores]:
+        if refusals := [
+            change.sentence for change in found if change.is_new and not target.restores
+        ]:
             raise InvalidArgument.listing(refusals)
-        notices = (*app.notices, *(each.sentence for each in found))
+        notices = (*app.notices, *(change.sentence for change in found))
         return replace(target, app=replace(app, notices=notices))
 
     async def version(self, app: str, request: RollbackRequest) -> Target:
-        """Return what a rollback asks for."""
+        """Return the deploy target for a rollback."""
         await self._operations.barrier.wait()
         version = rollback_version(self._memory, app, request.version)
         target = replace(version_target(self._memory, version), confirmed=request.confirmed)
@@ -135,7 +137,7 @@ class Deployer:
         return with_credentials(await self._with_options_checked(target), request.credentials)
 
     async def mark_failed(self, app: str, number: str) -> None:
-        """Note that a version does not work although its tasks run, for later rollbacks."""
+        """Mark a version as failed although its tasks run, for later rollbacks."""
 
         def decide() -> tuple[Group, None]:
             version = self._memory.keyed(AppVersion, f"{app}/{number}")
@@ -147,7 +149,7 @@ class Deployer:
         await self._operations.writer.write(decide)
 
     async def dry_run(self, target: Target) -> Plan:
-        """Say what a deploy would do, or refuse it as the deploy would."""
+        """Return what a deploy would do, or raise the errors that it would raise."""
         copy, plan = await self._plan(target)
         expected = await asyncio.to_thread(
             forecast, copy, plan, self._clock.now(), self._operations.ids
@@ -157,9 +159,9 @@ class Deployer:
         return Plan(changes=changes, notices=notices, risks=plan.risks)
 
     async def begin(self, target: Target, patience: int) -> Rollout:
-        """Check everything, then write all but the services; mostly that is one transaction.
+        """Validate, then write everything but services, usually in one transaction.
 
-        A service may go without progress for `patience` seconds; 0 means the defaults.
+        `patience` is how many seconds a service may make no progress; 0 uses the defaults.
         """
         if not 0 <= patience <= MAX_TIMEOUT:
             raise InvalidArgument(
@@ -186,7 +188,7 @@ class Deployer:
                     self._operations, self._clock, target, plan, timeout, self._ask_agent
                 )
             copy, plan = await self._plan(target)
-        raise Conflict(f"somebody else keeps changing app {target.app.name}; try again")
+        raise Conflict(f"another client keeps changing app {target.app.name}; try again")
 
     async def _record(self, target: Target, plan: DeployPlan) -> None:
         records = AppRecords(self._operations, self._clock, target.app.name)
@@ -221,7 +223,10 @@ class Deployer:
         return copy, await self._placed(copy, target, planned)
 
     async def _placed(self, copy: Tables, target: Target, plan: DeployPlan) -> DeployPlan:
-        """A deployer changes no service with a host path, and learns nothing about one."""
+        """Add host path placement to the plan.
+
+        A deployer cannot change services with host paths, and gets no information about them.
+        """
         if not has_placement(copy, target):
             return plan
         paths = () if caller_is_limited() else paths_to_survey(copy, target, plan)
@@ -231,15 +236,20 @@ class Deployer:
 
 
 def _state_of(view: View, target: Target) -> tuple[object, ...]:
-    """Return what a plan builds on. The rest is checked again with each service's write."""
+    """Return the state that a plan depends on.
+
+    The rest is rechecked with each service's write.
+    """
     app = target.app
-    names = {one.name for one in app.networks} | {one.name for one in app.secrets + app.configs}
+    names = {network.name for network in app.networks} | {
+        payload.name for payload in app.secrets + app.configs
+    }
     objects: list[Network | Secret | Config] = [
         *view.networks(),
         *view.secrets(),
         *view.configs(),
     ]
-    named = [one for one in objects if one.name in names]
+    named = [stored for stored in objects if stored.name in names]
     placement = view.keyed(AppPlacement, app.name)
     addresses = view.keyed(AddressPlan, app.name)
     return (
@@ -252,7 +262,7 @@ def _state_of(view: View, target: Target) -> tuple[object, ...]:
 
 
 def _first_batch(steps: list[ObjectStep]) -> tuple[list[ObjectStep], bool]:
-    """Return the steps for the next transaction, and whether the version can go with them."""
+    """Return the next transaction's steps, and whether the version fits too."""
     size = 0
     for count, step in enumerate(steps, start=1):
         size += sum(len(encode_object(change.object)) for change in step.changes)

@@ -1,4 +1,4 @@
-"""Finds the services whose data a drain of a node takes out of use. Pure."""
+"""Finds the services that lose access to their data when a node is drained. Pure."""
 
 from collections.abc import Iterator
 from shlex import quote

@@ -17,7 +17,10 @@ from shoal.model.volumes.locations import NodeVolumes
 
 
 def missing_volumes(view: View, app: AppSpec) -> tuple[list[str], list[str]]:
-    """Return refusals, and notices where it is not known. What is mounted already passes."""
+    """Return refusals for missing volumes, and notices for uncertain ones.
+
+    Volumes that are already mounted pass.
+    """
     refusals, notices = [], []
     for spec in (service.spec for service in app.services.values()):
         present = view.service_named(spec.name)
@@ -43,7 +46,7 @@ def named_volumes(spec: ServiceSpec) -> set[str]:
 
 
 def _hosts_without(view: View, spec: ServiceSpec, volume: str) -> list[Node]:
-    """Return the hosts that may get a task although they have not reported the volume."""
+    """Return the eligible nodes that have not reported the volume."""
     suitable = [node for node in view.nodes() if meets_constraints(spec, node)]
     reports = [report_of(view, node.id) for node in suitable]
     follows_it = not is_global(spec) and volume in local_volumes(spec)

@@ -1,6 +1,7 @@
 """Finds binds that name the project's folder by an absolute path, such as `${PWD}/conf`.
 
-If the folder is on a laptop, no node has that path, and the bind travels like a relative one.
+If the folder is on a laptop, no node has that path, so its files are uploaded as for a relative
+bind.
 """
 
 import posixpath
@@ -24,7 +25,7 @@ Document = Mapping[str, Any]
 async def travelling_sources(
     view: View, ask: AskAgent, app: str, document: Document, directory: str
 ) -> set[str]:
-    """Return the absolute sources to treat as relative. What a bind is now, it stays."""
+    """Return the absolute sources to treat as relative. Existing binds keep their kind."""
     specs = list(current_specs(view, app).values())
     mounts = (mount for spec in specs for mount in mounts_in(spec))
     on_hosts = {posixpath.normpath(mount.source) for mount in mounts if mount.type == "bind"}
@@ -50,7 +51,7 @@ def deployed_sources(
     specs: Collection[ServiceSpec],
     volumes: Iterable[str] = (),
 ) -> set[str]:
-    """Return the absolute sources that have travelled in an earlier deploy."""
+    """Return the absolute sources that an earlier deploy uploaded."""
     paths = {*volumes, *bind_volumes(specs)}
     mounts = [mount for spec in specs for mount in mounts_in(spec)]
     targets = {m.target for m in mounts if bind_path(m) or is_uploaded(m.source)}
@@ -90,7 +91,7 @@ def _binds(document: Document, directory: str) -> Iterator[tuple[str, str]]:
 
 
 def _volume_lists(document: Document) -> Iterator[tuple[str, list[Any]]]:
-    """The conversion, which comes later, refuses whatever has another form."""
+    """Yield each service's volume list. Conversion rejects malformed ones later."""
     services = document.get("services")
     for key, service in services.items() if isinstance(services, Mapping) else ():
         if isinstance(service, Mapping) and isinstance(service.get("volumes"), list):

@@ -1,6 +1,6 @@
-"""The dry run: the leader's deciders work on a copy of the cluster, where every task starts.
+"""The dry run: runs the leader's deciders on a cluster copy where every task starts.
 
-Time stands still in the copy, so no deadline passes and no node is lost.
+The clock is frozen in the copy, so no deadline expires and no node is lost.
 """
 
 from collections.abc import Iterator, Sequence
@@ -31,7 +31,9 @@ from shoal.model.states import TaskState
 
 MAX_TASKS = 5000
 _UPDATE_STEPS = 20
-"""A longer rolling update is followed in larger steps, because each looks at all its tasks."""
+"""Longer rolling updates are simulated in larger steps, because each step reads all their
+tasks.
+"""
 _MAX_PASSES = 10 * _UPDATE_STEPS
 _ROWS = tuple(row for row in TABLE if row.decide is not node_health.decide)
 
@@ -41,7 +43,7 @@ class Forecast(NamedTuple):
 
     Attributes:
         later: the cluster afterwards.
-        starts: the services that would get new tasks, with the nodes of those.
+        starts: the services that would get new tasks, with those tasks' nodes.
     """
 
     changes: tuple[PlannedChange, ...]
@@ -50,7 +52,7 @@ class Forecast(NamedTuple):
 
 
 def forecast(today: Tables, plan: DeployPlan, now: datetime, ids: IdSource) -> Forecast:
-    """Follow a plan on a copy of the cluster; `today` is not changed."""
+    """Simulate a plan on a copy of the cluster; `today` is not changed."""
     later = _after(today, (*plan.placement_changes, *plan.all_changes), now, ids)
     changes = (
         *(PlannedChange(kind=s.kind, name=s.name, action=s.action) for s in plan.objects),
@@ -80,7 +82,7 @@ def service_forecast(
 
 def _after(today: Tables, changes: Sequence[Change], now: datetime, ids: IdSource) -> Tables:
     services = [change.object for change in changes if isinstance(change.object, Service)]
-    if (tasks := sum(readiness_of(today, one).desired for one in services)) > MAX_TASKS:
+    if (tasks := sum(readiness_of(today, service).desired for service in services)) > MAX_TASKS:
         raise InvalidArgument(
             f"a dry run follows at most {MAX_TASKS} tasks, and this one has {tasks}; name"
             " fewer services"
@@ -102,7 +104,7 @@ def _without_pauses(view: Tables, change: Change) -> Change:
 
 
 class Simulation:
-    """The control loop without a store, and agents that do at once what they are told."""
+    """The control loop without a store, with simulated agents that act instantly."""
 
     def __init__(self, today: Tables, now: datetime, ids: IdSource) -> None:
         self.view = Draft(today)
@@ -112,7 +114,7 @@ class Simulation:
         self._changed_tasks: dict[TaskID, None] = {}
 
     def run(self, changes: Sequence[Change]) -> None:
-        """Make the changes, and all that follow from them."""
+        """Apply the changes and run until the state settles."""
         self._apply(changes)
         for _ in range(_MAX_PASSES):
             for position, row in enumerate(_ROWS):

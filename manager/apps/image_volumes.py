@@ -1,7 +1,7 @@
 """Finds an image's VOLUME that a service does not mount.
 
-Only a service with one replica hands such a volume on to its next task, and only on that node.
-Only the host of a task is sure to have the image, so it is asked once the task runs.
+Only a single-replica service passes such a volume on to its next task, and only on the same
+node. Only a task's node is certain to have the image, so it is queried once the task runs.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from shoal.model.volumes.locations import OutdatedCopy
 _log = structlog.get_logger(__name__)
 
 _SECONDS = 5.0
-"""For all services together: the verdict waits."""
+"""Timeout for all services together, since it delays the verdict."""
 
 
 class _Mount(SwarmJSON, frozen=True):
@@ -36,7 +36,7 @@ class _Container(SwarmJSON, frozen=True):
 
 
 async def image_volume_notices(view: View, names: Iterable[str], ask: AskAgent) -> list[str]:
-    """Return a sentence for each such volume of these services, as far as hosts answer."""
+    """Return a notice for each unmounted VOLUME, as far as nodes respond."""
     notices = []
     deadline = asyncio.get_running_loop().time() + _SECONDS
     for service in filter(None, map(view.service_named, names)):
@@ -47,7 +47,7 @@ async def image_volume_notices(view: View, names: Iterable[str], ask: AskAgent) 
             async with asyncio.timeout_at(deadline):
                 paths = await _unlisted_volumes(task, ask)
         except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
-            _log.info("image's volumes not known", task=task.id, reason=repr(error))
+            _log.info("failed to read the image's volumes", task=task.id, reason=repr(error))
             continue
         notices += [_notice(view, service, path) for path in paths]
         notices += [
@@ -79,5 +79,7 @@ async def _unlisted_volumes(task: Task, ask: AskAgent) -> list[str]:
         return []
     _, body = await ask(task.node_id, f"/containers/{container.container_id}/json", {})
     mounts = msgspec.json.decode(body, type=_Container).mounts or ()
-    volumes = {posixpath.normpath(one.destination) for one in mounts if one.type == "volume"}
-    return sorted(volumes - {posixpath.normpath(one.target) for one in spec.mounts})
+    volumes = {
+        posixpath.normpath(mount.destination) for mount in mounts if mount.type == "volume"
+    }
+    return sorted(volumes - {posixpath.normpath(mount.target) for mount in spec.mounts})

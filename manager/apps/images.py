@@ -1,7 +1,7 @@
-"""Pins the images of an app to digests, so that all hosts and a later rollback run the same.
+"""Pins an app's images to digests, so all nodes and rollbacks run the same image.
 
-Managers have neither images nor registry settings, so the agent of this host is asked, as
-`docker service create` asks it.
+Managers have neither images nor registry settings, so the local agent is queried, as `docker
+service create` does.
 """
 
 import asyncio
@@ -59,7 +59,7 @@ class _Error(msgspec.Struct, frozen=True):
 
 
 class _Pin(msgspec.Struct, frozen=True):
-    """An image's name with its digest, and the platforms that it runs on, if they are known."""
+    """An image name with its digest, and its platforms if known."""
 
     image: str
     platforms: tuple[Platform, ...] = ()
@@ -79,8 +79,8 @@ class ImagePinner:
         self._refusals: list[str] = []
 
     async def pinned(self, target: Target) -> Target:
-        """Return the target with digests, or raise which images are missing."""
-        # By the image's name: other services may name what one service builds.
+        """Return the target with digests, or raise listing the missing images."""
+        # Match by image name: other services may use an image that one service builds.
         keys = {
             key.replace(".", "-") for key in (*self._request.images, *self._request.unbuilt)
         }
@@ -148,7 +148,10 @@ class ImagePinner:
             return found
 
     def _check_sharing(self) -> None:
-        """Without sharing the agent describes a registry's image, not the built one."""
+        """Require image sharing on all nodes.
+
+        Without it, the agent describes the registry's image, not the built one.
+        """
         if hosts := sorted(node.hostname for node in nodes_without_image_sharing(self._view)):
             raise InvalidArgument(
                 "not all hosts can get an image that is built here: upgrade Shoal on"
@@ -156,7 +159,7 @@ class ImagePinner:
             )
 
     def _running(self, spec: ServiceSpec, reference: Reference) -> _Pin | None:
-        """Return the image that the service has now, if it was deployed by the same name."""
+        """Return the service's current image, if it was deployed by the same name."""
         present = self._view.service_named(spec.name)
         image = image_of(present.spec) if present is not None else ""
         if present is None or reference.familiar not in (image, image.partition("@")[0]):
@@ -164,7 +167,7 @@ class ImagePinner:
         return _Pin(image, (present.spec.task_template.placement or Placement()).platforms)
 
     async def _on_hosts(self, reference: Reference, running: _Pin | None) -> _Pin | None:
-        """Look on managers' hosts. A copy that was pulled once may be older than what runs."""
+        """Look for the image on managers. A pulled copy may be older than the running image."""
         pulled: list[Reference] = []
         for host in dict.fromkeys((self._me, *managers_in(self._view))):
             node = self._view.node(host)
@@ -177,7 +180,7 @@ class ImagePinner:
             except ClusterError:
                 continue  # the next host may have it
             names = map(parse_reference, image.repo_digests or ())
-            pulled += [each for each in names if each.name == reference.name]
+            pulled += [name for name in names if name.name == reference.name]
             if pulled and host == self._me:
                 break
         if not pulled:
@@ -185,7 +188,7 @@ class ImagePinner:
         return running or _Pin(replace(reference, digest=pulled[0].digest).familiar)
 
     async def _is_own_name(self, host: NodeID, reference: Reference) -> bool:
-        """Whether a host offers others an image by this name: it does not if it was pulled."""
+        """Whether a node shares an image under this name; pulled images are not."""
         path = f"/shoal/images/allow?{urlencode({'image': reference.full})}"
         try:
             await self._ask(host, path, {}, dict)
@@ -197,11 +200,12 @@ class ImagePinner:
         path = f"/distribution/{reference.familiar}/json"
         headers = {"X-Registry-Auth": _header(reference.domain, self._request.credentials)}
         found = await self._ask(self._me, path, headers, _Distribution)
-        platforms = tuple(  # as Docker's client: nodes call 32-bit ARM by many names
+        platforms = tuple(  # like Docker's client: nodes report 32-bit ARM under many names
             Platform(
-                architecture="" if one.architecture == "arm" else one.architecture, os=one.os
+                architecture="" if platform.architecture == "arm" else platform.architecture,
+                os=platform.os,
             )
-            for one in found.platforms
+            for platform in found.platforms
         )
         return _Pin(replace(reference, digest=found.descriptor.digest).familiar, platforms)
 
@@ -215,15 +219,17 @@ class ImagePinner:
                 raise NotFound(msgspec.json.decode(body, type=_Error).message)
             return msgspec.json.decode(body, type=kind)
         except TimeoutError as error:
-            raise Unavailable(f"no answer within {ANSWER_SECONDS:.0f} s") from error
+            raise Unavailable(f"no response within {ANSWER_SECONDS:.0f} s") from error
         except msgspec.MsgspecError as error:
-            raise Unavailable(f"the answer of node {host} cannot be read: {error}") from error
+            raise Unavailable(f"the response of node {host} cannot be read: {error}") from error
 
 
 def with_credentials(target: Target, logins: Mapping[str, RegistryAuth]) -> Target:
     """Give each service the user's login for the registry of its image."""
     services = target.app.services.items()
-    headers = {name: _header(image_registry(one.spec), logins) for name, one in services}
+    headers = {
+        name: _header(image_registry(service.spec), logins) for name, service in services
+    }
     return replace(target, credentials=headers)
 
 

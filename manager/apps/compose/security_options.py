@@ -11,7 +11,7 @@ from shoal.model.spec.task import Privileges, SeccompOpts
 
 
 def security_options(document: Document, given: Element) -> tuple[Privileges, list[str]]:
-    """Return the options that a spec has fields for, and the others as `--security-opt`."""
+    """Split `security_opt` into spec fields and `--security-opt` values."""
     privileges, others = Privileges(), []
     for item in given.items():
         option = item.text()

@@ -1,4 +1,4 @@
-"""Puts the spec of one service together from its converted elements. Pure."""
+"""Assembles one service's spec from its converted Compose elements. Pure."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -55,7 +55,7 @@ _EACH_DEPLOY = "the registry is asked at each deploy, and never between deploys"
 
 
 class ConvertedService(msgspec.Struct, frozen=True):
-    """A service, and what it needs beyond the objects that the document declares."""
+    """A service spec, and the extra objects it needs that the document does not declare."""
 
     spec: ServiceSpec
     configs: Sequence[PayloadSpec]
@@ -67,7 +67,7 @@ class ConvertedService(msgspec.Struct, frozen=True):
 def convert_service(
     document: Document, key: str, built_image: str, aliases: Sequence[str]
 ) -> ConvertedService:
-    """Convert a service; `aliases` are its names beside the key."""
+    """Convert a service; `aliases` are its additional names."""
     service = document.root["services"][key]
     deploy, name = service["deploy"], service_name(document.app, key)
     _check_elements_outside_specs(service)
@@ -123,7 +123,10 @@ def convert_service(
 
 
 def as_job(service: Element, spec: ServiceSpec) -> ServiceSpec:
-    """Return the spec of a service whose end others wait for. By default it gets one try."""
+    """Convert a service that others wait on to complete into a job.
+
+    By default it gets one attempt.
+    """
     if is_job(spec):
         return spec
     policy = spec.task_template.restart_policy or RestartPolicy(condition="none")
@@ -142,7 +145,7 @@ def as_job(service: Element, spec: ServiceSpec) -> ServiceSpec:
 
 
 def pull_policy(service: Element) -> str:
-    """Return when a deploy asks the registry; see `AppService`."""
+    """Return when a deploy queries the registry; see `AppService`."""
     policy, refresh = service["pull_policy"], service["pull_refresh_after"]
     if _PERIODIC_PULL.fullmatch(policy.text()):
         (refresh if refresh.text() else policy).notice(_EACH_DEPLOY)
@@ -174,7 +177,7 @@ def _image(document: Document, key: str, built: str) -> str:
 
 
 def _tagged(given: Element, image: str) -> str:
-    """Return the name of an image as the docker CLI sends it."""
+    """Normalize an image name as the docker CLI does."""
     try:
         return parse_reference(image).tagged().familiar
     except InvalidArgument as error:

@@ -16,12 +16,12 @@ _NOT_APPLIED = ("dns_search", "dns_opt", "domainname")
 
 
 def names_other_service(mode: Element) -> bool:
-    """Whether a `network_mode`, `pid` or `ipc` asks for the namespace of another service."""
+    """Whether `network_mode`, `pid` or `ipc` names another service."""
     return mode.text().startswith((SERVICE_MODE, _CONTAINER_MODE))
 
 
 def owner_keys(document: Document, key: str) -> dict[str, str]:
-    """Return the key of the owner for each of the service's elements that names one."""
+    """Map each namespace element of the service to the service key it names."""
     service = document.root["services"][key]
     found = {
         element: _owner_key(document, service[element])
@@ -62,7 +62,7 @@ def sidecar_labels(document: Document, key: str) -> dict[str, str]:
 
 
 def check_owners(document: Document, services: Mapping[str, AppService]) -> None:
-    """Refuse owners that have no namespace for their sidecars."""
+    """Reject sidecars whose owner cannot provide the namespace."""
     for key, sidecar in services.items():
         for element, owner in owner_keys(document, key).items():
             given, spec = document.root["services"][key][element], services[owner].spec
@@ -87,7 +87,7 @@ def check_owners(document: Document, services: Mapping[str, AppService]) -> None
 
 
 def _owner_key(document: Document, mode: Element) -> str:
-    """Return "" for a mode that is refused."""
+    """Return the service key that a mode names, or "" if it is rejected."""
     kind, _, name = mode.text().partition(":")
     if f"{kind}:" == SERVICE_MODE:
         return name if document.check_declared("services", name, mode) else ""

@@ -1,4 +1,4 @@
-"""Runs the cluster's own checks on converted specs, and reports in Compose's words. Pure."""
+"""Validates converted specs, and reports errors by their Compose keys. Pure."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -56,12 +56,16 @@ _OF_NETWORKS = {"IPAM": "ipam", "Labels": "labels", "Options": "driver_opts"}
 
 
 def check_converted_service(service: Element, spec: ServiceSpec) -> None:
-    """Refuse a service that the cluster would refuse once its references have ids."""
+    """Validate a service as the cluster will once its references have IDs."""
     container = spec.task_template.container_spec or ContainerSpec()
     container = replace(
         container,
-        secrets=tuple(replace(one, secret_id=one.secret_name) for one in container.secrets),
-        configs=tuple(replace(one, config_id=one.config_name) for one in container.configs),
+        secrets=tuple(
+            replace(secret, secret_id=secret.secret_name) for secret in container.secrets
+        ),
+        configs=tuple(
+            replace(config, config_id=config.config_name) for config in container.configs
+        ),
     )
     template = replace(spec.task_template, container_spec=container)
     with refusing(service, _OF_SERVICES):
@@ -69,14 +73,14 @@ def check_converted_service(service: Element, spec: ServiceSpec) -> None:
 
 
 def check_converted_network(network: Element, spec: NetworkSpec) -> None:
-    """Refuse a network that the cluster would refuse."""
+    """Validate a network as the cluster will."""
     with refusing(network, _OF_NETWORKS):
         check_network(spec)
 
 
 @contextmanager
 def refusing(element: Element, keys: Mapping[str, str] | None = None) -> Iterator[None]:
-    """Turn an error into a refusal. `keys` has the element's keys for the fields of a spec."""
+    """Report errors as refusals of `element`. `keys` maps spec fields to Compose keys."""
     try:
         yield
     except ClusterError as error:

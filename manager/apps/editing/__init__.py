@@ -1,1 +1,1 @@
-"""Changes services piece by piece or as Compose files; see docs/design/problems.md."""
+"""Edits services, field by field or as Compose files; see docs/design/problems.md."""

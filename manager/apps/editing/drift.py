@@ -1,6 +1,7 @@
-"""Finds where services differ from their Compose files, as after `docker service update`. Pure.
+"""Finds drift between services and their Compose files. Pure.
 
-Both sides are compared as generated documents, in which equal settings are spelled alike.
+It comes from commands such as `docker service update`. Both sides are compared as generated
+documents, which spell equal settings alike.
 """
 
 from collections.abc import Iterator
@@ -15,7 +16,7 @@ from shoal.model.shoal_labels import DOMAIN_FROM_FLAG, is_on
 
 Place = tuple[str, ...]
 Drift = dict[Place, dict[Place, object]]
-"""For each place that differs, the values that would make the files say what runs."""
+"""For each differing key path, the values that would make the files match the services."""
 
 
 def drift_of(view: View, files: Converted) -> Drift:
@@ -42,8 +43,8 @@ def drift_of(view: View, files: Converted) -> Drift:
 
 
 def _differences(old: Any, new: Any, place: Place) -> Iterator[tuple[Place, object]]:
-    sides = [{} if one is ABSENT else one for one in (old, new)]
-    if all(isinstance(one, dict) for one in sides):
+    sides = [{} if side is ABSENT else side for side in (old, new)]
+    if all(isinstance(side, dict) for side in sides):
         for key in sides[0] | sides[1]:
             yield from _differences(
                 sides[0].get(key, ABSENT), sides[1].get(key, ABSENT), (*place, key)

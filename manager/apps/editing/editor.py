@@ -1,7 +1,7 @@
-"""The files that the editor shows for an app or a service, and what an edit of them means.
+"""Provides the Compose files of an app or service to the editor, and interprets edits.
 
-Kept files are brought up to date each time they are shown, so no other writer of services needs
-to know of them. Without any, one is generated from the specs. All of this runs in a thread.
+Stored files are updated each time they are shown, so other writers of services need not know
+about them. If there are none, one is generated from the specs. All of this runs in a thread.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -30,12 +30,13 @@ from shoal.model.objects import Service
 MAX_CHARACTERS = 1 << 20
 _NEW_FILE = "compose.yaml"
 _CATCH_UP_CHARACTERS = 300_000
-"""Each change that is written into the files takes another reading of them; at most so much."""
+"""Limit on characters parsed in total: each change written into the files needs another parse.
+"""
 _NAMED_PLACES = 8
 
 
 class Edit(msgspec.Struct, frozen=True):
-    """What to deploy, and the files to keep if they have changed."""
+    """The target to deploy, and the files to store if they changed."""
 
     target: Target
     difference: tuple[str, ...]
@@ -49,13 +50,13 @@ class _Reading(msgspec.Struct, frozen=True):
 
 
 def base_of(services: Iterable[Service], kept: WrittenProject | None) -> str:
-    """Return a word that changes with any of the specs or files."""
+    """Return a hash that changes with any of the specs or files."""
     versions = sorted((service.id, service.spec_version) for service in services)
     return sha256(msgspec.json.encode([versions, kept])).hexdigest()[:16]
 
 
 class Editor:
-    """For all services of `app`, or without one for a single service."""
+    """Edits all services of `app`, or a single service if `app` is empty."""
 
     def __init__(
         self,
@@ -69,7 +70,7 @@ class Editor:
         self.app = app
         self.services = services
         self._view = view
-        self._stored = named(view, (one.spec for one in services))
+        self._stored = named(view, (service.spec for service in services))
         self._has_files = kept is not None
         self._written: _Reading | None = None
         self._drift: Drift = {}
@@ -78,7 +79,7 @@ class Editor:
             try:
                 self._written = self._catch_up(self._read(kept))
             except InvalidArgument as error:  # a client of another version may have sent them
-                self._notices = (f"The kept files cannot be read: {error}",)
+                self._notices = (f"The stored files cannot be read: {error}",)
         self.base = base_of(services, kept if self._written else None)
         self._shown = (
             self._written.project
@@ -104,7 +105,7 @@ class Editor:
         )
 
     def edit(self, source: Source) -> Edit:
-        """Return what the edited source asks for, or refuse it with every reason."""
+        """Return the edit for a changed source, or raise with all refusals."""
         if source.base not in ("", self.base):
             raise Conflict("somebody has changed this since you opened it; load it again")
         before = self._written or self._read(self._shown)
@@ -117,8 +118,8 @@ class Editor:
         if not self.app:
             _check_single(after.files.document, short_name(self._stored[0]))
         target = edit_target(self._view, before.files, after.files)
-        specs = {one.name: one for one in self._stored if one.name not in target.removed}
-        specs |= {name: one.spec for name, one in target.app.services.items()}
+        specs = {spec.name: spec for spec in self._stored if spec.name not in target.removed}
+        specs |= {name: service.spec for name, service in target.app.services.items()}
         lines = text_difference(before.project.texts, after.project.texts)
         if self._drift and (effect := difference(self._stored, specs.values())):
             lines += ("@@ The effect on what runs", *effect)
@@ -127,7 +128,7 @@ class Editor:
         )
         if not is_own or after.project == before.project:
             return Edit(target, lines, None)
-        after.project.encoded()  # refuses what is too large to keep
+        after.project.encoded()  # raises if it is too large to store
         return Edit(target, lines, after.project)
 
     def _texts(self, source: Source) -> dict[str, str]:
@@ -152,20 +153,20 @@ class Editor:
         sources = deployed_sources(written, directory, self._stored)
         document = with_relative_sources(written, directory, sources)
         files = converted(document, project.stand_ins, self._stored)
-        # Without their lines, which an edit moves.
-        warnings = (one.partition(": ")[2] for one in reader.warnings)
+        # Strip line numbers, which an edit shifts.
+        warnings = (warning.partition(": ")[2] for warning in reader.warnings)
         app = replace(files.app, notices=(*warnings, *files.app.notices))
         return _Reading(project, replace(files, app=app), reader.interpolator.unset)
 
     def _catch_up(self, reading: _Reading) -> _Reading:
-        """Write each later change into the files, if that changes nothing else."""
+        """Write each drifted value into the files, unless that has side effects."""
         found = left = drift_of(self._view, reading.files)
         size = sum(map(len, reading.project.texts.values()))
         for place in list(found)[: _CATCH_UP_CHARACTERS // size]:
             try:
                 tried = self._read(_with_values(reading.project, left.get(place, {})))
             except InvalidArgument:
-                continue  # the notice names this place
+                continue  # a notice reports this key
             rest = drift_of(self._view, tried.files)
             if rest.keys() < left.keys() and tried.files.refusals == reading.files.refusals:
                 reading, left = tried, rest
@@ -193,7 +194,7 @@ def _listed(places: Iterable[Place]) -> str:
 
 
 def _with_values(project: WrittenProject, values: Mapping[Place, object]) -> WrittenProject:
-    """Put each value into the last of the files that have most of its place."""
+    """Write each value into the last file that has most of its key path."""
     texts = dict(project.texts)
     for place, value in values.items():
         depths = [
@@ -207,7 +208,10 @@ def _with_values(project: WrittenProject, values: Mapping[Place, object]) -> Wri
 
 
 def _check_single(document: Mapping[str, Any], key: str) -> None:
-    """The file of one service only names networks, secrets and configs."""
+    """Check that a single service's file defines nothing but that service.
+
+    It may only reference networks, secrets and configs.
+    """
     if list(document["services"]) != [key]:
         raise InvalidArgument(f"services: this file must have {key}, and no other")
     for section in ("networks", "secrets", "configs"):

@@ -1,8 +1,8 @@
 """Turns an edited Compose document into the target of a deploy. Pure.
 
-The shown document and the edited one are both converted, and only what differs between
-the two is carried over to the stored specs. So an edit changes nothing else: neither an image's
-digest, nor a default that clients spell differently, nor what Compose cannot say.
+Both the original and the edited document are converted, and only their difference is applied to
+the stored specs. So an edit changes nothing else: not an image's digest, a default that clients
+spell differently, or a setting that Compose cannot express.
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence
@@ -42,7 +42,7 @@ from shoal.model.volumes.local_volumes import volume_warnings
 
 
 class Converted(Struct, frozen=True):
-    """A document, what it asks for, and the stored specs of its services by key."""
+    """A document, its converted app, and its services' stored specs by key."""
 
     document: Mapping[str, Any]
     app: AppSpec
@@ -53,7 +53,7 @@ class Converted(Struct, frozen=True):
 def converted(
     document: Mapping[str, Any], files: Mapping[str, bytes], stored: Sequence[ServiceSpec]
 ) -> Converted:
-    """Convert a document for these services of one app, whose networks go by name."""
+    """Convert a document for one app's services. `stored` must reference networks by name."""
     findings, by_name = Findings(), {short_name(spec): spec for spec in stored}
     name, paths = app_of(stored[0].labels), frozenset(bind_volumes(stored))
     app = convert_with_gaps(name, _with_flags(document, by_name), files, {}, findings, paths)
@@ -72,7 +72,7 @@ def converted(
 def _with_flags(
     document: Mapping[str, Any], stored: Mapping[str, ServiceSpec]
 ) -> Mapping[str, Any]:
-    """Add the domains of `--domain` to services with ports: the ingress may have taken some."""
+    """Add `--domain` values to services with ports, which the ingress may use."""
     services = document.get("services")
     if not isinstance(services, Mapping):
         return document
@@ -89,7 +89,7 @@ def _with_flags(
 
 
 def _with_stored_binds(service: AppService, stored: ServiceSpec | None) -> ServiceSpec:
-    """Binds of the project's folder keep the mounts that their deploy has given them."""
+    """Keep the deployed mounts for binds of the project directory."""
     targets = [normpath(bind.target) for bind in service.binds if not bind.config]
     if stored is None or not targets:
         return service.spec
@@ -108,7 +108,7 @@ def _with_stored_binds(service: AppService, stored: ServiceSpec | None) -> Servi
 def as_deployed(
     view: View, stored: ServiceSpec, shown: ServiceSpec, spec: ServiceSpec
 ) -> ServiceSpec:
-    """Give `spec` the defaults of `shoal deploy`, if the service has them beside its file."""
+    """Apply the `shoal deploy` defaults to `spec` if the service has them."""
     present = view.service_named(stored.name)
     spec = keeping_one_shot(spec, stored)
     has_defaults = shown.update_config is None and (
@@ -121,39 +121,39 @@ def as_deployed(
 
 
 def edit_target(view: View, before: Converted, after: Converted) -> Target:
-    """Return what the edit changes, or refuse it with every reason."""
+    """Return the deploy target for an edit, or raise with all refusals."""
     old, new = before.app, after.app
     changed = replace(
         new,
-        networks=tuple(one for one in new.networks if one not in old.networks),
-        secrets=tuple(one for one in new.secrets if one not in old.secrets),
-        configs=tuple(one for one in new.configs if one not in old.configs),
+        networks=tuple(network for network in new.networks if network not in old.networks),
+        secrets=tuple(secret for secret in new.secrets if secret not in old.secrets),
+        configs=tuple(config for config in new.configs if config not in old.configs),
         external_volumes=new.external_volumes - old.external_volumes,
         notices=(
-            *(one for one in new.notices if one not in old.notices),
+            *(notice for notice in new.notices if notice not in old.notices),
             *_unbuilt(before, after),
         ),
     )
-    refusals = [one for one in after.refusals if one not in before.refusals]
+    refusals = [refusal for refusal in after.refusals if refusal not in before.refusals]
     if refusals := list(_lacking(changed, before, after)) or refusals:
         raise InvalidArgument.listing(refusals)
-    renewed = {one.name for one in changed.configs}
+    renewed = {config.name for config in changed.configs}
     chosen = _chosen(before, after, renewed)
     services = {
         service.spec.name: replace(
             service,
             spec=_with_newest_configs(_spec(view, key, before, after), renewed),
             depends_on=tuple(
-                replace(one, service=new.services[one.service].spec.name)
-                for one in service.depends_on
-                if one.service in chosen
+                replace(dependency, service=new.services[dependency.service].spec.name)
+                for dependency in service.depends_on
+                if dependency.service in chosen
             ),
         )
         for key, service in new.services.items()
         if key in chosen
     }
-    staying = {one.name for one in after.stored.values()}
-    removed = tuple(one.name for one in before.stored.values() if one.name not in staying)
+    staying = {spec.name for spec in after.stored.values()}
+    removed = tuple(spec.name for spec in before.stored.values() if spec.name not in staying)
     notices = (*changed.notices, *_new_volume_warnings(view, services))
     return Target(
         app=replace(changed, services=services, notices=notices), removed=removed, is_edit=True
@@ -171,18 +171,21 @@ def _new_volume_warnings(view: View, services: Mapping[str, AppService]) -> Iter
 
 
 def _chosen(before: Converted, after: Converted, renewed: Container[str]) -> set[str]:
-    """Return the services that change or restart with one, and those that they depend on."""
+    """Return the services that change or restart, and their dependencies."""
     chosen: set[str] = set()
     for key, service in after.app.services.items():
         follows = _uses(service, renewed) or any(
-            one.restart and one.service in chosen for one in service.depends_on
+            dependency.restart and dependency.service in chosen
+            for dependency in service.depends_on
         )
         if service != before.app.services.get(key) or (follows and key in after.stored):
             chosen.add(key)
     for key, service in reversed(list(after.app.services.items())):
         if key in chosen:
             chosen.update(
-                one.service for one in service.depends_on if one.service in after.stored
+                dependency.service
+                for dependency in service.depends_on
+                if dependency.service in after.stored
             )
     return chosen
 
@@ -198,7 +201,7 @@ def _spec(view: View, key: str, before: Converted, after: Converted) -> ServiceS
     if key not in before.stored:
         return with_update_defaults(view, with_shared_volumes(wanted), None)
     stored, shown = before.stored[key], before.app.services[key].spec
-    old, new = (as_deployed(view, stored, shown, one) for one in (shown, wanted))
+    old, new = (as_deployed(view, stored, shown, version) for version in (shown, wanted))
     if image_of(old) != image_of(new):
         stored = without_platforms(stored)
     if IMAGE_LABEL not in stored.labels:
@@ -208,12 +211,12 @@ def _spec(view: View, key: str, before: Converted, after: Converted) -> ServiceS
 
 
 def _with_newest_configs(spec: ServiceSpec, renewed: Container[str]) -> ServiceSpec:
-    """The planner looks up by name what has no id."""
+    """Clear the IDs of renewed configs, so the planner resolves them by name."""
     if (container := spec.task_template.container_spec) is None:
         return spec
     configs = tuple(
-        replace(one, config_id="") if one.config_name in renewed else one
-        for one in container.configs
+        replace(config, config_id="") if config.config_name in renewed else config
+        for config in container.configs
     )
     template = replace(spec.task_template, container_spec=replace(container, configs=configs))
     return replace(spec, task_template=template)
@@ -235,13 +238,13 @@ def _unbuilt(before: Converted, after: Converted) -> Iterator[str]:
 
 
 def _lacking(changed: AppSpec, before: Converted, after: Converted) -> Iterator[str]:
-    """Yield a refusal for each change that needs something from the project's folder."""
+    """Yield a refusal for each change that needs the project's local files."""
     for kind, payloads in (("secret", changed.secrets), ("config", changed.configs)):
-        for one in payloads:
-            if one.data.endswith(NOT_KEPT.encode()):
+        for payload in payloads:
+            if payload.data.endswith(NOT_KEPT.encode()):
                 yield (
-                    f"{kind} {one.name}: its content is not here: create it first and declare"
-                    " it as external, or use `shoal deploy`"
+                    f"{kind} {payload.name}: its content is not here: create it first and"
+                    " declare it as external, or use `shoal deploy`"
                 )
     for key, service in after.app.services.items():
         earlier = before.app.services.get(key)

@@ -26,5 +26,5 @@ def _masked_mount(mount: Mount) -> Mount:
 
 
 def has_driver_options(project: WrittenProject) -> bool:
-    """Whether Compose files, or the variables kept with them, may hold such options."""
+    """Whether the Compose files or their variables may contain driver options."""
     return any("driver_opts" in text for text in project.texts.values())

@@ -1,4 +1,4 @@
-"""Carries the difference between two specs over to a third. Pure."""
+"""Applies the difference between two specs to a third. Pure."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -16,7 +16,8 @@ _NAMED_BY: Mapping[type, tuple[str, ...]] = {
     SecretReference: ("secret_name", "file"),
     ConfigReference: ("config_name", "file"),
 }
-"""Items of lists that may have more in a stored spec than a file shows."""
+"""Identifying fields of list items that may have more settings in a stored spec than in a file.
+"""
 _PLACES: Mapping[type, str] = {
     Mount: "target",
     SecretReference: "file",
@@ -26,7 +27,7 @@ _PLACES: Mapping[type, str] = {
 
 
 def merged(stored: Any, before: Any, after: Any) -> Any:
-    """Return `stored` with what has changed from `before` to `after`."""
+    """Return `stored` with the changes from `before` to `after` applied."""
     if before == after:
         return stored
     if after is None and isinstance(stored, BindOptions | TmpfsOptions | VolumeOptions):
@@ -34,7 +35,8 @@ def merged(stored: Any, before: Any, after: Any) -> Any:
         hidden = merged(stored, before, empty)
         return None if hidden == empty else hidden
     if isinstance(stored, ReplicatedJob) and after is not None and stored != before:
-        # Compose has one number for both, and this job has its own limit of concurrent tasks.
+        # Compose has one number for total and concurrent tasks; keep this job's own concurrency
+        # limit.
         after = replace(after, max_concurrent=before.max_concurrent)
     if isinstance(after, Struct) and stored is not None:
         values = zip(
@@ -49,8 +51,10 @@ def merged(stored: Any, before: Any, after: Any) -> Any:
             },
         )
     if isinstance(after, Mapping) and stored and before is not None:
-        kept = {key: one for key, one in stored.items() if key in after or key not in before}
-        return kept | {key: one for key, one in after.items() if before.get(key) != one}
+        kept = {
+            key: value for key, value in stored.items() if key in after or key not in before
+        }
+        return kept | {key: value for key, value in after.items() if before.get(key) != value}
     if isinstance(after, tuple) and after and type(after[0]) in _NAMED_BY:
         return tuple(_merged_items(_by_name(stored), _by_name(before), after))
     return after
@@ -61,7 +65,9 @@ def _merged_env(
 ) -> Sequence[str]:
     if before == after:
         return stored
-    by_name = ({one.partition("=")[0]: one for one in env} for env in (stored, before, after))
+    by_name = (
+        {entry.partition("=")[0]: entry for entry in env} for env in (stored, before, after)
+    )
     return tuple(sorted(merged(*by_name).values()))
 
 
@@ -69,10 +75,10 @@ def _merged_items(
     known: Mapping[Any, Any], shown: Mapping[Any, Any], after: Sequence[Any]
 ) -> Iterator[Any]:
     names = set(map(_name, after))
-    removed = [one for name, one in shown.items() if name not in names]
-    for one in after:
-        old = shown.get(_name(one)) or next((r for r in removed if _is_moved(r, one)), None)
-        yield merged(known[_name(old)], old, one) if old and _name(old) in known else one
+    removed = [item for name, item in shown.items() if name not in names]
+    for item in after:
+        old = shown.get(_name(item)) or next((r for r in removed if _is_moved(r, item)), None)
+        yield merged(known[_name(old)], old, item) if old and _name(old) in known else item
 
 
 def _is_moved(old: Struct, new: Struct) -> bool:
@@ -87,4 +93,4 @@ def _name(item: Any) -> tuple[object, ...]:
 
 
 def _by_name(items: Sequence[Any]) -> dict[tuple[object, ...], Any]:
-    return {_name(one): one for one in items}
+    return {_name(item): item for item in items}

@@ -1,4 +1,4 @@
-"""Says what a new spec would do to a service, and which request of the Engine API sends it."""
+"""Previews the effect of a new service spec, and the Engine API request that applies it."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
@@ -31,14 +31,14 @@ from shoal.model.validate.spec_errors import plain_sentence
 
 
 def named(view: View, specs: Iterable[ServiceSpec]) -> list[ServiceSpec]:
-    """Return stored specs with the names of their networks."""
+    """Return stored specs with network IDs replaced by names."""
     names: dict[str, str] = {identity: name for name, identity in PREDEFINED_IDS.items()}
     names |= {network.id: network.name for network in view.networks()}
     return [with_network_names(spec, names) for spec in specs]
 
 
 def difference(old: Iterable[ServiceSpec], new: Iterable[ServiceSpec]) -> tuple[str, ...]:
-    """Return the difference of the Compose files that are generated for the specs."""
+    """Return the diff of the Compose files generated from the specs."""
     return text_difference({"": compose_text(old)}, {"": compose_text(new)})
 
 
@@ -59,7 +59,7 @@ def _hunks(old: str, new: str) -> list[str]:
 def preview(
     today: Tables, before: Service, spec: ServiceSpec, now: datetime, ids: IdSource
 ) -> Preview:
-    """Try the spec on a copy of the cluster, with the Engine API's checks."""
+    """Validate and simulate the spec on a copy of the cluster state."""
     try:
         update = ServiceUpdate(spec=resolved(today, spec, before), version=before.version)
         after = changed_service(today, before, update, now)
@@ -82,13 +82,15 @@ def preview(
 
 
 def ingress_notices(view: View, specs: Iterable[ServiceSpec]) -> Iterator[str]:
-    """Say what the checks after an edit will do about a domain while the ingress is off."""
+    """Yield a notice if the specs have domains while the ingress is off."""
     if proxy_service(view) is not None or all(
         DOMAIN_LABEL not in spec.labels for spec in specs
     ):
         return
     if view.keyed(IngressSettings, SETTINGS) is not None:
-        yield "The ingress was turned off: no domain answers until an admin turns it on."
+        yield (
+            "The ingress was turned off: domains are unreachable until an admin turns it on."
+        )
     else:
         yield (
             "The first domain turns the ingress on, if you are an admin. It takes ports 80 and"
@@ -97,7 +99,7 @@ def ingress_notices(view: View, specs: Iterable[ServiceSpec]) -> Iterator[str]:
 
 
 def _login_notices(before: Service, spec: ServiceSpec) -> Iterator[str]:
-    """A stored login counts only for the registry that it was given for."""
+    """Warn if the stored login is for another registry than the new image's."""
     registry = image_registry(spec)
     if before.registry_auth and image_registry(before.spec) != registry:
         yield (

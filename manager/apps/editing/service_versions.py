@@ -1,4 +1,4 @@
-"""The kept specs of one service, which users can go back to. Pure."""
+"""The stored spec versions of a service, which users can roll back to. Pure."""
 
 from manager.view import View
 from shoal.model.api.services import SpecVersion
@@ -24,7 +24,7 @@ def spec_versions(view: View, service: Service) -> list[SpecVersion]:
 
 
 def kept_spec(view: View, service: Service, version: str) -> ServiceSpec:
-    """Return the spec of a version, or raise which versions there are."""
+    """Return a version's spec, or raise NotFound listing the available ones."""
     specs = {str(number): spec for number, spec in _kept_specs(view, service).items()}
     if version not in specs:
         raise NotFound(
@@ -35,7 +35,7 @@ def kept_spec(view: View, service: Service, version: str) -> ServiceSpec:
 
 
 def _kept_specs(view: View, service: Service) -> dict[int, ServiceSpec]:
-    specs = {one.number: one.spec for one in view.versions_of_service(service.id)}
+    specs = {version.number: version.spec for version in view.versions_of_service(service.id)}
     if service.previous_spec is not None:  # a leader of an older release may have reaped it
         specs.setdefault(service.previous_spec_version, service.previous_spec)
     return dict(sorted(specs.items()))

@@ -1,4 +1,4 @@
-"""Changes one thing of a service, on the spec as it is when the change is written."""
+"""Applies a single change to a service's spec as it is at write time."""
 
 from collections.abc import Callable
 
@@ -29,14 +29,14 @@ Decide = Callable[[Service], Service]
 
 
 class SingleChanges:
-    """Returns services as they are to be stored, or raises why a change is refused."""
+    """Each method returns the service to store, or raises if the change is rejected."""
 
     def __init__(self, operations: Operations, clock: Clock) -> None:
         self._operations = operations
         self._clock = clock
 
     def pause(self, service: Service) -> Service:
-        """Leave the rollout as the updater leaves it after a failure."""
+        """Pause a rollout, as the updater does after a failure."""
         status, progress = service.update_status, service.update
         has_begun = progress is not None and progress.spec_version == service.spec_version
         if status is None or not has_begun or update_state(service) not in IN_PROGRESS:
@@ -54,7 +54,7 @@ class SingleChanges:
 
     def rollback(self, service: Service) -> Service:
         if update_state(service) is UpdateState.ROLLBACK_STARTED:
-            # A second one, as from a double click, would bring the bad spec back.
+            # A second rollback, as from a double click, would restore the bad spec.
             raise Conflict(f"service {service.spec.name} is being rolled back already")
         return self._updated(service, service.spec, rollback="previous")
 
@@ -81,19 +81,20 @@ class SingleChanges:
         return replace(self._updated(service, spec), registry_auth=sealed)
 
     async def create_successor(self, wanted: SecretChange, service: Service) -> Decide:
-        """Create a secret with the new value, and return how a service changes over to it.
+        """Create a secret with the new value; return a function that switches to it.
 
-        The old secret stays, for other services and for a rollback.
+        The old secret is kept for other services and for rollbacks.
         """
         view = self._operations.memory
         ids = {
-            one.secret_name: SecretID(one.secret_id) for one in _container(service.spec).secrets
+            reference.secret_name: SecretID(reference.secret_id)
+            for reference in _container(service.spec).secrets
         }
         if wanted.name not in ids or (old := view.secret(ids[wanted.name])) is None:
             has = ", ".join(ids) or "none"
             raise NotFound(f"{service.spec.name} has no secret {wanted.name}; it has {has}")
         payload = PayloadSpec(
-            name=successor_name(old.name, {one.name for one in view.secrets()}),
+            name=successor_name(old.name, {secret.name for secret in view.secrets()}),
             labels=old.labels,
             data=wanted.value.encode(),
             templating=Driver(name=old.templating) if old.templating else None,
@@ -102,10 +103,10 @@ class SingleChanges:
 
         def change_over(user: Service) -> Service:
             secrets = tuple(
-                replace(one, secret_id=identity, secret_name=payload.name)
-                if one.secret_id == old.id
-                else one
-                for one in _container(user.spec).secrets
+                replace(reference, secret_id=identity, secret_name=payload.name)
+                if reference.secret_id == old.id
+                else reference
+                for reference in _container(user.spec).secrets
             )
             return self._updated(user, _with_container(user.spec, secrets=secrets))
 

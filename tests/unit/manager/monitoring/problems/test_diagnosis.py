@@ -218,4 +218,4 @@ def test_certificates_and_backups_come_after_what_is_broken() -> None:
         make_cluster(id="cluster"), backup, WEB, crashed(1), certificates=certificates
     )
     assert [one.id for one in found] == ["service/web", "certificate/a", "backup"]
-    assert found[1].title.startswith("The certificate for a and b ends on")
+    assert found[1].title.startswith("The certificate for a and b expires on")
