@@ -1,4 +1,4 @@
-"""Finds volumes that exist with another driver or other options than a spec declares.
+"""Finds existing volumes whose driver or options differ from a spec's.
 
 Hosts use an existing volume as it is, so the new options would be ignored. Messages name the
 options without their values, which may be passwords.
@@ -33,7 +33,10 @@ _PLAIN = DriverConfig()
 
 
 class Mismatch(NamedTuple):
-    """`is_new`: the stored service does not declare the volume in this way yet."""
+    """A mismatch message.
+
+    `is_new`: the stored service does not declare the volume this way yet.
+    """
 
     sentence: str
     is_new: bool
@@ -67,19 +70,19 @@ async def changed_volumes(
     view: View, specs: Iterable[ServiceSpec], ask: AskAgent, *, only_new: bool = False
 ) -> list[Mismatch]:
     """Compare the volumes that the specs declare with those on all nodes."""
-    found = (each for each in _declared(view, specs) if not only_new or each.is_new)
-    declared = list({each.source: each for each in found}.values())
+    found = (volume for volume in _declared(view, specs) if not only_new or volume.is_new)
+    declared = list({volume.source: volume for volume in found}.values())
     if not declared:
         return []
     nodes = list(view.nodes())
     async with asyncio.TaskGroup() as group:
         asked = [group.create_task(_volumes_of(node, declared, ask)) for node in nodes]
     answers = [(node, task.result()) for node, task in zip(nodes, asked, strict=True)]
-    return list(filter(None, (_mismatch(view, each, answers) for each in declared)))
+    return list(filter(None, (_mismatch(view, volume, answers) for volume in declared)))
 
 
 def _declared(view: View, specs: Iterable[ServiceSpec]) -> Iterator[_Declared]:
-    """Leave out external volumes, and plain ones that were plain before."""
+    """Yield volumes to compare, except external and unchanged plain ones."""
     for spec in specs:
         present, app = view.service_named(spec.name), app_of(spec.labels)
         stored = {m.source: _config(m) for m in volume_mounts(present.spec)} if present else {}
@@ -102,7 +105,7 @@ def _driver(name: str) -> str:
 async def _volumes_of(
     node: Node, declared: Sequence[_Declared], ask: AskAgent
 ) -> list[_Volume] | None:
-    """Return None if the node does not answer."""
+    """List a node's matching volumes; None if the node does not respond."""
     if node.state is not NodeState.READY:
         return None
     patterns = [f"^{re.escape(each.source.partition('{{')[0])}" for each in declared]
@@ -145,7 +148,10 @@ def _mismatch(
 
 
 def _stop_commands(view: View, source: str) -> Iterator[str]:
-    """Removing a service would also delete its anonymous volumes."""
+    """Yield commands that stop the volume's services.
+
+    One with anonymous volumes is scaled to 0, because removing it would delete them.
+    """
     for service in view.services():
         if any(mount.source == source for mount in volume_mounts(service.spec)):
             name = quote(service.spec.name)
@@ -154,7 +160,7 @@ def _stop_commands(view: View, source: str) -> Iterator[str]:
 
 
 def _last_known(view: View, node: Node, declared: _Declared) -> list[_Volume]:
-    """A node that does not answer has the volume as the stored service has created it."""
+    """Assume an unresponsive node has the volume as the stored service declares."""
     report, before = report_of(view, node.id), declared.before
     if before is None:
         return []
@@ -167,10 +173,10 @@ def _differences(declared: _Declared, volume: _Volume) -> Iterator[str]:
     wanted, options = declared.wanted, volume.options or {}
     is_of_app = app_of(volume.labels or {}) == declared.app
     if not is_of_app and (wanted == _PLAIN or "{{" in declared.source):
-        return  # somebody has prepared it by hand, or it only has a similar name
+        return  # it was created manually, or only has a similar name
     if _driver(volume.driver) != wanted.name:
         yield "driver"
-    elif options or not wanted.name:  # a host knows the options only if it has created it
+    elif options or not wanted.name:  # a node knows the options only if it created the volume
         for key in {*options, *wanted.options}:
             if not may_be_same(options.get(key, ""), wanted.options.get(key, "")):
                 yield f"option {key}"

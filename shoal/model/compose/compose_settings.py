@@ -1,4 +1,4 @@
-"""The settings of a spec in Compose's words, as far as they name no other object. Pure.
+"""Converts a spec's settings to Compose keys, except references to other objects. Pure.
 
 A setting that has its default is empty, false or None here.
 """
@@ -29,15 +29,17 @@ _PINNED = re.compile(r"(:[^/@:]+)@.*")
 
 
 def own_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """Return the labels without those that clients add by themselves."""
+    """Return the labels, without those that clients add automatically."""
     return {key: labels[key] for key in sorted(labels.keys() - {APP_LABEL, IMAGE_LABEL})}
 
 
 def container_settings(container: ContainerSpec) -> dict[str, Any]:
     """Return the elements of a service that describe its container."""
     dns, privileges = container.dns_config or DNSConfig(), container.privileges
-    # By name alone: of two values for one variable, the container gets the later.
-    variables = sorted((one.partition("=") for one in container.env), key=lambda one: one[0])
+    # Sort by name only: if a variable is set twice, the container gets the later value.
+    variables = sorted(
+        (entry.partition("=") for entry in container.env), key=lambda one: one[0]
+    )
     hosts = [line.split() for line in container.hosts]
     return {
         "image": _PINNED.sub(r"\1", container.image),
@@ -65,7 +67,8 @@ def container_settings(container: ContainerSpec) -> dict[str, Any]:
         "cap_drop": container.capability_drop,
         "security_opt": privileges and _security_options(privileges),
         "ulimits": {
-            one.name: {"soft": one.soft, "hard": one.hard} for one in container.ulimits
+            ulimit.name: {"soft": ulimit.soft, "hard": ulimit.hard}
+            for ulimit in container.ulimits
         },
         "oom_score_adj": container.oom_score_adj or None,
     }
@@ -91,7 +94,7 @@ def _healthcheck(check: HealthConfig) -> dict[str, Any]:
 
 
 def deploy_settings(spec: ServiceSpec) -> dict[str, Any]:
-    """Return a service's element `deploy`."""
+    """Return a service's `deploy` section."""
     template, mode = spec.task_template, mode_of(spec)
     placement, restart = (
         template.placement or Placement(),
@@ -101,7 +104,11 @@ def deploy_settings(spec: ServiceSpec) -> dict[str, Any]:
         Mode.REPLICATED: replicas_of(spec),
         Mode.REPLICATED_JOB: job_size(spec).completions,
     }
-    spreads = (one.spread.spread_descriptor for one in placement.preferences if one.spread)
+    spreads = (
+        preference.spread.spread_descriptor
+        for preference in placement.preferences
+        if preference.spread
+    )
     return {
         "mode": mode is not Mode.REPLICATED and mode.value,
         "replicas": counts.get(mode),
@@ -113,7 +120,7 @@ def deploy_settings(spec: ServiceSpec) -> dict[str, Any]:
         },
         "placement": {
             "constraints": placement.constraints,
-            "preferences": [{"spread": one} for one in spreads],
+            "preferences": [{"spread": descriptor} for descriptor in spreads],
             "max_replicas_per_node": placement.max_replicas or None,
         },
         "resources": _resources(template.resources or ResourceRequirements()),
@@ -130,14 +137,16 @@ def deploy_settings(spec: ServiceSpec) -> dict[str, Any]:
 
 def _resources(resources: ResourceRequirements) -> dict[str, Any]:
     limits, reserved = resources.limits or Limit(), resources.reservations or Resources()
-    generic = filter(None, (one.discrete_resource_spec for one in reserved.generic_resources))
+    generic = filter(
+        None, (resource.discrete_resource_spec for resource in reserved.generic_resources)
+    )
     return {
         "limits": {**_amounts(limits), "pids": limits.pids or None},
         "reservations": {
             **_amounts(reserved),
             "generic_resources": [
-                {"discrete_resource_spec": {"kind": one.kind, "value": one.value}}
-                for one in generic
+                {"discrete_resource_spec": {"kind": resource.kind, "value": resource.value}}
+                for resource in generic
             ],
         },
     }

@@ -25,7 +25,10 @@ MIN_HEARTBEAT = 500_000_000  # ns
 MAX_HEARTBEAT = 60_000_000_000
 MIN_CERTIFICATE_LIFE = 3_600_000_000_000  # ns
 
-_TICKS = "the managers' store (etcd) beats every 100 ms and elects another leader after 500 ms"
+_TICKS = (
+    "the managers' store (etcd) sends a heartbeat every 100 ms and elects another"
+    " leader after 500 ms"
+)
 _WITHOUT_EFFECT = {
     "keep_old_snapshots": "the managers' store (etcd) removes old snapshots by itself",
     "log_entries_for_slow_followers": "the managers' store (etcd) keeps its last 5,000 entries",
@@ -35,7 +38,7 @@ _WITHOUT_EFFECT = {
 
 
 def check_cluster(spec: ClusterSpec) -> None:
-    """Refuse invalid settings, and settings that Shoal could not follow."""
+    """Refuse invalid or unsupported cluster settings."""
     check_limits(spec)
     if spec.name != "default":
         raise invalid("Name", f'swarm spec must be named "default", not "{spec.name}"')
@@ -63,7 +66,7 @@ def check_init(request: InitRequest) -> None:
 def _check_heartbeat(period: int) -> None:
     """Refuse an interval that is too short or too long.
 
-    A lost host is noticed after at least two and a half intervals without a heartbeat.
+    A lost node is detected after at least two and a half intervals without a heartbeat.
     """
     if period and not MIN_HEARTBEAT <= period <= MAX_HEARTBEAT:
         raise invalid(
@@ -80,7 +83,7 @@ def _check_raft(raft: RaftConfig) -> None:
 
 
 def raft_warnings(raft: RaftConfig) -> list[str]:
-    """Return a sentence for each Raft setting that has been changed and has no effect.
+    """Return a warning for each changed Raft setting that has no effect.
 
     They are not refused, because programs that set up clusters send them.
     """
@@ -105,8 +108,7 @@ def _check_ca(config: CAConfig) -> None:
     if bool(config.signing_ca_cert) != bool(config.signing_ca_key):
         raise invalid(
             "CAConfig.SigningCACert",
-            "a CA of one's own needs both its certificate and its key (`--ca-cert` and "
-            "`--ca-key`)",
+            "a custom CA needs both its certificate and its key (`--ca-cert` and `--ca-key`)",
         )
 
 
@@ -136,5 +138,5 @@ def _parse_pool(text: str, path: str) -> IPv4Network:
     except ValueError as error:
         raise invalid(path, f"invalid CIDR address: {text} ({error})") from None
     if not isinstance(pool, IPv4Network):
-        raise invalid(path, f"invalid CIDR address: {text} (pools are of IPv4)")
+        raise invalid(path, f"invalid CIDR address: {text} (pools must be IPv4)")
     return pool

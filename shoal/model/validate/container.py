@@ -1,7 +1,7 @@
 """Validate the container spec of a service: image, environment, mounts, health check. Pure.
 
-Called by `task`. Rules that containers of `docker run` share are in `container_settings` and
-`mounts`. What only a host knows (whether a bind source exists) is checked by the agent.
+Called by `task`. Rules shared with `docker run` containers are in `container_settings` and
+`mounts`. The agent does host-specific checks, such as whether a bind source exists.
 """
 
 from collections.abc import Mapping
@@ -53,7 +53,7 @@ def _check_image(image: str, path: str) -> None:
 
 
 def _check_process(spec: ContainerSpec) -> None:
-    """Check the settings of the first process, and how it ends."""
+    """Check the settings of the main process, and how it is stopped."""
     container_settings.check_label_names(spec.labels, f"{CONTAINER}.Labels", SWARM_WORDING)
     container_settings.check_directory(spec.dir, f"{CONTAINER}.Dir", SWARM_WORDING)
     container_settings.check_signal(spec.stop_signal, f"{CONTAINER}.StopSignal", SWARM_WORDING)
@@ -103,7 +103,8 @@ def _check_privileges(privileges: Privileges) -> None:
     seccomp = privileges.seccomp
     if seccomp is not None and seccomp.mode not in ("", "default", "unconfined", "custom"):
         raise invalid(
-            f"{path}.Seccomp.Mode", f"{seccomp.mode!r} is none of default, unconfined, custom"
+            f"{path}.Seccomp.Mode",
+            f"{seccomp.mode!r} is not one of default, unconfined, custom",
         )
     if seccomp is not None and (seccomp.mode == "custom") != bool(seccomp.profile):
         raise invalid(f"{path}.Seccomp.Profile", "must be given with mode custom and only then")
@@ -111,7 +112,9 @@ def _check_privileges(privileges: Privileges) -> None:
         _check_profile(seccomp.profile, f"{path}.Seccomp.Profile")
     armor = privileges.app_armor
     if armor is not None and armor.mode not in ("", "default", "disabled"):
-        raise invalid(f"{path}.AppArmor.Mode", f"{armor.mode!r} is none of default, disabled")
+        raise invalid(
+            f"{path}.AppArmor.Mode", f"{armor.mode!r} is not one of default, disabled"
+        )
 
 
 def _check_profile(profile: bytes, path: str) -> None:

@@ -1,8 +1,8 @@
 """Validate settings that services and containers of `docker run` share. Pure.
 
-Each function takes the path of the field and the `Wording` of its half of the API. Called by
-`container` for services, and by `agent.engine.request_validation` for containers of
-`docker run` and, once more, for tasks.
+Each function takes the field's path and the `Wording` of its API (Swarm or Engine). Called by
+`container` for services, and by `agent.engine.request_validation` for `docker run` containers
+and again for tasks.
 """
 
 import re
@@ -19,7 +19,7 @@ from shoal.model.shoal_labels import PREFIX, Check, label_correction
 from shoal.model.validate.spec_errors import Wording, invalid
 
 HOST_GATEWAY = "host-gateway"
-"""Used with `--add-host` in place of an address: the host, as the container reaches it."""
+"""An `--add-host` value that stands for the host's IP address as seen from the container."""
 
 _EXTRA_HOST_NAMES = re.compile(r"[\w*][\w.* -]*", re.ASCII)  # a line may have several
 _HOSTNAME = re.compile(r"[!\"$-~]+")  # allowed in /etc/hosts; the kernel allows any name
@@ -34,7 +34,7 @@ _IPC_SYSCTLS = frozenset(_IPC_WORDS.split())
 
 
 class Ulimit(Protocol):
-    """A resource limit of either half of the API."""
+    """A resource limit in either the Swarm or the Engine API."""
 
     @property
     def name(self) -> str: ...
@@ -64,7 +64,7 @@ def check_hostname(name: str, path: str, wording: Wording) -> None:
         raise wording.invalid(
             path,
             f"invalid hostname format: {name!r}: up to {_MAX_HOSTNAME} letters, digits and"
-            " signs but '#', without spaces",
+            " punctuation except '#', without spaces",
         )
 
 
@@ -141,7 +141,9 @@ def check_capabilities(names: Iterable[str], path: str, wording: Wording) -> Non
 def check_extra_host(name: str, address: str, path: str, wording: Wording) -> None:
     """Refuse an invalid entry of `--add-host`."""
     if not _EXTRA_HOST_NAMES.fullmatch(name):
-        raise wording.invalid(path, f'bad format for add-host: "{name}" is no host name')
+        raise wording.invalid(
+            path, f'bad format for add-host: "{name}" is not a valid host name'
+        )
     if address != HOST_GATEWAY and not _is_address(address):
         raise wording.invalid(path, f'invalid IP address in add-host: "{address}"')
 
@@ -149,7 +151,7 @@ def check_extra_host(name: str, address: str, path: str, wording: Wording) -> No
 def extra_hosts(line: str) -> list[str]:
     """Convert a line of hosts(5), `IP name alias... # comment`, to `name:IP` for each name.
 
-    Swarm reads only the first name, so an alias that is no host name is left out.
+    Swarm reads only the first name, so an invalid alias is skipped.
     """
     address, *names = line.partition("#")[0].split()
     return [f"{name}:{address}" for name in names if _EXTRA_HOST_NAMES.fullmatch(name)]
@@ -161,7 +163,7 @@ def check_name_servers(servers: Iterable[str], path: str, wording: Wording) -> N
         if not _is_address(server):
             raise wording.invalid(
                 f"{path}[{position}]",
-                f"invalid IP address: {server}: DNS servers are addresses",
+                f"invalid IP address: {server}: DNS servers must be IP addresses",
             )
 
 
@@ -173,7 +175,7 @@ def check_resolver_words(words: Iterable[str], path: str, wording: Wording) -> N
 
 
 def check_sysctls(names: Iterable[str], path: str, wording: Wording) -> None:
-    """Refuse sysctls that are not separate for each container."""
+    """Refuse sysctls that are not namespaced per container."""
     for name in names:
         dotted = name.replace("/", ".")
         inside = dotted.startswith(("net.", "fs.mqueue.")) or dotted in _IPC_SYSCTLS
@@ -199,7 +201,7 @@ def check_logging(
 
 
 def check_oom_score(score: int, path: str, wording: Wording) -> None:
-    """Refuse a value that the kernel's OOM killer does not take."""
+    """Refuse an OOM score adjustment outside the kernel's range."""
     if not -1000 <= score <= 1000:
         raise wording.invalid(
             path, f"Invalid value {score}, range for oom score adj is [-1000, 1000]."

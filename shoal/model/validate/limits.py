@@ -1,4 +1,4 @@
-"""Refuse numbers, texts and sizes that no spec may have in any field. Pure.
+"""Refuse numbers, strings and sizes that are invalid in any field of a spec. Pure.
 
 Messages to agents have 64-bit integers, the kernel ends strings at a NUL character, and the
 store limits the size of a record; JSON has none of these limits. This is checked once for a
@@ -16,9 +16,9 @@ from shoal.model.validate.spec_errors import invalid
 MAX_INTEGER = (1 << 63) - 1
 _DIGITS_AS_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
 _SUSPECTS = (b"\\u0000", b"0" * 19, b"null")
-"""NUL characters, numbers near 64 bits, and null, which JSON has in place of NaN."""
+"""Signs of a fault: NUL characters, numbers near 64 bits, and null (JSON's encoding of NaN)."""
 SPEC_BYTES = 1 << 20
-"""One transaction has a service's spec, the previous one and a copy for its tasks."""
+"""One transaction holds a service's spec, the previous spec and a copy for its tasks."""
 
 
 def check_limits(spec: msgspec.Struct) -> None:
@@ -31,17 +31,17 @@ def check_limits(spec: msgspec.Struct) -> None:
 
 
 def first_fault(value: msgspec.Struct) -> tuple[str, str] | None:
-    """Return the path of the first invalid number or text, and what is wrong with it."""
+    """Return the path of the first invalid number or string, and the reason."""
     return None if _is_harmless(value) else _fault(value, "")
 
 
 def _is_harmless(value: msgspec.Struct) -> bool:
-    """Whether the JSON, which is quick to make, has no sign of a fault."""
+    """Fast check: whether the JSON encoding shows no sign of a fault."""
     try:
         text = msgspec.json.encode(value).translate(_DIGITS_AS_ZERO)
     except (ValueError, OverflowError):
         return False
-    return all(one not in text for one in _SUSPECTS)  # a pattern takes 20 ms for a megabyte
+    return all(suspect not in text for suspect in _SUSPECTS)  # a regex takes 20 ms per megabyte
 
 
 def _fault(value: object, path: str) -> tuple[str, str] | None:
@@ -49,7 +49,7 @@ def _fault(value: object, path: str) -> tuple[str, str] | None:
         case bool() | bytes() | None:
             return None
         case float():
-            return None if isfinite(value) else (path, f"{value} is no number")
+            return None if isfinite(value) else (path, f"{value} is not a number")
         case int():
             small = -MAX_INTEGER - 1 <= value <= MAX_INTEGER
             return None if small else (path, "the number is beyond 64 bits")

@@ -1,4 +1,4 @@
-"""Validate a network of one host: bridge, macvlan, ipvlan. Pure; called by the agent."""
+"""Validate a local network: bridge, macvlan, ipvlan. Pure; called by the agent."""
 
 import re
 from collections.abc import Callable, Mapping
@@ -44,7 +44,7 @@ _GATEWAY_MODES = ("nat", "nat-unprotected", "routed", "isolated")
 _DEFAULT_BRIDGE = f"{BRIDGE_OPTION}default_bridge"
 _UNSUPPORTED = {
     f"{BRIDGE_OPTION}inhibit_ipv4": "the host always has the gateway's address",
-    f"{BRIDGE_OPTION}trusted_host_interfaces": "publish the ports that others are to reach",
+    f"{BRIDGE_OPTION}trusted_host_interfaces": "publish the ports to make them reachable",
 }
 _PREFIX_OF_INTERFACES = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,11}")
 _RPC_PREFIX = "rpc error: code = "
@@ -121,7 +121,7 @@ def _check_bridge(spec: NetworkSpec) -> None:
 
 
 def _needs_no_check(name: str, value: str) -> bool:
-    """People copy `default_bridge=false` from other networks, and it holds for theirs."""
+    """Accept IP version options, and the often-copied `default_bridge=false`."""
     return name in (ENABLE_IPV4, ENABLE_IPV6) or (name == _DEFAULT_BRIDGE and value in FALSE)
 
 
@@ -145,8 +145,8 @@ def local_warnings(spec: NetworkSpec) -> tuple[str, ...]:
 def _check_bridge_name(path: str, value: str) -> None:
     if not _INTERFACE_NAME.fullmatch(value):  # nftables and iptables rules contain it unquoted
         raise InvalidArgument(
-            f"{path}: {value!r} is no name of a bridge: 1 to {MAX_INTERFACE_NAME} letters,"
-            " digits, '_', '.' and '-'",
+            f"{path}: {value!r} is not a valid bridge name: 1 to {MAX_INTERFACE_NAME}"
+            " letters, digits, '_', '.' and '-'",
             field=path,
         )
 
@@ -157,26 +157,27 @@ def _check_host_address(path: str, value: str, family: int) -> None:
     except ValueError:
         fits = False
     if not fits:
-        raise InvalidArgument(f"{path}: {value!r} is no IPv{family} address", field=path)
+        raise InvalidArgument(f"{path}: {value!r} is not an IPv{family} address", field=path)
 
 
 def _check_gateway_mode(path: str, value: str) -> None:
     if value not in _GATEWAY_MODES:
         raise InvalidArgument(
-            f"{path}: {value!r} is none of {', '.join(_GATEWAY_MODES)}", field=path
+            f"{path}: {value!r} is not one of {', '.join(_GATEWAY_MODES)}", field=path
         )
     if value != "nat":
         raise Unimplemented(
-            f"{path}: {value} is not supported, only nat: what comes from outside reaches"
-            " containers by their published ports"
+            f"{path}: {value} is not supported, only nat: external traffic reaches"
+            " containers through their published ports"
         )
 
 
 def _check_prefix(path: str, value: str) -> None:
-    """Refuse a prefix that names of a container's interfaces cannot start with."""
+    """Refuse an invalid prefix for container interface names."""
     if not _PREFIX_OF_INTERFACES.fullmatch(value):
         raise InvalidArgument(
-            f"{path}: {value!r}: names of interfaces begin with a letter, and a number follows",
+            f"{path}: {value!r}: the prefix must begin with a letter; a number is appended"
+            " to it",
             field=path,
         )
 

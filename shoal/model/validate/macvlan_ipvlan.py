@@ -1,7 +1,6 @@
 """Validate options of macvlan and ipvlan networks, which use an interface of the host. Pure.
 
-The options are the same for networks of one host (`local_network`) and of the cluster
-(`network`).
+The options are the same for local networks (`local_network`) and cluster networks (`network`).
 """
 
 from collections.abc import Mapping
@@ -36,7 +35,7 @@ def check_parent_and_options(spec: NetworkSpec) -> None:
     parent = spec.options.get(PARENT, "")
     if len(parent) > MAX_INTERFACE_NAME or parent == "lo":
         raise InvalidArgument(
-            f"Options.parent: {parent!r} is no name of a link that others can stand on",
+            f"Options.parent: {parent!r} is not a valid parent interface",
             field="Options.parent",
         )
     for name, value in spec.options.items():
@@ -44,13 +43,13 @@ def check_parent_and_options(spec: NetworkSpec) -> None:
         if name in choices:
             if value not in choices[name]:
                 raise InvalidArgument(
-                    f"{path}: {value!r} is none of {', '.join(choices[name])}", field=path
+                    f"{path}: {value!r} is not one of {', '.join(choices[name])}", field=path
                 )
         elif name not in (MTU, ENABLE_IPV4, ENABLE_IPV6) and is_docker_network_option(name):
             raise unknown_option(path, spec.driver, (PARENT, MTU, *choices))
 
 
 def unknown_option(path: str, driver: str, known: tuple[str, ...]) -> InvalidArgument:
-    """Return the error for an option of Docker that a driver does not have."""
+    """Return the error for a Docker option that the driver does not support."""
     names = ", ".join(known)
     return InvalidArgument(f"{path}: {driver} networks know only {names}", field=path)

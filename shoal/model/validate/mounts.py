@@ -1,7 +1,7 @@
 """Validate mounts, both those of services and those of `--mount`. Pure.
 
-Error messages are Docker's. What only a host knows, such as whether a source exists, is checked
-when the container is created.
+Error messages are Docker's. Host-specific checks, such as whether a source exists, run when the
+container is created.
 """
 
 import posixpath
@@ -21,7 +21,7 @@ _MAX_MODE = 0o7777
 
 
 def check_mounts(mounts: Sequence[Mount], path: str, wording: Wording) -> None:
-    """Refuse mounts that no host could make. `path` is the path of the list."""
+    """Refuse mounts that are invalid on any host. `path` is the field path of the list."""
     targets: set[str] = set()
     for position, mount in enumerate(mounts):
         below = f"{path}[{position}]"
@@ -38,7 +38,7 @@ def _check_mount(mount: Mount, path: str, wording: Wording) -> None:
     if mount.type not in _TYPES:
         raise wording.invalid(
             f"{path}.Type",
-            f"mount type unknown: {mount.type!r} is none of {', '.join(_TYPES)}",
+            f"mount type unknown: {mount.type!r} is not one of {', '.join(_TYPES)}",
         )
     for field, sentence in (*_path_faults(mount), *_option_faults(mount), *_seed_faults(mount)):
         raise wording.invalid(
@@ -94,7 +94,7 @@ def _option_faults(mount: Mount) -> list[tuple[str, str]]:
     bind, tmpfs = mount.bind_options, mount.tmpfs_options
     if bind is not None and bind.propagation and bind.propagation not in PROPAGATIONS:
         known = ", ".join(PROPAGATIONS)
-        sentence = f"propagation {bind.propagation!r} is none of {known}"
+        sentence = f"propagation {bind.propagation!r} is not one of {known}"
         found.append(("BindOptions.Propagation", sentence))
     if bind and bind.read_only_non_recursive and bind.read_only_force_recursive:
         sentence = "ReadOnlyNonRecursive and ReadOnlyForceRecursive contradict each other"
@@ -111,7 +111,7 @@ def _option_faults(mount: Mount) -> list[tuple[str, str]]:
 
 
 def _seed_faults(mount: Mount) -> Iterator[tuple[str, str]]:
-    """Yield what is wrong with the labels by which `shoal deploy` fills a volume."""
+    """Yield errors in the labels that `shoal deploy` uses to seed a volume."""
     images = list(seed_images(mount))
     if not all(map(is_uploaded, images)):
         yield "VolumeOptions.Labels", "a seed must be an image that shoal deploy has uploaded"

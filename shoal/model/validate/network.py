@@ -81,15 +81,15 @@ def _check_kind(spec: NetworkSpec) -> None:
     if spec.config_only or spec.config_from.network:
         raise unimplemented(
             "ConfigOnly" if spec.config_only else "ConfigFrom",
-            "cluster networks cannot be made of a configuration; give the options themselves",
+            "cluster networks cannot use a config-only network; set the options directly",
         )
     if spec.driver in DRIVER_OPTIONS:
         _check_macvlan_or_ipvlan(spec)
     elif spec.driver in _UNSUPPORTED_DRIVERS:
         raise unimplemented(
             "Driver",
-            f"{spec.driver} networks with scope swarm are not supported; use overlay, or make"
-            " the network on each host",
+            f"{spec.driver} networks with scope swarm are not supported; use overlay, or"
+            " create the network on each host",
         )
     elif spec.driver not in ("", "overlay"):
         raise NotFound(
@@ -98,18 +98,19 @@ def _check_kind(spec: NetworkSpec) -> None:
 
 
 def _check_macvlan_or_ipvlan(spec: NetworkSpec) -> None:
-    """Check a network that uses an interface of each host, which already connects the hosts."""
+    """Check a network that uses a host interface instead of an overlay."""
     if not parent_of(spec):
         raise invalid(
             "Options.parent",
-            f"a {spec.driver} network of the cluster needs a link that each host has, such as"
-            " -o parent=eth0",
+            f"a {spec.driver} network of the cluster needs an interface that every host has,"
+            " such as -o parent=eth0",
         )
     check_parent_and_options(spec)
     if spec.options.get("ipvlan_mode", "l2") != "l2":
         raise unimplemented(
             "Options.ipvlan_mode",
-            "in the cluster only l2: the hosts know no routes to each other's containers",
+            "cluster networks support only l2: the hosts have no routes to each other's"
+            " containers",
         )
     if is_encrypted(spec) or spec.ingress:
         raise invalid("Driver", f"{spec.driver} networks are neither encrypted nor ingress")
@@ -125,7 +126,7 @@ def _check_options(spec: NetworkSpec) -> None:
         if name == VXLAN_IDS:
             check_number(value, path, 1, LAST_VNI)
             if int(value) == GATEWAY_NETWORK_VNI:
-                raise invalid(path, f"{value} is the id of the hosts' own network")
+                raise invalid(path, f"{value} is reserved for the hosts' own network")
 
 
 def network_warnings(spec: NetworkSpec) -> tuple[str, ...]:
@@ -193,7 +194,8 @@ def _check_config(config: IPAMConfig, path: str) -> AnyNetwork | None:
     if not config.subnet:
         if config.gateway or config.ip_range or config.auxiliary_addresses:
             raise invalid(
-                f"{path}.Subnet", "must be given where there are addresses of the network"
+                f"{path}.Subnet",
+                "must be given if a gateway, an IP range or auxiliary addresses are set",
             )
         return None
     network = parse_subnet(config.subnet, f"{path}.Subnet")
@@ -215,7 +217,7 @@ def _check_config(config: IPAMConfig, path: str) -> AnyNetwork | None:
 
 
 def parse_subnet(text: str, path: str, least: int | None = None) -> AnyNetwork:
-    """Parse a subnet. Refuse host bits, useless sizes, and ranges that hosts cannot have."""
+    """Parse a subnet. Refuse host bits, unusable sizes, and special-purpose ranges."""
     try:
         network = network_of(text)
     except ValueError as error:
@@ -266,7 +268,7 @@ def _check_ingress(spec: NetworkSpec) -> None:
     if spec.internal:
         raise invalid("Internal", "the ingress network cannot be internal")
     if spec.enable_ipv6:
-        raise unimplemented("EnableIPv6", "the ingress network has IPv4 subnets alone")
+        raise unimplemented("EnableIPv6", "the ingress network supports only IPv4 subnets")
     if spec.options:
         name = next(iter(spec.options))
         raise unimplemented(f"Options.{name}", "the ingress network takes no options")
@@ -275,8 +277,8 @@ def _check_ingress(spec: NetworkSpec) -> None:
         if config.subnet and network_of(config.subnet).prefixlen > MAX_PREFIX_OF_INGRESS:
             raise invalid(
                 f"{path}.Subnet",
-                f"{config.subnet}: each node gets a /24 of it, so at most"
-                f" /{MAX_PREFIX_OF_INGRESS} is of use",
+                f"{config.subnet}: each node gets a /24 of it, so the prefix must be at most"
+                f" /{MAX_PREFIX_OF_INGRESS}",
             )
         if config.gateway or config.ip_range or config.auxiliary_addresses:
             raise invalid(path, "the ingress network takes a subnet and nothing else")

@@ -11,7 +11,9 @@ def check_node(spec: NodeSpec) -> None:
     """Refuse an unknown role or availability, and labels without a name."""
     check_limits(spec)
     if spec.role not in tuple(NodeRole):
-        raise invalid("Role", f'invalid Role: "{spec.role}" is none of {", ".join(NodeRole)}')
+        raise invalid(
+            "Role", f'invalid Role: "{spec.role}" is not one of {", ".join(NodeRole)}'
+        )
     check_availability(spec.availability)
     check_label_names(spec.labels, "Labels", SWARM_WORDING)
 
@@ -20,4 +22,4 @@ def check_availability(word: str) -> None:
     """Refuse an unknown availability, in a node's spec or in a request to join."""
     if word not in tuple(Availability):
         known = ", ".join(Availability)
-        raise invalid("Availability", f'invalid Availability: "{word}" is none of {known}')
+        raise invalid("Availability", f'invalid Availability: "{word}" is not one of {known}')

@@ -1,4 +1,4 @@
-"""Validate how a service refers to secrets and configs, and the files they become. Pure.
+"""Validate a service's references to secrets and configs, and their target files. Pure.
 
 Called by `container`. `manager.control.references` checks that they exist.
 """
@@ -66,9 +66,13 @@ def _check_conflicts(
     references: Sequence[SecretReference | ConfigReference], field: str, kind: str
 ) -> None:
     taken: dict[str, str] = {}
-    for number, one in enumerate(references):
-        name = one.secret_name if isinstance(one, SecretReference) else one.config_name
-        target = one.file.name if one.file is not None else ""
+    for number, reference in enumerate(references):
+        name = (
+            reference.secret_name
+            if isinstance(reference, SecretReference)
+            else reference.config_name
+        )
+        target = reference.file.name if reference.file is not None else ""
         if target in taken:
             raise invalid(
                 f"{_CONTAINER}.{field}[{number}].File.Name",

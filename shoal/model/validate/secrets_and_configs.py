@@ -42,7 +42,7 @@ def _check_template(data: bytes, kind: str) -> None:
 
 
 def check_payload_name(name: str) -> None:
-    """Refuse a name that could not be a file's name."""
+    """Refuse a name that is not a valid file name."""
     if not name:
         raise invalid("Name", "name must be provided")
     if not _NAME.fullmatch(name):

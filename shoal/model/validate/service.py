@@ -48,13 +48,13 @@ def check_service(spec: ServiceSpec) -> None:
     if is_job(spec) and spec.update_config is not None:
         raise invalid(
             "UpdateConfig",
-            "Jobs may not have an update config: changing one, or `service update --force`,"
-            " runs it anew",
+            "Jobs may not have an update config: changing a job, or `service update"
+            " --force`, runs it again",
         )
     if spec.update_config is not None:
         _check_update(spec.update_config, "UpdateConfig")
     if spec.rollback_config is not None:
-        # Stack files repeat `rollback` here. As in Swarm, a rollback that fails pauses then.
+        # Stack files repeat `rollback` here. As in Swarm, a failed rollback then pauses.
         _check_update(spec.rollback_config, "RollbackConfig")
     if spec.endpoint_spec is not None:
         check_endpoint(spec.endpoint_spec)
@@ -68,7 +68,7 @@ def _check_labels(spec: ServiceSpec) -> None:
 
 
 def check_service_name(name: str) -> None:
-    """Refuse a name that could not be a host name."""
+    """Refuse a name that is not a valid DNS name."""
     if not name:
         raise invalid("Name", "a name must be given")
     if len(name) > SERVICE_NAME_LENGTH:
@@ -122,10 +122,10 @@ def _check_update(config: UpdateConfig, path: str) -> None:
 
 
 def _check_choice(word: str, path: str, known: tuple[str, ...], message: str = "'{}'") -> None:
-    """Refuse a word that is not in `known`. `message` is how the error names it."""
+    """Refuse a value that is not in `known`. `message` formats it for the error."""
     if word and word not in known:
-        listed = ", ".join(str(one) for one in known)
-        raise invalid(path, f"{message.format(word)} is none of {listed}")
+        listed = ", ".join(str(choice) for choice in known)
+        raise invalid(path, f"{message.format(word)} is not one of {listed}")
 
 
 def check_endpoint(endpoint: EndpointSpec) -> None:

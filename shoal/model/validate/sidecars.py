@@ -9,7 +9,7 @@ from shoal.model.validate.spec_errors import invalid
 
 
 def check_sidecar(spec: ServiceSpec) -> None:
-    """Refuse what Docker refuses for a container in the network namespace of another one."""
+    """Refuse settings that Docker rejects with a shared network namespace."""
     for namespace, owner in joined_namespaces(spec).items():
         if owner == spec.name:
             raise invalid(f"Labels.{PREFIX}{namespace}", "a service cannot join itself")

@@ -63,12 +63,12 @@ def ambiguous(kind: str, text: str, count: int) -> InvalidArgument:
 
 
 def out_of_sequence() -> OutOfSequence:
-    """Return the error for an update of an old version."""
+    """Return the error for an update based on a stale version."""
     return OutOfSequence("rpc error: code = Unknown desc = update out of sequence")
 
 
 class Wording(msgspec.Struct, frozen=True):
-    """How one half of the API words its errors, for rules that both halves share."""
+    """The error format of the Swarm or the Engine API, for rules that both share."""
 
     invalid: Callable[[str, str], InvalidArgument]
     unimplemented: Callable[[str, str], Unimplemented]
@@ -86,4 +86,4 @@ SWARM_WORDING = Wording(invalid, unimplemented)
 """For services: Swarm's form, with the path of the field."""
 
 ENGINE_WORDING = Wording(_engine_invalid, _engine_unimplemented)
-"""For containers of `docker run`: Docker's sentences as they are."""
+"""For `docker run` containers: Docker's messages unchanged."""

@@ -77,7 +77,7 @@ def check_networks(networks: Sequence[NetworkAttachmentConfig], path: str) -> No
         for name in filter(is_docker_network_option, network.driver_opts):
             raise unimplemented(
                 f"{path}[{position}].DriverOpts",
-                f"{name!r}: a task's place on a network has no such option yet",
+                f"{name!r}: this endpoint option is not supported for tasks yet",
             )
         for index, alias in enumerate(network.aliases):
             if not is_alias(alias):
@@ -150,7 +150,7 @@ def _check_restart(policy: RestartPolicy) -> None:
     if policy.condition and policy.condition not in known:
         raise invalid(
             f"{path}.Condition",
-            f'invalid RestartCondition: "{policy.condition}" is none of {", ".join(known)}',
+            f'invalid RestartCondition: "{policy.condition}" is not one of {", ".join(known)}',
         )
     for name, word, value in (
         ("Delay", "restart-delay", policy.delay),
@@ -187,8 +187,8 @@ def task_warnings(spec: TaskSpec) -> tuple[str, ...]:
 
 def _is_label(descriptor: str) -> bool:
     return any(
-        descriptor.lower().startswith(each) and len(descriptor) > len(each)
-        for each in _SPREAD_PREFIXES
+        descriptor.lower().startswith(prefix) and len(descriptor) > len(prefix)
+        for prefix in _SPREAD_PREFIXES
     )
 
 

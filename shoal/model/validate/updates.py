@@ -1,7 +1,7 @@
-"""Check an update without refusing a stored field that it leaves unchanged. Pure.
+"""Validate an update, tolerating invalid stored fields that it leaves unchanged. Pure.
 
-An earlier version may have stored a value that this one refuses. Its service must still be
-scaled, and get a new image.
+An earlier version may have stored a value that this one refuses. Users must still be able to
+scale that service and update its image.
 """
 
 from collections.abc import Callable
@@ -15,7 +15,7 @@ Spec = TypeVar("Spec", bound=msgspec.Struct)
 
 
 def check_update(spec: Spec, stored: Spec, check: Callable[[Spec], None]) -> None:
-    """Raise what `check` raises for `spec`, except for unchanged fields that were invalid."""
+    """Run `check` on `spec`, ignoring unchanged fields that were already invalid."""
     try:
         check(spec)
     except (InvalidArgument, Unimplemented):
@@ -29,7 +29,7 @@ def check_update(spec: Spec, stored: Spec, check: Callable[[Spec], None]) -> Non
 
 
 def _invalid_fields(stored: Spec, check: Callable[[Spec], None]) -> dict[str, Any]:
-    """Return, by path, the values without which a stored spec would be valid."""
+    """Return the values that make a stored spec invalid, by path."""
     rest = msgspec.to_builtins(stored)
     found: dict[str, Any] = {}
     while True:

@@ -25,7 +25,10 @@ from shoal.model.spec.service import ServiceSpec
         (b'{"Name": "\xff"}', "not UTF-8"),
         (b'{"Mode": {"Replicated": {"Replicas": "3"}}}', "Replicas: expected int, got str"),
         (b'{"Mode": {"Replicated": {"Replicas": 1e400}}}', "Replicas: expected int, got float"),
-        (b'{"UpdateConfig": {"MaxFailureRatio": 1e400}}', "MaxFailureRatio: inf is no number"),
+        (
+            b'{"UpdateConfig": {"MaxFailureRatio": 1e400}}',
+            "MaxFailureRatio: inf is not a number",
+        ),
         (b'{"Mode": {"Replicated": {"Replicas": 9223372036854775808}}}', "beyond 64 bits"),
         (b'{"Mode": {"Replicated": {"Replicas": ' + b"9" * 5000 + b"}}}", "out of range"),
         (b'{"Labels": {"a\\u0000": "b"}}', "field Labels: must not contain a NUL"),

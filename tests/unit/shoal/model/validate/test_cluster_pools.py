@@ -25,7 +25,7 @@ def test_pools_that_networks_can_be_cut_from(pools: tuple[str, ...], size: int) 
         ((), -1, "SubnetSize", "subnet size is out of range: -1"),
         (("ten",), 24, "DefaultAddrPool[0]", "invalid CIDR address: ten"),
         (("10.1.0.1/16",), 24, "DefaultAddrPool[0]", "has host bits set"),
-        (("fd00::/48",), 24, "DefaultAddrPool[0]", "pools are of IPv4"),
+        (("fd00::/48",), 24, "DefaultAddrPool[0]", "pools must be IPv4"),
         (
             ("10.1.0.0/16", "10.2.0.0/28"),
             24,

@@ -79,7 +79,7 @@ def test_a_refusal_names_the_field(more: dict[str, Any], field: str) -> None:
         ({"Name": "host"}, PermissionDenied, "predefined host network"),
         ({"Driver": "weave"}, NotFound, 'plugin "weave" not found'),
         ({"Driver": "bridge"}, Unimplemented, "bridge networks with scope swarm"),
-        ({"Driver": "macvlan"}, InvalidArgument, "needs a link that each host has"),
+        ({"Driver": "macvlan"}, InvalidArgument, "needs an interface that every host"),
         (
             {"Driver": "ipvlan", "Options": {"parent": "eth0", "ipvlan_mode": "l3"}},
             Unimplemented,
