@@ -1,6 +1,7 @@
-"""Sorts the tasks of a service by how far they are towards its present spec. Pure.
+"""Classifies a service's tasks by their progress towards its current spec. Pure.
 
-A task with a health check is RUNNING only once it is healthy, and ends when it is not.
+A task with a health check is RUNNING only once it is healthy, and is stopped if it becomes
+unhealthy.
 """
 
 import re
@@ -29,15 +30,15 @@ NO_NODE = "no active node matches its placement constraints"
 
 
 class Readiness(msgspec.Struct, kw_only=True):
-    """The tasks of a service that have its present spec.
+    """The tasks of a service that have its current spec.
 
     Attributes:
         desired: how many should run or complete.
-        coming: tasks that do not run yet; of a job, also those that do.
-        completed: tasks that ended with exit code 0 and are not started again.
-        crashed: all other tasks that ended by themselves.
-        given_up: those of `crashed` after which the restart policy allows no other.
-        lacks_nodes: the service is global, and there is no node for it.
+        coming: tasks that are not running yet; for a job, running tasks too.
+        completed: tasks that exited with code 0 and are not restarted.
+        crashed: all other tasks that exited on their own.
+        given_up: the `crashed` tasks that the restart policy will not replace.
+        lacks_nodes: the service is global, and no node is eligible.
     """
 
     desired: int
@@ -66,12 +67,12 @@ class Readiness(msgspec.Struct, kw_only=True):
 
     @property
     def blocked(self) -> Task | None:
-        """A task that says why it cannot go on."""
+        """A pending task that reports an error."""
         return next((task for task in self.coming if task.status.err), None)
 
 
 def readiness_of(view: View, service: Service) -> Readiness:
-    """Sort the service's tasks."""
+    """Classify the service's tasks."""
     outdated = OutdatedTasks(view, service)
     slots = by_slot(
         task
@@ -92,7 +93,7 @@ def readiness_of(view: View, service: Service) -> Readiness:
         key: tasks[-1] for key, tasks in by_slot(view.tasks_of_service(service.id)).items()
     }
     for key, tasks in slots.items():
-        # After a rollback, ended tasks of the same spec may be left from its first time.
+        # After a rollback, exited tasks may remain from the first time this spec ran.
         if tasks and (tasks[-1] is newest[key] or any(task.wanted for task in tasks)):
             _add_slot(view, found, tasks)
     return found
@@ -127,7 +128,7 @@ def update_state(service: Service) -> UpdateState | None:
 
 
 def trouble_of(task: Task) -> str:
-    """Say why a task has ended or does not run yet."""
+    """Describe why a task has exited or is not running yet."""
     if task.status.state is TaskState.COMPLETE:
         return 'exited with status 0, but must keep running unless it has restart: "no"'
     if task.status.err.endswith("unhealthy container"):

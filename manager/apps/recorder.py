@@ -1,9 +1,9 @@
-"""Stores an app's version before a client of the Engine API begins to change it.
+"""Stores an app's version before an Engine API client starts changing it.
 
-`docker stack deploy` is many requests that make one version. It first lists the stack's
-services, then writes each of them once, all through one manager. So a batch of requests ends
-with such a list, with the second write of a service, or with a pause. Batches are in memory
-only: a manager that restarts in the middle of one makes a version more.
+`docker stack deploy` sends many requests for one version: it lists the stack's services, then
+writes each once, all through one manager. So a batch of requests ends at such a listing, at the
+second write of a service, or after a pause. Batches are only in memory: a manager restart
+during one creates an extra version.
 """
 
 from collections.abc import Iterable
@@ -27,11 +27,11 @@ _log = structlog.get_logger(__name__)
 
 PAUSE_SECONDS = 2.0
 STACK_PAUSE_SECONDS = 120.0
-"""`docker stack deploy` asks a registry between two services, which may take long."""
+"""`docker stack deploy` queries a registry between services, which can be slow."""
 
 
 class _Batch(msgspec.Struct):
-    """Requests that make one version, which follows the stored version `after`."""
+    """The requests that form one version, following the stored version `after`."""
 
     pause: float
     ends_at: float
@@ -40,7 +40,7 @@ class _Batch(msgspec.Struct):
 
 
 class VersionRecorder:
-    """Is told of the Engine API's requests about services, before they are carried out."""
+    """Is notified of Engine API requests for services before they are executed."""
 
     def __init__(self, operations: Operations, clock: Clock) -> None:
         self._operations = operations
@@ -49,7 +49,7 @@ class VersionRecorder:
         self._batches: dict[str, _Batch] = {}
 
     def listed(self, label_filters: Iterable[str]) -> None:
-        """Begin a batch if the filters select an app."""
+        """Start a batch if the filters select an app."""
         for name, _, app in (text.partition("=") for text in label_filters):
             if name == APP_LABEL:
                 before = self._open_batch(app)
@@ -76,7 +76,7 @@ class VersionRecorder:
         try:
             spec = find_service(self._memory, name_or_id).spec
         except ClusterError:
-            return  # the removal looks again when memory is up to date, and gives the answer
+            return  # the removal repeats the lookup on up-to-date state and reports the error
         if app := app_of(spec.labels):
             await self._batch_for(app, spec.name)
 
@@ -96,19 +96,24 @@ class VersionRecorder:
 
     def _begin(self, app: str, pause: float) -> _Batch:
         now = self._clock.monotonic()
-        self._batches = {key: one for key, one in self._batches.items() if now < one.ends_at}
+        self._batches = {
+            key: other for key, other in self._batches.items() if now < other.ends_at
+        }
         batch = self._batches[app] = _Batch(pause, now + pause)
         return batch
 
     def _last_number(self, app: str) -> int:
-        return max((one.number for one in stored_versions(self._memory, app)), default=0)
+        return max(
+            (version.number for version in stored_versions(self._memory, app)), default=0
+        )
 
     async def _store_version(self, app: str) -> None:
         def decide() -> tuple[Group, None]:
             version = unstored_version(self._memory, app)
             changes = adding(self._memory, version) if version is not None else ()
             for last in stored_versions(self._memory, app)[-1:]:
-                # The change would hide how a deploy ended whose client has left.
+                # Record the outcome of a deploy whose client disconnected, before the change
+                # hides it.
                 if version is None and (ended := settled(self._memory, last)) != last:
                     changes = (Update(ended),)
             return Group(changes, f"version of app {app} stored"), None

@@ -1,4 +1,4 @@
-"""Removes an app with its history. Volumes stay."""
+"""Removes an app and its history. Volumes are kept."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -29,14 +29,14 @@ from shoal.model.ids import ServiceID
 from shoal.model.objects import Config, Network, Secret, Service
 
 STOP_SECONDS = 30.0
-"""How long the answer waits for tasks to stop."""
+"""How long the request waits for tasks to stop."""
 _BATCH = 50
 
 _Shared = Network | Secret | Config
 
 
 class AppRemover:
-    """Removes one app. After an interruption, the same request removes the rest."""
+    """Removes one app. If interrupted, repeating the request finishes the removal."""
 
     def __init__(self, operations: Operations, clock: Clock, app: str) -> None:
         self._operations = operations
@@ -45,7 +45,7 @@ class AppRemover:
         self._app = app
 
     async def plan(self) -> AppRemoval:
-        """Return what would be removed, or raise that the caller may not remove all of it."""
+        """Return what would be removed. Raises if the caller may not remove all of it."""
         await self._operations.barrier.wait()
         view, app = self._memory, self._app
         services, versions = list(view.services_of_app(app)), kept_versions(view, app)
@@ -70,7 +70,7 @@ class AppRemover:
         )
 
     def _recreations(self) -> Iterator[Change]:
-        """A deployer may delete the history only of removed services that they could create."""
+        """Yield the creations that authorize a deployer to delete removed services' history."""
         if not caller_is_limited() or self._memory.services_of_app(self._app):
             return
         now = self._clock.now()
@@ -82,7 +82,7 @@ class AppRemover:
     async def remove(self) -> AppRemoval:
         """Remove the app, and return what was removed and what was kept."""
         removal, operations = await self.plan(), self._operations
-        await operations.writer.write(self._history_deletion)  # ends a deploy in progress
+        await operations.writer.write(self._history_deletion)  # aborts a deploy in progress
         removed: set[ServiceID] = set()
         while batch := await operations.writer.write(self._service_deletion):
             removed.update(batch)

@@ -76,7 +76,7 @@ def _undone_edits(view: View, target: Target, step: ServiceStep) -> Iterator[Ris
 def _image_change(
     target: Target, before: ServiceSpec, after: ServiceSpec, mounts: Mapping[str, Storage]
 ) -> Iterator[RiskyChange]:
-    """An image that the user did not choose, or an older one, opens existing data."""
+    """Warn when existing data would be opened by an older or implicitly updated image."""
     storage = next(iter(mounts.values()), None)
     old, new = image_of(before), image_of(after)
     if storage is None or old == new:
@@ -112,7 +112,7 @@ def _short(image: str) -> str:
 def _removal(
     spec: ServiceSpec, mounts: Mapping[str, Storage], steps: Sequence[ServiceStep]
 ) -> Iterator[RiskyChange]:
-    """A renamed service is no risk if it mounts the same storage at the same path."""
+    """Warn about detached data, unless another service mounts it at the same path."""
     if is_job(spec) or not mounts:
         return
     staying = {
@@ -135,7 +135,7 @@ def _removal(
 
 
 def _writers_outside(view: View, app: str) -> dict[Storage, str]:
-    """Return the named volumes that services of other apps, or of none, write to."""
+    """Return the named volumes that services outside this app write to."""
     return {
         storage: service.spec.name
         for service in view.services()

@@ -1,4 +1,4 @@
-"""Runs a planned deploy to its verdict, and tells the client how it goes."""
+"""Runs a planned deploy to completion and streams its progress to the client."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -34,16 +34,16 @@ _log = structlog.get_logger(__name__)
 Send = Callable[[DeployEvent], Awaitable[None]]
 
 STORE_SECONDS = 60.0
-"""How long a deploy waits for a store that does not answer."""
+"""How long a deploy waits for an unavailable store."""
 _NAMED = 5
 _SEED_STATE_SECONDS = 5.0
-_LOOK_SECONDS = 0.5
+_POLL_SECONDS = 0.5
 _REST_SECONDS = 0.05
-"""In a busy cluster something changes all the time."""
+"""The minimum polling interval: a busy cluster changes constantly."""
 
 
 class Rollout:
-    """The services of a deploy whose networks, secrets, configs and version are written."""
+    """Rolls out a deploy's services, after its other objects and version are written."""
 
     def __init__(
         self,
@@ -70,7 +70,7 @@ class Rollout:
         self._sent_at = clock.monotonic()
 
     async def run(self, send: Send) -> None:
-        """Send progress, and at last the verdict."""
+        """Send progress events, then the verdict."""
         for notice in (*self._plan.notices, *(risk.warning for risk in self._plan.risks)):
             await send(DeployEvent(notice=notice))
         for step in self._plan.objects:
@@ -120,31 +120,36 @@ class Rollout:
                     await send(DeployEvent())
                 await asyncio.sleep(_REST_SECONDS)
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(_LOOK_SECONDS):
+                    async with asyncio.timeout(_POLL_SECONDS):
                         await changed.wait()
 
     async def _advance(self, send: Send) -> bool:
-        """Give each service its turn. Return whether the deploy has ended."""
-        await self._operations.barrier.wait()  # a manager that is cut off must not judge
+        """Advance each service by one step. Return whether the deploy has finished."""
+        # a partitioned manager must not decide the outcome
+        await self._operations.barrier.wait()
         services = self._services.values()
-        before = [one.phase for one in services]
-        watched = (one.step for one in services if one.phase is Phase.WATCHING)
+        before = [service.phase for service in services]
+        watched = (service.step for service in services if service.phase is Phase.WATCHING)
         budget = AddressBudget(self._memory, watched)
-        for one in services:
+        for current in services:
             self._writer.check_newest()
-            # A renamed service must not open the volumes of its predecessor while that runs.
-            if one.phase is not Phase.WAITING or one.is_removal or not self._is_removing():
-                await one.advance(self._services, budget)
-            await self._report(one.progress, send)
-            while one.notices:
-                await send(DeployEvent(notice=one.notices.pop(0)))
-        phases = [one.phase for one in services]
+            # A renamed service must not open its volumes while the old service is running.
+            if (
+                current.phase is not Phase.WAITING
+                or current.is_removal
+                or not self._is_removing()
+            ):
+                await current.advance(self._services, budget)
+            await self._report(current.progress, send)
+            while current.notices:
+                await send(DeployEvent(notice=current.notices.pop(0)))
+        phases = [service.phase for service in services]
         if Phase.WATCHING in phases or Phase.REMOVING in phases:
             return False
         if Phase.WAITING in phases:
-            for one in services:
-                if phases == before and one.phase is Phase.WAITING and one.refusal:
-                    one.fail(Trouble(one.refusal))
+            for rollout in services:
+                if phases == before and rollout.phase is Phase.WAITING and rollout.refusal:
+                    rollout.fail(Trouble(rollout.refusal))
             return False
         if self._plan.is_last_version:
             has_failed = Phase.FAILED in phases
@@ -156,7 +161,7 @@ class Rollout:
         return True
 
     async def _forget_edits(self) -> None:
-        """Services that now match the project have no manual edits left."""
+        """Clear the manual edits of services that now match the project."""
         deployed = {
             name for name, service in self._services.items() if service.phase is Phase.SUCCEEDED
         } - self._target.reseeded
@@ -166,7 +171,10 @@ class Rollout:
         await records.forget_edits(deployed, unscaled)
 
     def _is_removing(self) -> bool:
-        return any(one.is_removal and not one.progress.done for one in self._services.values())
+        return any(
+            service.is_removal and not service.progress.done
+            for service in self._services.values()
+        )
 
     async def _report(self, progress: Progress, send: Send) -> None:
         is_new = self._shown.get(progress.name) != progress
@@ -177,7 +185,9 @@ class Rollout:
     def _verdict(self, stopped: str) -> Verdict:
         status = app_status(self._memory, self._app, self._operations.me)
         failures = tuple(
-            one.failure for one in self._services.values() if one.failure is not None
+            service.failure
+            for service in self._services.values()
+            if service.failure is not None
         )
         changed = (
             self._plan.version.state is VersionState.UNFINISHED
@@ -189,8 +199,8 @@ class Rollout:
             summary = f"the deploy of {self._app} has stopped: {stopped}"
         elif failures:
             names = _some([failure.service for failure in failures])
-            summary = f"{self._app} does not run as asked: {names} failed"
-            summary += self._what_stands(status.version)
+            summary = f"deployment of {self._app} failed: {names} failed"
+            summary += self._current_state(status.version)
         elif changed:
             restores = self._plan.version.restores
             summary = f"{self._app} runs as version {number}"
@@ -205,15 +215,17 @@ class Rollout:
             failures=failures,
         )
 
-    def _what_stands(self, current: int) -> str:
+    def _current_state(self, current: int) -> str:
         skipped = [
-            one.name
-            for one in self._services.values()
-            if one.phase is Phase.FAILED and one.failure is None
+            service.name
+            for service in self._services.values()
+            if service.phase is Phase.FAILED and service.failure is None
         ]
         text = f"; not deployed because of that: {_some(skipped)}" if skipped else ""
         versions = kept_versions(self._memory, self._app)
-        good = [one.number for one in versions if one.state is VersionState.DEPLOYED]
+        good = [
+            version.number for version in versions if version.state is VersionState.DEPLOYED
+        ]
         if current in good:
             return f"{text}; the app is at version {current}"
         if good:

@@ -1,4 +1,4 @@
-"""Asks the nodes that have a volume whether the app has written to it."""
+"""Queries the nodes that have a volume to find out whether the app has written to it."""
 
 import asyncio
 from collections.abc import Iterable
@@ -21,7 +21,7 @@ _OK = 200
 
 
 class VolumeState(msgspec.Struct, frozen=True):
-    """The copies of a volume by node name, and the nodes that may have one and do not say."""
+    """A volume's copies by node name, and the unresponsive nodes that may have one."""
 
     copies: dict[str, SeedState] = {}
     silent: tuple[str, ...] = ()
@@ -45,7 +45,7 @@ class VolumeState(msgspec.Struct, frozen=True):
 async def volume_states(
     view: View, volumes: Iterable[str], ask: AskAgent, seconds: float = _SECONDS
 ) -> dict[str, VolumeState]:
-    """Return the state of each volume; a node that takes more than `seconds` is silent."""
+    """Return each volume's state. A node slower than `seconds` counts as `silent`."""
     connections = asyncio.Semaphore(_AT_ONCE)
 
     async def state_on(node: Node, volume: str) -> SeedState | None:

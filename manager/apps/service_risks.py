@@ -1,4 +1,4 @@
-"""Finds the risks of one service's update, with what the cluster knows of its volumes. Pure."""
+"""Finds the risks of one service's update, given the state of its volumes. Pure."""
 
 from manager.view import View, adopted_volumes
 from shoal.model.apps.risks import RiskyChange, update_risks
@@ -13,5 +13,5 @@ def adopted_paths(view: View, service: Service) -> list[str]:
 
 
 def service_risks(view: View, service: Service, spec: ServiceSpec) -> list[RiskyChange]:
-    """Return the risks of giving the service this spec."""
+    """Return the risks of updating the service to this spec."""
     return update_risks(service.spec, spec, adopted_paths(view, service))

@@ -1,4 +1,4 @@
-"""Takes one service through a deploy: wait for its dependencies, write it, watch it.
+"""Rolls out one service: waits for its dependencies, writes it, and monitors it.
 
 waiting -> watching -> succeeded
    |          |------> failed
@@ -48,7 +48,7 @@ _AWAITED = {
 
 
 class Phase(Enum):
-    """How far a service is. It is `REMOVING` while the tasks of a removed service stop."""
+    """A service's rollout phase. `REMOVING` lasts until a removed service's tasks stop."""
 
     WAITING = auto()
     REMOVING = auto()
@@ -58,12 +58,12 @@ class Phase(Enum):
 
 
 class ServiceRollout:
-    """One service of a deploy.
+    """The rollout of one service in a deploy.
 
     Attributes:
-        refusal: why its write was refused; it is tried again while other services go on.
-        notices: those that the client has not got yet.
-        failure: None also if it has failed only because a dependency has.
+        refusal: why its write was rejected; the write is retried while other services progress.
+        notices: notices not yet sent to the client.
+        failure: also None if it failed only because a dependency failed.
     """
 
     def __init__(
@@ -86,7 +86,7 @@ class ServiceRollout:
         self.progress = Progress(kind="service", name=self.name, state="Waiting")
 
     def meets(self, condition: Condition) -> bool:
-        """Whether a service that depends on this one may go on."""
+        """Whether this service meets a dependent's `depends_on` condition."""
         if self.phase is not Phase.WATCHING or self._watch is None:
             return self.phase is Phase.SUCCEEDED
         if self._rolls_back_for is not None or condition is Condition.COMPLETED:
@@ -97,7 +97,7 @@ class ServiceRollout:
     async def advance(
         self, others: Mapping[str, "ServiceRollout"], budget: AddressBudget
     ) -> None:
-        """Do what can be done now. After `Unavailable` it may be called again."""
+        """Advance as far as possible. Safe to retry after `Unavailable`."""
         self._follow_conversion()
         try:
             if self.phase is Phase.WAITING and self._may_begin(others):
@@ -110,7 +110,7 @@ class ServiceRollout:
                 await self._apply()
             if self.phase is Phase.WATCHING and not self._is_about_to_convert():
                 self._pause_for_owners(others)
-                await self._look(budget)
+                await self._check(budget)
         except (Unavailable, Conflict):
             raise
         except ClusterError as error:
@@ -121,14 +121,14 @@ class ServiceRollout:
                 self.fail(Trouble(plain_sentence(error)))
 
     def _is_about_to_convert(self) -> bool:
-        """Whether the service is about to become a job, so that its exit is no crash."""
+        """Whether the service is about to become a job, so its exit is not a crash."""
         service, now = self._view.service_named(self.step.spec.name), self._clock.now()
         return (
             service is not None and one_shots.conversion(self._view, service, now) is not None
         )
 
     def _follow_conversion(self) -> None:
-        """Go on with the job that the orchestrator has made of a service that exited with 0."""
+        """Keep watching a service that exited with 0 and was converted to a job."""
         spec = self.step.spec
         service = self._view.service_named(spec.name)
         if service is None or not (is_one_shot(service.spec) and may_run_once(spec)):
@@ -144,7 +144,7 @@ class ServiceRollout:
             )
 
     def _may_begin(self, others: Mapping[str, "ServiceRollout"]) -> bool:
-        """An unchanged service waits, too, and thereby those that depend on it."""
+        """Check dependencies. An unchanged service waits too, and so do its dependents."""
         awaited = []
         for dependency in self.step.depends_on:
             other = others[dependency.service]
@@ -160,10 +160,10 @@ class ServiceRollout:
         return not awaited
 
     def _may_join(self, other: "ServiceRollout") -> bool:
-        """Whether this is a sidecar of the other, and is written before that one is ready.
+        """Whether this is a sidecar of `other` that is written before `other` is ready.
 
-        If both get new tasks, it would else restart twice; its agent keeps the order of starts.
-        And the owner may wait for a routed port that the sidecar opens.
+        Otherwise it would restart twice when both get new tasks; its agent preserves the start
+        order. The owner may also be waiting for a routed port that the sidecar opens.
         """
         is_written = other.phase is Phase.WATCHING and other._rolls_back_for is None
         is_owner = other.step.spec.name in owner_names(self.step.spec)
@@ -177,7 +177,7 @@ class ServiceRollout:
         return self.step.replaces_tasks or self.step.action is Action.RECREATE
 
     def _pause_for_owners(self, others: Mapping[str, "ServiceRollout"]) -> None:
-        """Do not count the time until an owner is ready: its own watch limits that."""
+        """Pause the timeout until the owners are ready: they have their own timeouts."""
         for owner in filter(None, map(others.get, owner_names(self.step.spec))):
             is_coming = owner.phase is Phase.WATCHING and not owner.meets(Condition.HEALTHY)
             if is_coming and self._watch is not None:
@@ -207,7 +207,7 @@ class ServiceRollout:
             self._show("Removed")
             return
         if (present := self._view.service_named(self.step.spec.name)) is not None:
-            self._watch = self._new_watch(present)  # before a new task can have ended
+            self._watch = self._new_watch(present)  # before a new task can exit
         await self._writer.apply(self.step)
         if is_one_shot(self.step.spec) and self.step.action is Action.UPDATE:
             self.notices.append(
@@ -219,11 +219,11 @@ class ServiceRollout:
     def _new_watch(self, service: Service) -> ServiceWatch:
         return ServiceWatch(self._view, service, self._clock.now(), self._timeout)
 
-    async def _look(self, budget: AddressBudget) -> None:
+    async def _check(self, budget: AddressBudget) -> None:
         self._follow_conversion()
         service = self._view.service_named(self.step.spec.name)
         if service is None:
-            self.fail(Trouble("somebody removed it during the deploy"))
+            self.fail(Trouble("it was removed during the deploy"))
             return
         watch = self._watch = self._watch or self._new_watch(service)
         if self._rolls_back_for is None and service.spec != self.step.spec:
@@ -232,7 +232,7 @@ class ServiceRollout:
                 self._rolls_back_for = watch.trouble or watch.cause(self._view, service)
                 watch = self._watch = self._new_watch(service)
             elif not compare_specs(service.spec, self.step.spec)[0]:
-                self.fail(Trouble("somebody changed it during the deploy"))
+                self.fail(Trouble("it was changed during the deploy"))
                 return
         watch.look(self._view, service, self._clock.now(), room_is_coming=budget.frees_room)
         if self._rolls_back_for is not None:
@@ -264,7 +264,7 @@ class ServiceRollout:
         return {Action.KEEP: "Running", Action.UPDATE: "Updated"}.get(action, "Started")
 
     def fail(self, trouble: Trouble) -> None:
-        """End with this reason, and say what stands now."""
+        """Mark the service as failed, and record the reason and its current state."""
         task, message = trouble.task, trouble.message
         is_placed = task is not None and task.status.state > TaskState.PENDING
         node = (

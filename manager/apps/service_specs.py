@@ -1,4 +1,4 @@
-"""Completes the spec of a project's service with what only the cluster knows. Pure."""
+"""Completes a project's service spec with values from the cluster. Pure."""
 
 from collections.abc import Mapping
 
@@ -29,7 +29,7 @@ from shoal.model.volumes.local_volumes import local_volumes
 
 
 def resolved(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
-    """Return the spec as it would be stored; a number of replicas that it leaves open stays."""
+    """Return the spec as it would be stored. An unset replica count keeps its value."""
     if (
         has_open_replicas(spec)
         and present is not None
@@ -40,7 +40,7 @@ def resolved(view: View, spec: ServiceSpec, present: Service | None) -> ServiceS
 
 
 def has_open_replicas(spec: ServiceSpec) -> bool:
-    """Whether the spec of a replicated service gives no number of replicas."""
+    """Whether a replicated service's spec leaves the replica count unset."""
     replicated = spec.mode.replicated
     return mode_of(spec) is Mode.REPLICATED and (
         replicated is None or replicated.replicas is None
@@ -48,26 +48,31 @@ def has_open_replicas(spec: ServiceSpec) -> bool:
 
 
 def _with_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """Look objects up by their exact names: `db` must not find an id that begins so."""
+    """Resolve references by exact name: `db` must not match an ID prefix."""
     template = spec.task_template
-    ids: dict[str, str] = {one.name: one.id for one in visible_networks(view)}
-    ids |= PREDEFINED_IDS | {one: one for one in PREDEFINED_IDS.values()}
+    ids: dict[str, str] = {network.name: network.id for network in visible_networks(view)}
+    ids |= PREDEFINED_IDS | {network_id: network_id for network_id in PREDEFINED_IDS.values()}
     networks = tuple(
-        replace(one, target=_id(ids, "network", one.target)) for one in template.networks
+        replace(attachment, target=_id(ids, "network", attachment.target))
+        for attachment in template.networks
     )
     container = template.container_spec
     if container is not None and container.secrets:
-        ids = {one.name: one.id for one in visible_payloads(view.secrets())}
+        ids = {secret.name: secret.id for secret in visible_payloads(view.secrets())}
         secrets = tuple(
-            replace(one, secret_id=one.secret_id or _id(ids, "secret", one.secret_name))
-            for one in container.secrets
+            replace(
+                secret, secret_id=secret.secret_id or _id(ids, "secret", secret.secret_name)
+            )
+            for secret in container.secrets
         )
         container = replace(container, secrets=secrets)
     if container is not None and container.configs:
-        ids = {one.name: one.id for one in visible_payloads(view.configs())}
+        ids = {config.name: config.id for config in visible_payloads(view.configs())}
         configs = tuple(
-            replace(one, config_id=one.config_id or _id(ids, "config", one.config_name))
-            for one in container.configs
+            replace(
+                config, config_id=config.config_id or _id(ids, "config", config.config_name)
+            )
+            for config in container.configs
         )
         container = replace(container, configs=configs)
     template = replace(template, networks=networks, container_spec=container)
@@ -84,35 +89,35 @@ def _id(ids: Mapping[str, str], kind: str, name: str) -> str:
 
 
 def with_network_names(spec: ServiceSpec, names: Mapping[str, str]) -> ServiceSpec:
-    """Return a stored spec with names in the place of its networks' ids."""
+    """Return a stored spec with network IDs replaced by names."""
     networks = tuple(
-        replace(one, target=names.get(one.target, one.target))
-        for one in spec.task_template.networks
+        replace(attachment, target=names.get(attachment.target, attachment.target))
+        for attachment in spec.task_template.networks
     )
     return replace(spec, task_template=replace(spec.task_template, networks=networks))
 
 
 def without_platforms(spec: ServiceSpec) -> ServiceSpec:
-    """Forget the platforms that a client has copied from the image, before that changes."""
+    """Drop the platforms that a client copied from the image, which may change."""
     template = spec.task_template
     placement = template.placement and replace(template.placement, platforms=())
     return replace(spec, task_template=replace(template, placement=placement))
 
 
 def with_force_update(spec: ServiceSpec, count: int) -> ServiceSpec:
-    """Return the spec with the counter whose change replaces all tasks."""
+    """Return the spec with a new `force_update` counter, which replaces all tasks."""
     return replace(spec, task_template=replace(spec.task_template, force_update=count))
 
 
 def with_shared_volumes(spec: ServiceSpec) -> ServiceSpec:
-    """Unless the project says otherwise, replicas see the same files, as under Compose."""
+    """Make replicas share their volumes by default, as with Docker Compose."""
     if not local_volumes(spec):
         return spec
     return replace(spec, labels={SHARE_VOLUMES: "true", **spec.labels})
 
 
 def with_update_defaults(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
-    """Unless the project says otherwise, update without a gap and roll back after a failure."""
+    """Default to zero-downtime updates with automatic rollback on failure."""
     if is_job(spec) or spec.update_config is not None:
         return spec
     order = UpdateOrder.START_FIRST if _can_overlap(spec) else UpdateOrder.STOP_FIRST
@@ -122,7 +127,7 @@ def with_update_defaults(view: View, spec: ServiceSpec, present: Service | None)
 
     update = config(FailureAction.ROLLBACK)
     if present is not None and restart_rule(spec).condition is not RestartCondition.ANY:
-        # The updater counts every early end as a failure, also that of a one-off command.
+        # The updater treats every early exit as a failure, even that of a one-off command.
         one_off = config(FailureAction.CONTINUE)
         is_new = present.spec.task_template != spec.task_template
         if present.spec.update_config == one_off or (

@@ -1,7 +1,7 @@
-"""Judges whether a service has come to run, has failed, or needs more time. Pure.
+"""Decides whether a service is running, has failed, or needs more time. Pure.
 
-The orchestrators try for ever, but a deploy must end. A watch remembers only what it has seen
-itself, so a deploy that is repeated gives the service its whole time again.
+The orchestrators retry forever, but a deploy must finish. A watch keeps only its own
+observations, so repeating a deploy resets the service's timeout.
 """
 
 from collections import Counter
@@ -34,17 +34,19 @@ from shoal.model.run_options import run_options
 from shoal.model.states import TaskState
 
 CRASHES = 3
-"""So many ends in one slot are a crash loop. Fewer are common while a database starts."""
+"""This many exits in one slot are a crash loop. Fewer are common while a database starts."""
 NO_ROOM_WAIT = timedelta(seconds=15)
 ERROR_WAIT = timedelta(seconds=60)
-"""How long an agent may try again, as it does while a registry is away."""
+"""How long an agent may keep retrying, such as during a registry outage."""
 PORT_WAITS = {
     ClosedPort.OTHER_ADDRESS: timedelta(seconds=15),
     ClosedPort.OTHER_PORT: timedelta(minutes=2),
 }
-"""For a routed port. A program that does not listen at all has until the update's deadline."""
+"""Timeouts for a routed port. A program that does not listen at all has until the update's
+deadline.
+"""
 HOOK_WAIT = timedelta(minutes=10)
-"""Beyond the update's deadline. Unlike a health check, a hook has no time limit of its own."""
+"""Added to the update's deadline. Unlike a health check, a hook has no timeout of its own."""
 
 
 class Trouble(msgspec.Struct, frozen=True):
@@ -55,7 +57,7 @@ class Trouble(msgspec.Struct, frozen=True):
 
 
 class ServiceWatch:
-    """Follows one service towards one spec; `look` brings the attributes up to date.
+    """Monitors one service's rollout of one spec. `look` refreshes the attributes.
 
     Attributes:
         is_settled: all tasks have completed, or have run for the update's monitor period.
@@ -83,10 +85,10 @@ class ServiceWatch:
     def look(
         self, view: View, service: Service, now: datetime, *, room_is_coming: bool = False
     ) -> None:
-        """Judge the service as it is now.
+        """Evaluate the service's current state.
 
-        With `room_is_coming`, other updates will release memory or addresses, so the time that
-        a task waits for them does not count.
+        With `room_is_coming`, other updates will free memory or IP addresses, so time spent
+        waiting for them is not counted.
         """
         self.tasks = tasks = readiness_of(view, service)
         self._crashed |= {task.id: task for task in tasks.crashed if task.id not in self._old}
@@ -100,7 +102,7 @@ class ServiceWatch:
             self._progress_at = now
         if room_is_coming and tasks.blocked is not None and _lacks_room(tasks.blocked):
             self._progress_at = now
-        for task in tasks.running:  # the clock of its host may be wrong in either direction
+        for task in tasks.running:  # its host's clock may be ahead or behind
             reported = max(task.status.timestamp, task.created_at)
             self._running_since.setdefault(task.id, min(reported, now))
         monitor = update_rule(service.spec).monitor
@@ -113,11 +115,11 @@ class ServiceWatch:
             self.trouble = self._failure(view, service) or self._stall(view, service, now)
 
     def restart_clock(self, now: datetime) -> None:
-        """Do not count the time until now, in which the tasks waited for another service."""
+        """Reset the timeout, because the tasks were waiting for another service."""
         self._progress_at = now
 
     def cause(self, view: View, service: Service) -> Trouble:
-        """Say why the updater has paused the update or rolled it back."""
+        """Explain why the updater paused or rolled back the update."""
         ended = [
             task
             for task in view.tasks_of_service(service.id)
@@ -152,7 +154,7 @@ class ServiceWatch:
         stop_time = max(longest_stop_time(service.spec), self._old_stop_time)
         limit = self._timeout or rule.deadline + stop_time
         limit += rule.delay + (rule.monitor if self.tasks.is_ready else timedelta())
-        # A health check ends its own wait, and a job that runs takes as long as it takes.
+        # A health check has its own timeout, and a running job has none.
         is_busy = any(task.status.state >= TaskState.STARTING for task in self.tasks.coming)
         if waited < limit:
             return None
@@ -178,7 +180,7 @@ def _lacks_room(task: Task) -> bool:
 
 
 def is_lack_of_room(error: str) -> bool:
-    """Whether the scheduler's or allocator's error ends when another task does."""
+    """Whether a scheduler or allocator error can clear when another task exits."""
     return "not enough" in error or "no free address" in error
 
 

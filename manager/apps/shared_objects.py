@@ -1,7 +1,7 @@
-"""The changes that give an app its networks, secrets and configs.
+"""Computes the changes that create or update an app's networks, secrets and configs.
 
-Each function returns no change if the object is as wanted already. What belongs to another app,
-or to none, is used but never changed.
+Each function returns no change if the object is up to date. Objects that do not belong to the
+app are used but never changed.
 """
 
 from collections.abc import Iterable
@@ -27,11 +27,13 @@ from shoal.model.validate.network import check_network
 def network_changes(
     view: View, spec: NetworkSpec, now: datetime, ids: IdSource
 ) -> tuple[Change, ...]:
-    """Create a network, or change what can be changed while tasks use it."""
+    """Create a network, or update the settings that can change while it is in use."""
     spec = with_ipv6_option(spec)
     check_network(spec)
     spec = canonical_network(spec)
-    present = next((one for one in visible_networks(view) if one.name == spec.name), None)
+    present = next(
+        (candidate for candidate in visible_networks(view) if candidate.name == spec.name), None
+    )
     if present is None:
         check_subnets(view, spec)
         network = Network(id=NetworkID(ids.new()), created_at=now, updated_at=now, spec=spec)
@@ -48,10 +50,10 @@ def network_changes(
 
 
 def payload_changes(view: View, wanted: Secret | Config, sealer: Sealer) -> tuple[Change, ...]:
-    """Give a name to a secret or config with the content of `wanted`.
+    """Point a secret or config name to an object with the content of `wanted`.
 
-    An earlier one with that content gets its name back, so that services that still use it,
-    after a failed deploy or a rollback, need not restart.
+    An earlier object with that content is reused, so services that still use it after a failed
+    deploy or a rollback need not restart.
     """
     of_kind: Iterable[Secret | Config] = (
         view.secrets() if isinstance(wanted, Secret) else view.configs()
@@ -59,9 +61,9 @@ def payload_changes(view: View, wanted: Secret | Config, sealer: Sealer) -> tupl
     named = sorted(
         (one for one in of_kind if one.name == wanted.name), key=lambda one: one.replaced
     )
-    present = next((one for one in named if not one.replaced), None)
+    present = next((payload for payload in named if not payload.replaced), None)
     content = _content(wanted, sealer)
-    same = next((one for one in named if _content(one, sealer) == content), None)
+    same = next((payload for payload in named if _content(payload, sealer) == content), None)
     if present is not None and app_of(present.labels) != app_of(wanted.labels):
         if same is present:
             return ()

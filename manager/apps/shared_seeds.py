@@ -23,7 +23,7 @@ def reseeded_services(
 ) -> Iterator[AppService]:
     """Yield the app's other services that share a volume, with the deployed seed.
 
-    A job without a schedule is left alone: a new spec would run it again.
+    Jobs without a schedule are skipped: a new spec would rerun them.
     """
     seeds = seeds_of(service.spec for service in deployed.values())
     for service in view.services_of_app(app) if seeds else ():
@@ -41,7 +41,7 @@ def reseeded_services(
 def without_deleted_seeds(
     version: Mapping[str, ServiceSpec], current: Mapping[str, ServiceSpec]
 ) -> dict[str, ServiceSpec]:
-    """For a rollback: hosts delete large untracked files once applied, so today's stay."""
+    """Keep the current data seeds in a rollback: nodes delete those once applied."""
     today = seeds_of(current.values())
     seeds = {
         volume: replace(images, untracked=today.get(volume, Images()).untracked)

@@ -1,6 +1,6 @@
-"""Asks nodes whether a deploy's tasks could start, and whether its new ports are free.
+"""Checks on the nodes whether a deploy's tasks can start and its new ports are free.
 
-A node that does not answer, or runs a version before 0.3, reports no obstacle.
+An unresponsive node, or one older than 0.3, reports no obstacle.
 """
 
 import asyncio
@@ -39,13 +39,13 @@ _NAMED = 3
 
 
 class StartChecks:
-    """The questions of one deploy; `view` is the cluster before it."""
+    """The preflight checks of one deploy; `view` is the state before it."""
 
     def __init__(self, view: View, ask: AskAgent) -> None:
         self._view = view
         self._ask = ask
         self._connections = asyncio.Semaphore(_AT_ONCE)
-        # The planner and the scheduler know the clashes with these.
+        # The planner and the scheduler already detect conflicts with these ports.
         self._published = {
             (port.published_port, protocol_of(port))
             for service in view.services()
@@ -53,7 +53,7 @@ class StartChecks:
         }
 
     async def port_warnings(self, specs: Sequence[ServiceSpec]) -> list[str]:
-        """Name the new ports of the routing mesh that another program has on some node."""
+        """Warn about new routing mesh ports that another program uses on some node."""
         wanted = [
             (port.published_port, protocol_of(port))
             for spec in specs
@@ -70,7 +70,7 @@ class StartChecks:
         ]
 
     async def with_obstacles(self, forecast: Forecast) -> tuple[PlannedChange, ...]:
-        """Return the forecast's changes, with what would keep the new tasks from starting."""
+        """Return the forecast's changes, with the obstacles to starting their tasks."""
         async with asyncio.TaskGroup() as group:
             found = {
                 short_name(spec): group.create_task(

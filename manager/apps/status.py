@@ -1,4 +1,4 @@
-"""How an app stands and where it answers, as the API shows it. Pure."""
+"""Builds the API's view of an app's state and URLs. Pure."""
 
 from collections.abc import Iterator
 
@@ -32,13 +32,14 @@ _UPDATE_WORDS = {
 
 
 def app_status(view: View, app: str, host: NodeID) -> AppStatus:
-    """Return the status; ports that all hosts publish get the address of `host`."""
+    """Return an app's status. Routing mesh ports are shown with the IP address of `host`."""
     services = sorted(view.services_of_app(app), key=lambda service: service.spec.name)
     return AppStatus(
         name=app,
         version=current_number(view, app),
         services=tuple(
-            service_status(view, one, readiness_of(view, one), host) for one in services
+            service_status(view, service, readiness_of(view, service), host)
+            for service in services
         ),
     )
 
@@ -46,7 +47,7 @@ def app_status(view: View, app: str, host: NodeID) -> AppStatus:
 def service_status(
     view: View, service: Service, tasks: Readiness, host: NodeID
 ) -> ServiceStatus:
-    """Return the status of one service, of an app or not."""
+    """Return the status of one service, whether or not it belongs to an app."""
     state, message = _state(view, service, tasks)
     of_any_spec = 0 if is_job(service.spec) else count_tasks(view, service).running
     return ServiceStatus(
@@ -82,7 +83,7 @@ def _state(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
 
 
 def _has_failed_update(view: View, service: Service) -> bool:
-    """Whether the updater or a deploy has rolled it back, and not a user who wanted that."""
+    """Whether the service was rolled back automatically rather than by a user."""
     if update_state(service) is not UpdateState.ROLLBACK_COMPLETED:
         return False
     app = app_of(service.spec.labels)
@@ -102,9 +103,9 @@ def _ports(view: View, service: Service, tasks: Readiness, host: NodeID) -> Iter
             yield _address(node.addr, port.published_port, protocol_of(port))
     nodes = (view.node(task.node_id or host) for task in tasks.running)
     names = " and ".join(sorted({name_of(node) for node in nodes if node is not None}))
-    for one in address_ports(service.spec.labels) if names else ():
-        if one.published:  # only the host knows a port that it has chosen
-            yield f"{_address(one.address, one.published, one.protocol)} on {names}"
+    for binding in address_ports(service.spec.labels) if names else ():
+        if binding.published:  # only the node knows a dynamically assigned port
+            yield f"{_address(binding.address, binding.published, binding.protocol)} on {names}"
 
 
 def _address(ip: str, port: int, protocol: str) -> str:

@@ -1,4 +1,4 @@
-"""What a deploy or a rollback wants of an app, from a project or from a version. Pure."""
+"""The desired state of an app for a deploy or a rollback. Pure."""
 
 from collections.abc import Iterator, Mapping
 from graphlib import CycleError, TopologicalSorter
@@ -27,12 +27,12 @@ from shoal.model.volumes.local_volumes import volume_warnings
 
 
 class BindOutcome(msgspec.Struct, frozen=True, kw_only=True):
-    """What the binds of the project's folder mean for a deploy, beside their mounts.
+    """The effects of a project's binds on a deploy, other than their mounts.
 
     Attributes:
         volumes: by path; with `admin_images`, what the deploy adds to `AppBinds`.
-        not_uploaded: paths whose files the cluster lacks. Only a plan can do without them.
-        released: volumes without data of the app that no bind needs any more.
+        not_uploaded: paths whose files the cluster lacks. Allowed only in a plan.
+        released: volumes without app data that no bind needs any more.
         details: notices that only a dry run shows.
     """
 
@@ -48,19 +48,19 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """The objects to create or update, and the services to remove.
 
     Attributes:
-        app: only the chosen services and what they use. Here all services go by their full
-            names, such as `shop_web`.
+        app: only the selected services and the objects they use. Services are keyed by full
+            name, such as `shop_web`.
         unchosen: the project's other services, whose fixed addresses are reserved too.
         orphans: services of the app that the project lacks, and that keep running.
-        forced: services whose tasks are replaced in any case.
+        forced: services whose tasks are replaced even if unchanged.
         credentials: by service, the header `X-Registry-Auth` for its image.
         restores: the version that a rollback returns to.
-        is_edit: the specs are stored ones with changes, so they get no defaults.
-        is_unbuilt: some images are yet to be built, so more may change than the plan shows.
-        resolved_tags: services whose image is whatever its tag points to now.
+        is_edit: the specs are edited stored specs, so no defaults are applied.
+        is_unbuilt: some images are not built yet, so more may change than the plan shows.
+        resolved_tags: services whose image tag was just resolved to a digest.
         previous_origin: the project that the app was last deployed from.
         confirmed: as in `DeployRequest`.
-        reseeded: services that were not chosen, and only get the new seed of a shared volume.
+        reseeded: unselected services that only get the new seed of a shared volume.
     """
 
     app: AppSpec
@@ -81,16 +81,16 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
-    """Return the part of a project that the request chooses."""
+    """Return the part of a project that the request selects."""
     chosen = chosen_services(app, request)
     names = {key: service.spec.name for key, service in app.services.items()}
     services = {
         names[key]: replace(
             service,
             depends_on=tuple(
-                replace(one, service=names[one.service])
-                for one in service.depends_on
-                if one.service in chosen
+                replace(dependency, service=names[dependency.service])
+                for dependency in service.depends_on
+                if dependency.service in chosen
             ),
         )
         for key, service in app.services.items()
@@ -116,7 +116,7 @@ def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
     forced = (request.services or names) if request.force_recreate else ()
     return Target(
         app=replace(with_services(app, services), notices=notices),
-        unchosen=tuple(one.spec for key, one in app.services.items() if key not in chosen),
+        unchosen=tuple(other.spec for key, other in app.services.items() if key not in chosen),
         removed=orphans if request.remove_orphans else (),
         orphans=() if request.remove_orphans else orphans,
         forced=tuple(names[key] for key in forced),
@@ -127,19 +127,23 @@ def project_target(view: View, app: AppSpec, request: DeployRequest) -> Target:
 
 
 def origin_of(written: WrittenProject | None) -> ProjectOrigin | None:
-    """Return the origin as far as the files show it; version 0.2 sent and stored no other."""
+    """Derive the origin from the Compose files; version 0.2 sent and stored no other."""
     return ProjectOrigin(directory=written.directory) if written is not None else None
 
 
 def with_services(app: AppSpec, services: Mapping[str, AppService]) -> AppSpec:
-    """Return the app with these services, and only what they use of its other objects."""
-    used = {one for service in services.values() for one in references_of(service.spec)}
+    """Return the app with these services and only the objects that they use."""
+    used = {
+        reference for service in services.values() for reference in references_of(service.spec)
+    }
     return replace(
         app,
         services=services,
-        networks=tuple(one for one in app.networks if ("network", one.name) in used),
-        secrets=tuple(one for one in app.secrets if ("secret", one.name) in used),
-        configs=tuple(one for one in app.configs if ("config", one.name) in used),
+        networks=tuple(
+            network for network in app.networks if ("network", network.name) in used
+        ),
+        secrets=tuple(secret for secret in app.secrets if ("secret", secret.name) in used),
+        configs=tuple(config for config in app.configs if ("config", config.name) in used),
     )
 
 
@@ -168,20 +172,23 @@ def chosen_services(app: AppSpec, request: DeployRequest) -> set[str]:
         )
     for key, service in reversed(list(app.services.items())):
         if key in chosen and not request.no_deps:
-            chosen.update(one.service for one in service.depends_on)
+            chosen.update(dependency.service for dependency in service.depends_on)
     return chosen & app.services.keys()
 
 
 def references_of(spec: ServiceSpec) -> Iterator[tuple[str, str]]:
-    """Yield kind and name of each network, secret and config that a spec names."""
-    yield from (("network", one.target) for one in spec.task_template.networks or spec.networks)
+    """Yield the kind and name of each network, secret and config in a spec."""
+    yield from (
+        ("network", attachment.target)
+        for attachment in spec.task_template.networks or spec.networks
+    )
     if (container := spec.task_template.container_spec) is not None:
-        yield from (("secret", one.secret_name) for one in container.secrets)
-        yield from (("config", one.config_name) for one in container.configs)
+        yield from (("secret", secret.secret_name) for secret in container.secrets)
+        yield from (("config", config.config_name) for config in container.configs)
 
 
 def version_target(view: View, version: AppVersion) -> Target:
-    """Return a version's services, and those of its networks that were removed since."""
+    """Return the target of a rollback: a version's services and missing networks."""
     waits = {
         name: {
             other: condition
@@ -192,17 +199,18 @@ def version_target(view: View, version: AppVersion) -> Target:
     }
     try:
         order = list(TopologicalSorter(waits).static_order())
-    except CycleError:  # deploys of single services from different files can leave a circle
+    except CycleError:  # deploying single services from different files can create a cycle
         order, waits = list(waits), {name: {} for name in waits}
     current = current_specs(view, version.app)
     specs = without_deleted_seeds(version.services, current)
-    # By name, because a network that was created again has another id.
+    # By name, because a recreated network has a new ID.
     names = {identity: network.name for identity, network in version.networks.items()}
     services = {
         name: AppService(
             spec=with_network_names(specs[name], names),
             depends_on=tuple(
-                # An old migration often fails on a newer database; the rest still goes back.
+                # An old migration often fails on a newer database; the other services still
+                # roll back.
                 Dependency(
                     service=other,
                     condition=Condition(condition),

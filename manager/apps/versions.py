@@ -1,7 +1,7 @@
-"""The history of an app: which versions it has, and the changes that add one. Pure.
+"""An app's version history, and the changes that add a version. Pure.
 
-A deploy stores its version before it changes a service. What clients of the Engine API have
-made is the newest version without being stored, until somebody is about to change it.
+A deploy stores its version before it changes a service. Changes by Engine API clients form the
+newest version, which is not stored until it is about to be changed.
 """
 
 from collections.abc import Mapping, Sequence
@@ -29,21 +29,25 @@ VERSION_BYTES = 1 << 20
 
 
 def current_specs(view: View, app: str) -> dict[str, ServiceSpec]:
-    """Return the specs that the app's services have now, by name."""
+    """Return the current specs of the app's services, by name."""
     return {service.spec.name: service.spec for service in view.services_of_app(app)}
 
 
 def stored_versions(view: View, app: str) -> list[AppVersion]:
-    """Return the stored versions, the oldest first."""
+    """Return the stored versions, oldest first."""
     return sorted(view.all_keyed(AppVersion, app), key=lambda version: version.number)
 
 
 def next_version(view: View, app: str, source: str, now: datetime) -> AppVersion:
-    """Return the app's services in this view as the version after the stored ones."""
+    """Build the next version from the app's services in this view."""
     stored = stored_versions(view, app)
     number = stored[-1].number + 1 if stored else 1
     specs = current_specs(view, app)
-    targets = (one.target for spec in specs.values() for one in spec.task_template.networks)
+    targets = (
+        attachment.target
+        for spec in specs.values()
+        for attachment in spec.task_template.networks
+    )
     networks = (view.network(NetworkID(target)) for target in targets)
     return AppVersion(
         id=AppVersion.id_for(f"{app}/{number}"),
@@ -59,22 +63,26 @@ def next_version(view: View, app: str, source: str, now: datetime) -> AppVersion
 
 
 def unstored_version(view: View, app: str) -> AppVersion | None:
-    """Return what clients of the Engine API have made since the last version, if anything."""
+    """Return the version formed by Engine API changes since the last one, if any."""
     services, stored = view.services_of_app(app), stored_versions(view, app)
     if not services or (stored and _results_from(stored, current_specs(view, app))):
         return None
-    version = next_version(view, app, ENGINE_API, max(one.updated_at for one in services))
+    version = next_version(
+        view, app, ENGINE_API, max(service.updated_at for service in services)
+    )
     before = dict(stored[-1].services) if stored else {}
-    for good in [one for one in stored if one.state is VersionState.DEPLOYED][-1:]:
-        # What a failed deploy has rolled back is no change of this version.
+    for good in [earlier for earlier in stored if earlier.state is VersionState.DEPLOYED][-1:]:
+        # Services rolled back by a failed deploy are not changes of this version.
         before |= {
-            key: one for key, one in good.services.items() if version.services.get(key) == one
+            key: spec
+            for key, spec in good.services.items()
+            if version.services.get(key) == spec
         }
     return replace(version, changes=tuple(differing_services(before, version.services)))
 
 
 def _results_from(stored: Sequence[AppVersion], specs: Mapping[str, ServiceSpec]) -> bool:
-    """Whether these are the last version's specs, or the mixture that its failure has left."""
+    """Whether these are the last version's specs, or a mix left by its failure."""
     if stored[-1].state is VersionState.DEPLOYED:
         return stored[-1].services == specs
     return all(
@@ -84,41 +92,41 @@ def _results_from(stored: Sequence[AppVersion], specs: Mapping[str, ServiceSpec]
 
 
 def kept_versions(view: View, app: str) -> list[AppVersion]:
-    """Return the versions that users see, the oldest first."""
+    """Return the versions that users see, oldest first."""
     stored, unstored = stored_versions(view, app), unstored_version(view, app)
     return _trimmed([*stored, unstored]) if unstored is not None else stored
 
 
 def _trimmed(versions: list[AppVersion]) -> list[AppVersion]:
-    """Return the newest versions; failures never push out the last one that worked."""
+    """Return the newest versions, always keeping the last successful one."""
     kept = versions[-KEPT_VERSIONS:]
     good = [version for version in versions if version.state is VersionState.DEPLOYED]
     return [good[-1], *kept[1:]] if good and good[-1].number < kept[0].number else kept
 
 
 def adding(view: View, version: AppVersion) -> tuple[Change, ...]:
-    """Return the changes that store a version and delete those that are too old then."""
+    """Return the changes that store a version and prune the oldest ones."""
     if (size := len(encode_object(version))) > VERSION_BYTES:
         raise InvalidArgument(
             f"the services of app {version.app} are too large together: {size} bytes, the"
             f" limit is {VERSION_BYTES}; move long values into configs, or split the app"
         )
     stored = stored_versions(view, version.app)
-    kept = {one.number for one in _trimmed([*stored, version])}
-    return (Create(version), *(Delete(one) for one in stored if one.number not in kept))
+    kept = {candidate.number for candidate in _trimmed([*stored, version])}
+    return (Create(version), *(Delete(old) for old in stored if old.number not in kept))
 
 
 def current_number(view: View, app: str) -> int:
-    """Return the newest version that the services are; 0 if they are a mixture of several."""
+    """Return the newest version that matches the services; 0 for a mix of versions."""
     specs = current_specs(view, app)
-    same = (one.number for one in kept_versions(view, app) if one.services == specs)
+    same = (version.number for version in kept_versions(view, app) if version.services == specs)
     return max(same, default=0)
 
 
 def settled(view: View, version: AppVersion) -> AppVersion:
-    """Give an unfinished version the outcome that its services show, if they show one.
+    """Infer the outcome of an unfinished version from its services, if possible.
 
-    Their updates go on after the client has left, but then nobody stores a verdict.
+    Updates continue after the client disconnects, but then no verdict is stored.
     """
     if version.state is not VersionState.UNFINISHED:
         return version
@@ -137,7 +145,7 @@ def settled(view: View, version: AppVersion) -> AppVersion:
 
 
 def _has_failed(view: View, service: Service, version: AppVersion) -> bool:
-    """Failures from before the deploy do not count."""
+    """Whether the service failed during this version's deploy, not before it."""
     if service.spec != version.services.get(service.spec.name):
         status = service.update_status
         return (
@@ -175,14 +183,17 @@ def history(view: View, app: str) -> list[HistoryEntry]:
 
 
 def rollback_version(view: View, app: str, number: int) -> AppVersion:
-    """Return the version to go back to; for 0, the last that worked and differs from today."""
+    """Return the rollback target.
+
+    For 0, use the last successful version that differs from the current state.
+    """
     versions = _existing(view, app)
     number = number or _default_number(versions, current_specs(view, app))
     for version in versions:
         if version.number == number:
             return version
     missing = f"version {number}" if number else "earlier version that worked"
-    if not number and any(one.state is VersionState.DEPLOYED for one in versions[:-1]):
+    if not number and any(earlier.state is VersionState.DEPLOYED for earlier in versions[:-1]):
         missing = "earlier version that differs from what runs (a restart cannot be undone)"
     kept = ", ".join(str(version.number) for version in versions)
     raise NotFound(f"app {app} has no {missing}; its versions are: {kept}")
@@ -191,9 +202,9 @@ def rollback_version(view: View, app: str, number: int) -> AppVersion:
 def _default_number(versions: Sequence[AppVersion], specs: Mapping[str, ServiceSpec]) -> int:
     last = versions[-1]
     if last.restores and last.state is VersionState.UNFINISHED:
-        return last.number  # the same command finishes a rollback, and does not undo it
+        return last.number  # repeating the command finishes a rollback instead of undoing it
     for version in reversed(versions):
-        # After a failure the last good version is meant, even if it runs again already.
+        # After a failure, pick the last good version even if it is already running again.
         is_other = last.state is not VersionState.DEPLOYED or _differs(version, specs)
         if version.state is VersionState.DEPLOYED and is_other:
             return version.number
@@ -201,7 +212,7 @@ def _default_number(versions: Sequence[AppVersion], specs: Mapping[str, ServiceS
 
 
 def _differs(version: AppVersion, specs: Mapping[str, ServiceSpec]) -> bool:
-    """Whether going back would change anything; a forced restart cannot be undone."""
+    """Whether a rollback would change anything; a forced restart cannot be undone."""
     return version.services.keys() != specs.keys() or any(
         differing_fields(spec, specs[name]) not in ((), ("restart",))
         for name, spec in version.services.items()

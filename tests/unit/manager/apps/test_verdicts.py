@@ -109,7 +109,7 @@ async def test_a_service_that_is_removed_meanwhile(shop: AppCluster) -> None:
         deploy = group.create_task(shop.deploy(project(db="slow")))
         await asyncio.sleep(5)
         await shop.manager.operations.services.remove("shop_db")
-    assert deploy.result().failures[0].message == "somebody removed it during the deploy"
+    assert deploy.result().failures[0].message == "it was removed during the deploy"
 
 
 @simulated
