@@ -1,10 +1,11 @@
 """Where a manager keeps its data key, and whether autolock has locked it.
 
 The data key decrypts the sealed objects in the store. Without autolock it is a plain file
-beside the manager's other secrets. With autolock that directory has it only encrypted with the
-cluster's unlock key. The decrypted key is then in the run directory: a reboot or an orderly
-stop of the host removes it, a crash does not, so that a crash locks nobody out. The files are
-written by `manager.membership.secret_files`; the agent only asks whether the manager is locked.
+beside the manager's other secrets. With autolock that copy is encrypted with the cluster's
+unlock key, and the decrypted key is in the run directory. A reboot or a clean shutdown removes
+it, but a crash does not, so a crash does not lock the manager.
+`manager.membership.secret_files` writes the files; the agent only checks whether the manager is
+locked.
 """
 
 import os
@@ -44,7 +45,7 @@ def _sealed_key_name(state: str) -> str:
 def is_locked(config: HostConfig) -> bool:
     """Whether this host's manager waits for `docker swarm unlock`.
 
-    It is asked for each forwarded request, of whose time `pathlib` would take a tenth.
+    This runs for every forwarded request, where `pathlib` would take a tenth of the time.
     """
     return (
         os.access(_sealed_key_name(config.state), os.F_OK)
@@ -55,7 +56,7 @@ def is_locked(config: HostConfig) -> bool:
 
 @contextmanager
 def staying_unlocked(config: HostConfig) -> Iterator[None]:
-    """Hand the decrypted key to a supervisor that starts during the block."""
+    """Pass the decrypted key to a supervisor that starts during the block."""
     handed_over = _handed_over_path(config)
     if unlocked_key_path(config).exists():
         handed_over.unlink(missing_ok=True)
@@ -67,7 +68,7 @@ def staying_unlocked(config: HostConfig) -> Iterator[None]:
 
 
 def take_over_unlocked_key(config: HostConfig) -> None:
-    """Take the key that `staying_unlocked` holds, if there is one."""
+    """Adopt the key that `staying_unlocked` has passed on, if any."""
     if _handed_over_path(config).exists():
         _handed_over_path(config).replace(unlocked_key_path(config))
 

@@ -1,6 +1,6 @@
 """Known bugs of etcd versions that matter to Shoal. Pure.
 
-`shoal doctor` reports them, and the manager logs them once when a cluster is founded.
+`shoal doctor` reports them, and the manager logs them once when a cluster is created.
 """
 
 import re
@@ -26,15 +26,15 @@ KNOWN_BUGS = (
     KnownBug(
         (3, 4, 0),
         (3, 5, 8),
-        "may show a watcher the past after it was restored from a leader's snapshot, and its"
-        " progress notifications overtake events (Shoal compares all of it again now and then)",
+        "may send a watcher old events after a restore from the leader's snapshot, and its"
+        " progress notifications overtake events (Shoal periodically resyncs its state)",
         False,
     ),
     KnownBug(
         (3, 4, 0),
         (3, 5, 13),
-        "may revoke leases wrongly for a deposed leader, and lose events of a watch that falls"
-        " behind a compaction (Shoal's sessions and watches begin anew then)",
+        "may wrongly revoke leases on a former leader, and lose events of a watch that"
+        " falls behind a compaction (Shoal then restarts its sessions and watches)",
         False,
     ),
 )

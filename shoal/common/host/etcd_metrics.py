@@ -28,7 +28,7 @@ _LINE = re.compile(rb"^(%s) (\S+)$" % b"|".join(_FIELD_OF_METRIC), re.MULTILINE)
 
 
 async def read_usage(socket: Path) -> StoreUsage:
-    """Return the usage of the etcd behind a socket; `Unavailable` if it does not answer."""
+    """Fetch etcd's usage; raise `Unavailable` if it does not respond."""
     try:
         async with (
             asyncio.timeout(_SECONDS),
@@ -37,11 +37,11 @@ async def read_usage(socket: Path) -> StoreUsage:
         ):
             return parse_usage(await answer.read())
     except (TimeoutError, OSError, aiohttp.ClientError) as error:
-        raise Unavailable(f"etcd does not tell how full it is: {error}") from error
+        raise Unavailable(f"cannot read etcd's database size: {error}") from error
 
 
 def parse_usage(text: bytes) -> StoreUsage:
-    """Return the usage in a text of metrics; 0 for each metric that is missing."""
+    """Parse etcd's usage from its metrics; a missing metric is 0."""
     found = {_FIELD_OF_METRIC[name]: int(float(value)) for name, value in _LINE.findall(text)}
     return StoreUsage(
         quota=found.get("quota", 0),

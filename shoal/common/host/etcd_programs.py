@@ -1,7 +1,7 @@
-"""Chooses the etcd program: the configured one, one of the Debian package, or PATH's. Blocking.
+"""Chooses the etcd binary: the configured one, a bundled one, or the one on PATH. Blocking.
 
 Once all members run a newer minor version, the older one cannot open their data. So a member
-keeps its minor version until the cluster's format rises.
+keeps its minor version until the cluster's format is upgraded.
 """
 
 import shutil
@@ -17,7 +17,7 @@ _BUNDLED = Path(sys.prefix) / "etcd"
 
 
 class EtcdProgram(NamedTuple):
-    """A program with its major and minor version; () if it does not tell them."""
+    """An etcd binary with its major and minor version; () if unknown."""
 
     path: str
     version: Version
@@ -28,7 +28,7 @@ def choose_etcd(
 ) -> EtcdProgram:
     """Return the program for a member that ran `previous`; for a new member the newest.
 
-    `bundle` has the package's programs, as `3.5/etcd`.
+    `bundle` contains the Debian package's binaries, such as `3.5/etcd`.
     """
     bundled = [
         EtcdProgram(str(path.resolve()), find_version(path.parent.name))
@@ -46,7 +46,7 @@ def choose_etcd(
 
 
 def is_etcd_configured(config: HostConfig) -> bool:
-    """Whether the operator has named a program."""
+    """Whether the configuration names a specific etcd binary."""
     return config.etcd != HostConfig().etcd
 
 

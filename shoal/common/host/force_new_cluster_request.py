@@ -1,8 +1,7 @@
-"""Remember on disk that this host's manager shall force a new cluster when it starts.
+"""A marker file that makes the manager force a new cluster when it starts.
 
-The agent writes the request for `docker swarm init --force-new-cluster`; the manager reads it
-at its start and deletes it when the new cluster is ready. After a crash in between, the next
-start begins again.
+The agent writes it for `docker swarm init --force-new-cluster`; the manager reads it at startup
+and deletes it when the new cluster is ready. After a crash in between, the next start retries.
 """
 
 from pathlib import Path
@@ -11,7 +10,7 @@ _FILE = "force-new-cluster"
 
 
 def request_force_new_cluster(state: str) -> None:
-    """Have this host's manager start a cluster of one from its data when it starts next."""
+    """Make the manager create a single-node cluster from its data at next start."""
     (Path(state) / _FILE).touch(mode=0o600)
 
 

@@ -1,8 +1,8 @@
 """Choose the OCI runtime for containers: runc or crun.
 
 On hosts with cgroup v2 only, the default is crun if it is installed: it starts a container in
-half of runc's time and with half of the CPU use. The agent asks when it starts, `shoal doctor`
-each time it runs.
+half of runc's time and with half of the CPU use. The agent checks at startup, `shoal doctor` on
+every run.
 """
 
 from collections.abc import Mapping
@@ -27,7 +27,7 @@ def installed_versions() -> dict[str, str]:
 
 
 def choose_default(found: Mapping[str, str], *, v2: bool, configured: str = "") -> str:
-    """Return the runtime for containers that ask for none.
+    """Return the default runtime for containers.
 
     Args:
         found: the result of `installed_versions`.

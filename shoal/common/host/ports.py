@@ -1,6 +1,6 @@
 """The TCP and UDP ports of a host: their purpose, whether they are free, and who uses them.
 
-The agent checks them before it founds or joins a cluster, so that the error names the port.
+The agent checks them before it creates or joins a cluster, so that the error names the port.
 `shoal doctor` checks them at any time.
 """
 
@@ -42,7 +42,7 @@ VXLAN_PORT = Port("vxlan_port", "VXLAN", socket.SOCK_DGRAM)
 
 
 class PortOwner(msgspec.Struct, frozen=True):
-    """The process that uses a port; without a pid, it cannot be seen from here."""
+    """The process that uses a port; `pid` is None if it is not visible."""
 
     pid: int | None = None
     name: str = ""
@@ -63,8 +63,8 @@ def check_free(config: HostConfig, ports: Iterable[Port]) -> None:
         holder = port_owner(number, port.socket_type)
         if holder.pid != os.getpid():
             raise Unavailable(
-                f"port {number}/tcp ({port.purpose}) is taken by {holder}: end that, or give "
-                f"this host another port (`{port.setting}` in host.toml)"
+                f"port {number}/tcp ({port.purpose}) is taken by {holder}: stop that"
+                f" process, or give this host another port (`{port.setting}` in host.toml)"
             )
 
 
@@ -110,7 +110,7 @@ def _rows(table: Path) -> list[list[str]]:
 def _has_socket(directory: Path, links: set[str]) -> bool:
     try:
         return any(_read_link(directory / name) in links for name in os.listdir(directory))
-    except OSError:  # the process has ended, or we may not look at it
+    except OSError:  # the process has exited, or access is denied
         return False
 
 

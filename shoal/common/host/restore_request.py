@@ -1,4 +1,4 @@
-"""Tells a starting manager to wait for a backup, instead of using the store that it has."""
+"""A marker file that makes the manager wait for a backup instead of using its store."""
 
 from pathlib import Path
 
@@ -18,14 +18,14 @@ def unfinished_restore_path(config: HostConfig) -> Path:
 
 
 def request_restore(config: HostConfig, own: HostState) -> None:
-    """Leave the request, with what this host runs, for the next start of the manager."""
+    """Write the request, with this host's workloads, for the next manager start."""
     path = _request_path(config)
     path.touch(mode=0o600)
     path.write_bytes(msgspec.json.encode(own))
 
 
 def take_restore_request(config: HostConfig) -> HostState | None:
-    """Return and delete the request, so that it holds for one start only."""
+    """Read and delete the request, so that it applies to one start only."""
     path = _request_path(config)
     try:
         return msgspec.json.decode(path.read_bytes(), type=HostState)

@@ -1,7 +1,7 @@
-"""Send requests from agent or manager to the supervisor, over the control channel, on asyncio.
+"""The asyncio client with which the agent and manager call the supervisor.
 
-Requests are sent one at a time. Callers may set a shorter deadline with `asyncio.timeout`; a
-limit here keeps a supervisor that hangs from blocking them for ever.
+Requests are sent one at a time over the control channel. Callers may set a shorter deadline
+with `asyncio.timeout`; the timeout here keeps a hung supervisor from blocking them forever.
 """
 
 import asyncio
@@ -70,11 +70,11 @@ class SupervisorClient:
         return await self._ask(Status())
 
     async def ready(self) -> None:
-        """Report that this host can be used, for systemd and others that wait for it."""
+        """Report readiness, for systemd and anything else that waits for this host."""
         await self._ask(Ready())
 
     async def need_time(self, seconds: float) -> None:
-        """Have the supervisor and systemd wait so long for containers to stop."""
+        """Extend the time that the supervisor and systemd wait for containers to stop."""
         await self._ask(NeedTime(seconds))
 
     async def keep_descriptor(
@@ -124,7 +124,8 @@ class SupervisorClient:
         message = msgspec.json.encode(NumberedRequest(self._number, request))
         if len(message) > MAX_MESSAGE:
             raise FailedPrecondition(
-                f"a request of {len(message)} bytes to the host process is over {MAX_MESSAGE}"
+                f"a request of {len(message)} bytes to the host process exceeds the limit of"
+                f" {MAX_MESSAGE}"
             )
         socket.send_fds(self._socket, [message], [] if descriptor is None else [descriptor])
         while True:

@@ -1,7 +1,7 @@
-"""Writes services as the Compose file that a person would write for them. Pure.
+"""Generates a readable Compose file from service specs. Pure.
 
-It is the same whichever client made a service. Defaults are left out,
-and so is what Compose has no word for: `edits` keeps that as it is.
+The output is the same whichever client created a service. It omits defaults and settings that
+Compose cannot express; `edits` leaves those unchanged.
 """
 
 import re
@@ -34,11 +34,11 @@ _USERS_MAPS = (
     "networks",
     "ulimits",
 )
-"""In these an empty value means something."""
+"""Mappings in which empty values are significant."""
 
 
 class _Dumper(yaml.SafeDumper):  # type: ignore[misc]  # PyYAML has no types
-    """Indents lists, and writes texts so that Compose reads them back unchanged."""
+    """Indents lists, and quotes strings so that Compose reads them back unchanged."""
 
     @override
     def increase_indent(self, flow: bool = False, indentless: bool = False) -> None:
@@ -62,12 +62,15 @@ class _Dumper(yaml.SafeDumper):  # type: ignore[misc]  # PyYAML has no types
 
 
 def compose_text(specs: Iterable[ServiceSpec]) -> str:
-    """Return the file for services of one app, or of none; their networks go by name."""
+    """Return the file for the services of at most one app.
+
+    Their specs must refer to networks by name.
+    """
     return document_text(compose_document(specs))
 
 
 def compose_document(specs: Iterable[ServiceSpec]) -> dict[str, dict[str, Any]]:
-    """Return all sections of that file, for a caller that changes them."""
+    """Return the sections of the Compose file as a mutable mapping."""
     sections: dict[str, dict[str, Any]] = {
         key: {} for key in ("services", "networks", "volumes", "secrets", "configs")
     }
@@ -81,7 +84,7 @@ def compose_document(specs: Iterable[ServiceSpec]) -> dict[str, dict[str, Any]]:
 
 
 def _name_owners(spec: ServiceSpec, elements: dict[str, Any], keys: Mapping[str, str]) -> None:
-    """Write a sidecar's labels in Compose's words, if the owner is in the same file."""
+    """Convert a sidecar's labels to Compose keys if its owner is in the file."""
     for namespace, owner in joined_namespaces(spec).items():
         if owner in keys:
             elements[COMPOSE_KEYS[namespace]] = SERVICE_MODE + keys[owner]
@@ -106,7 +109,7 @@ def yaml_text(collection: object, *, in_one_line: bool = False) -> str:
 
 
 def given(elements: Mapping[str, Any]) -> dict[str, Any]:
-    """Leave out what is empty or false; the number 0 stays."""
+    """Drop empty and false values, but keep the number 0."""
     found = {}
     for key, value in elements.items():
         kept = given(value) if isinstance(value, dict) and key not in _USERS_MAPS else value
@@ -117,14 +120,14 @@ def given(elements: Mapping[str, Any]) -> dict[str, Any]:
 
 def _escaped(value: Any) -> Any:
     if isinstance(value, Mapping):
-        return {key: _escaped(each) for key, each in value.items()}
+        return {key: _escaped(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
-        return [_escaped(each) for each in value]
+        return [_escaped(item) for item in value]
     return value.replace("$", "$$") if isinstance(value, str) else value
 
 
 class _Service:
-    """Writes one service, and declares what it uses in the top-level sections."""
+    """Converts one service, and declares its resources in the top-level sections."""
 
     def __init__(self, spec: ServiceSpec, sections: dict[str, dict[str, Any]]) -> None:
         self._spec = spec
@@ -134,8 +137,8 @@ class _Service:
     def elements(self) -> dict[str, Any]:
         template = self._spec.task_template
         container, logs = template.container_spec or ContainerSpec(), template.log_driver
-        secrets = [(one.secret_name, one.file) for one in container.secrets if one.file]
-        configs = [(one.config_name, one.file) for one in container.configs if one.file]
+        secrets = [(ref.secret_name, ref.file) for ref in container.secrets if ref.file]
+        configs = [(ref.config_name, ref.file) for ref in container.configs if ref.file]
         return {
             **container_settings(container),
             "ports": [_port(port) for port in endpoint_of(self._spec).ports],
@@ -148,7 +151,7 @@ class _Service:
         }
 
     def _declare(self, section: str, name: str, **settings: object) -> str:
-        """Return the key of an object. The app's own go by their short names."""
+        """Declare a resource and return its key, without the app's prefix."""
         declared, key = self._sections[section], name.removeprefix(self._prefix) or name
         key, entry = _NOT_IN_KEYS.sub("_", key), given(settings)
         if section in ("secrets", "configs") or not (entry or name.startswith(self._prefix)):
@@ -165,17 +168,19 @@ class _Service:
         if len(attachments) == 1 and attachments[0].target in PREDEFINED_IDS:
             return {"network_mode": attachments[0].target}
         found = {}
-        for one in attachments:
-            aliases = [alias for alias in one.aliases if alias != own]
-            settings = given({"aliases": aliases, **_attachment_options(one.driver_opts)})
+        for attachment in attachments:
+            aliases = [alias for alias in attachment.aliases if alias != own]
+            settings = given(
+                {"aliases": aliases, **_attachment_options(attachment.driver_opts)}
+            )
             if (
                 len(attachments) == 1
                 and not settings
                 and self._prefix
-                and one.target == f"{self._prefix}default"
+                and attachment.target == f"{self._prefix}default"
             ):
                 return {}
-            found[self._declare("networks", one.target)] = settings or None
+            found[self._declare("networks", attachment.target)] = settings or None
         return {"networks": found if any(found.values()) else list(found)}
 
     def _file(self, section: str, name: str, file: ReferenceFile) -> object:
@@ -223,7 +228,7 @@ class _Service:
 
 
 def _attachment_options(options: Mapping[str, str]) -> dict[str, object]:
-    """Write the driver options that stand for keys of Compose as those keys."""
+    """Convert driver options back to the Compose keys that they represent."""
     keys: dict[str, object] = {
         name.removeprefix(endpoint_options.PREFIX): (
             options[name].split() if name == endpoint_options.LINK_LOCAL_IPS else options[name]

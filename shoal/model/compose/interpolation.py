@@ -1,4 +1,4 @@
-"""Replaces `$NAME`, `${NAME:-default}` and their relatives with values. Pure."""
+"""Compose variable interpolation: `$NAME`, `${NAME:-default}` and so on. Pure."""
 
 import re
 from collections.abc import Mapping
@@ -16,7 +16,7 @@ _INVALID = "invalid interpolation: write ${NAME} or ${NAME:-default}, or $$ for 
 
 
 class Interpolator:
-    """Interpolates all texts of one project.
+    """Interpolates variables in all strings of one project.
 
     Attributes:
         unset: the variables that were used without a value or a default.
@@ -30,17 +30,17 @@ class Interpolator:
         """Return a copy of a document with its values interpolated. Keys stay as they are."""
         if isinstance(value, dict):
             return {
-                key: self.tree(each, variables, (*path, key)) for key, each in value.items()
+                key: self.tree(item, variables, (*path, key)) for key, item in value.items()
             }
         if isinstance(value, list):
-            return [self.tree(each, variables, (*path, at)) for at, each in enumerate(value)]
+            return [self.tree(item, variables, (*path, at)) for at, item in enumerate(value)]
         if isinstance(value, str) and "$" in value:
             with errors_at(*path):
                 return self.text(value, variables)
         return value
 
     def text(self, text: str, variables: Mapping[str, str], depth: int = 0) -> str:
-        """Interpolate a text.
+        """Interpolate one string.
 
         Raises:
             ValueError: the syntax is wrong, or a required variable is missing. The message does

@@ -1,4 +1,4 @@
-"""Places in a compose file, such as `services.web.ports[0]`, and rules for them. Pure."""
+"""Key paths in a Compose file, such as `services.web.ports[0]`, and rules for them. Pure."""
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
@@ -11,7 +11,7 @@ from shoal.model.errors import InvalidArgument
 T = TypeVar("T")
 KeyPath = tuple[str | int, ...]
 Convert = Callable[[Any], Any]
-"""Returns a value in another form, or raises ValueError with a sentence for the user."""
+"""Converts a value, or raises ValueError with a message for the user."""
 
 _ANY_KEY, _ANY_ITEM = "*", "[]"
 
@@ -22,7 +22,7 @@ def format_path(path: KeyPath) -> str:
 
 
 class WrongValue(InvalidArgument):
-    """A value is wrong. Whoever knows the files adds the file and the line."""
+    """An invalid value at a key path. The caller adds the file name and line."""
 
     def __init__(self, path: KeyPath, sentence: str) -> None:
         super().__init__(f"{format_path(path)}: {sentence}", field=format_path(path))
@@ -31,7 +31,7 @@ class WrongValue(InvalidArgument):
 
 @contextmanager
 def errors_at(*path: str | int) -> Iterator[None]:
-    """Raise a ValueError or InvalidArgument of the block as a wrong value at a place."""
+    """Re-raise ValueError and InvalidArgument as `WrongValue` at a key path."""
     try:
         yield
     except (ValueError, InvalidArgument) as error:
@@ -46,14 +46,14 @@ def check_keys(entry: Mapping[str, Any], known: Collection[str]) -> None:
 
 
 class WithWarning(msgspec.Struct, frozen=True):
-    """The result of a conversion that the user probably does not expect."""
+    """A converted value, with a warning for the user."""
 
     value: Any
     warning: str
 
 
 class Rules(Generic[T]):
-    """A tree of rules by patterns, in which `*` is any key and `[]` any item of a list."""
+    """A tree of rules by key pattern; `*` matches any key and `[]` any list item."""
 
     def __init__(self, by_pattern: Mapping[str, T]) -> None:
         self.here = by_pattern.get("")
@@ -89,11 +89,11 @@ def convert_tree(
             raise WrongValue(path, "must be a list, with `- ` before each item")
         if None in value:
             raise WrongValue((*path, value.index(None)), "is empty: remove the item")
-        return [convert_tree(each, items, warn, (*path, at)) for at, each in enumerate(value)]
+        return [convert_tree(item, items, warn, (*path, at)) for at, item in enumerate(value)]
     if not isinstance(value, dict):
         raise WrongValue(path, "must be a mapping, with lines such as `key: value`")
     return {
-        key: convert_tree(each, rules.below(key), warn, (*path, key))
-        for key, each in value.items()
-        if each is not None or key not in rules.children
+        key: convert_tree(item, rules.below(key), warn, (*path, key))
+        for key, item in value.items()
+        if item is not None or key not in rules.children
     }

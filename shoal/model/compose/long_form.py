@@ -1,4 +1,4 @@
-"""The conversion of each element into its long form. Pure.
+"""Rules that convert each Compose element to its long syntax. Pure.
 
 An element that is not listed has only one form, or is unknown, and stays as it is.
 """

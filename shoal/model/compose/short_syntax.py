@@ -1,6 +1,6 @@
 """Expands the short syntax of ports, volumes, commands and the like. Pure.
 
-Each function returns long syntax unchanged, and raises ValueError with a sentence.
+Each function returns long syntax unchanged, and raises ValueError with a user-facing message.
 """
 
 import re
@@ -27,12 +27,12 @@ _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 
 
 def stands_for(key: str) -> Convert:
-    """Return the conversion for a mapping whose short syntax is the value of one key."""
+    """Return a converter that expands a scalar to `{key: scalar}`."""
     return lambda value: value if isinstance(value, dict) else {key: values.text(value)}
 
 
 def with_required(key: str) -> Convert:
-    """Like `stands_for`, for a key that the long syntax must have, too."""
+    """Like `stands_for`, but the key is also required in the long syntax."""
     return lambda value: _require(stands_for(key)(value), key)
 
 
@@ -44,7 +44,7 @@ def _require(value: dict[str, Any], *keys: str) -> dict[str, Any]:
 
 
 def ports(value: Any) -> Any:
-    """Expand a list of ports. A range of targets becomes one entry for each."""
+    """Expand a list of ports. A target range becomes one entry per port."""
     if not isinstance(value, list):
         return value
     found: list[dict[str, Any]] = []
@@ -54,7 +54,7 @@ def ports(value: Any) -> Any:
         )
         if len(found) > _MAX_PORTS:
             raise ValueError(f"has more than {_MAX_PORTS} ports")
-    return [{"mode": "ingress", "protocol": "tcp"} | each for each in found]
+    return [{"mode": "ingress", "protocol": "tcp"} | port for port in found]
 
 
 def _ports(text: str) -> list[dict[str, Any]]:
@@ -67,18 +67,18 @@ def _ports(text: str) -> list[dict[str, Any]]:
     if address:
         common["host_ip"] = str(ip_address(address.strip("[]")))
     if not published:
-        return [{**common, "target": each} for each in targets]
+        return [{**common, "target": port} for port in targets]
     if len(targets) == 1 and len(sources) > 1:
         return [{**common, "target": targets[0], "published": published}]
     if len(sources) != len(targets):
         raise ValueError(f"invalid port {text!r}: both ranges must have the same length")
     pairs = zip(sources, targets, strict=True)
-    return [{**common, "target": each, "published": str(source)} for source, each in pairs]
+    return [{**common, "target": port, "published": str(source)} for source, port in pairs]
 
 
 def _port_range(text: str) -> range:
     """Return the ports of `80` or `80-90`; none if the text is invalid."""
-    ends = [parse_integer_in_range(each, 0, 65535) for each in text.split("-", 1)]
+    ends = [parse_integer_in_range(end, 0, 65535) for end in text.split("-", 1)]
     first, last = ends[0], ends[-1]
     return range(0) if first is None or last is None else range(first, last + 1)
 
@@ -128,7 +128,7 @@ def device(value: Any) -> dict[str, Any]:
 
 
 def device_request(value: Any) -> Any:
-    """Expand a request for GPUs. Without a count or ids it asks for all, which is -1."""
+    """Expand a GPU request. Without a count or IDs, the count is -1 (all)."""
     if value == "all":
         return {"count": -1}
     if not isinstance(value, dict) or ("device_ids" in value and "count" not in value):
@@ -138,9 +138,9 @@ def device_request(value: Any) -> Any:
 
 
 def command(value: Any) -> Any:
-    """Split a command into words. No shell runs it, and as in Compose an operator ends it."""
+    """Split a command into words. As in Compose, a shell operator ends it."""
     if isinstance(value, list):
-        return [values.text(each) for each in value]
+        return [values.text(word) for word in value]
     text, at = values.text(value), 0
     words: list[list[str]] = [[]]
     while (part := _WORD_PART.match(text, at)) and not part["operator"]:
@@ -159,7 +159,7 @@ def command(value: Any) -> Any:
     if part is None:
         return found
     return WithWarning(
-        found, f"everything from `{part[0]}` on is dropped: for a shell, write sh -c '...'"
+        found, f"everything from `{part[0]}` on is dropped: to use a shell, write sh -c '...'"
     )
 
 
@@ -175,9 +175,9 @@ def extra_hosts(value: Any) -> list[str]:
     """Return entries of the form `NAME=ADDRESS`."""
     if isinstance(value, dict):
         value = [
-            f"{name}={each}"
+            f"{name}={address}"
             for name in sorted(value)
-            for each in values.texts(value[name]) or [""]
+            for address in values.texts(value[name]) or [""]
         ]
     found = []
     for entry in values.texts(value):

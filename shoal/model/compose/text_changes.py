@@ -1,7 +1,7 @@
-"""Changes one value in the text of a Compose file, and leaves all other lines alone. Pure.
+"""Changes one value in the text of a Compose file, preserving all other lines. Pure.
 
-Libraries that keep comments write the file anew, with their own indentation. These changes
-do not know of merges, so callers read the result to see whether it says what they meant.
+Libraries that preserve comments re-indent the whole file. These edits ignore merges, so callers
+must parse the result to verify it.
 """
 
 from collections.abc import Sequence
@@ -16,10 +16,10 @@ ABSENT = object()
 
 
 def with_value(text: str, path: Sequence[str], value: object) -> str:
-    """Return the text with a value at a place; unchanged if an anchor shares that place."""
+    """Set the value at a key path; do nothing if the path is under an anchor."""
     try:
         root = yaml.compose(text, yaml.SafeLoader)
-    except yaml.YAMLError:  # several documents, or one anchor's name twice
+    except yaml.YAMLError:  # several documents, or a duplicate anchor
         return text
     return _within(text, root, path, value) if _is_collection(root) else text
 
@@ -29,11 +29,11 @@ def _is_collection(node: Any) -> bool:
 
 
 def _entries(node: Any) -> list[tuple[str, Any, Any]]:
-    """Return name, first and last node of each entry; a list has items like `NAME=value`."""
+    """Return each entry's name, first node and last node. List items are `NAME=value`."""
     if isinstance(node, yaml.MappingNode):
         return [(key.value, key, item) for key, item in node.value]
-    scalars = (one for one in node.value if isinstance(one, yaml.ScalarNode))
-    return [(one.value.partition("=")[0], one, one) for one in scalars]
+    scalars = (item for item in node.value if isinstance(item, yaml.ScalarNode))
+    return [(item.value.partition("=")[0], item, item) for item in scalars]
 
 
 def _within(text: str, node: Any, path: Sequence[str], value: object) -> str:
@@ -78,11 +78,11 @@ def _without(text: str, parent: Any, start: int, end: int) -> str:
 
 
 def _end(text: str, node: Any) -> int:
-    """A block's own mark lies behind the comments that follow it."""
+    """Return a node's end offset. A block's end mark would include trailing comments."""
     if not _is_collection(node) or node.flow_style:
         return len(text[: node.end_mark.index].rstrip())
     last = node.value[-1]
-    return max(_end(text, one) for one in (last if isinstance(last, tuple) else [last]))
+    return max(_end(text, child) for child in (last if isinstance(last, tuple) else [last]))
 
 
 def _line_end(text: str, at: int) -> int:

@@ -1,6 +1,6 @@
-"""Gives plain values their types: after interpolation, any of them may be text. Pure.
+"""Converts scalars to their types; after interpolation, any may be a string. Pure.
 
-Each function raises ValueError with a sentence that says what would be right.
+Each function raises ValueError with a message that describes the expected value.
 """
 
 # ruff: noqa: TRY004 - a value of the wrong type is the mistake of a user, not of a caller
@@ -62,7 +62,7 @@ def number(value: Any) -> float:
 
 
 def size(value: Any) -> str:
-    """Return a size as the digits of its bytes; -1 stands for no limit."""
+    """Return a size in bytes, as a string; -1 means no limit."""
     try:
         return "-1" if str(value) == "-1" else str(parse_size(str(value)))
     except ValueError as error:
@@ -82,7 +82,7 @@ def microseconds(value: Any) -> int:
 
 
 def file_mode(value: Any) -> int:
-    """Read permissions. Text is octal; YAML has already read a number."""
+    """Parse a file mode. A string is octal; a number was already parsed by YAML."""
     if isinstance(value, str) and _MODE.fullmatch(value):
         return int(value, 8)
     if type(value) is not int or value < 0:
@@ -95,8 +95,8 @@ def as_list(value: Any) -> list[Any]:
 
 
 def texts(value: Any) -> list[str]:
-    """Read one text or a list of them. Empty ones, as from unset variables, are dropped."""
-    return [each for each in map(text, as_list(value)) if each]
+    """Parse a string or a list of strings, dropping empty ones (unset variables)."""
+    return [item for item in map(text, as_list(value)) if item]
 
 
 def variables(value: Any) -> dict[str, str | None]:
@@ -104,14 +104,14 @@ def variables(value: Any) -> dict[str, str | None]:
     if not isinstance(value, dict | list):
         raise ValueError("must be a mapping, or a list of NAME=value")
     if isinstance(value, list):
-        pairs = (each.partition("=") for each in texts(value))
+        pairs = (entry.partition("=") for entry in texts(value))
         return {name: rest if equals else None for name, equals, rest in pairs}
     for name, each in value.items():
         if isinstance(each, dict | list):
             raise ValueError(f"the value of {name} must be text: put it in quotes")
-    return {name: None if each is None else text(each) for name, each in value.items()}
+    return {name: None if item is None else text(item) for name, item in value.items()}
 
 
 def labels(value: Any) -> dict[str, str]:
     """Read a mapping or a list of `name=value`. A name alone has an empty value."""
-    return {name: each or "" for name, each in variables(value).items()}
+    return {name: item or "" for name, item in variables(value).items()}

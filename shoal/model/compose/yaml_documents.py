@@ -1,7 +1,8 @@
-"""YAML as Compose reads it, with the line of each value. Pure.
+"""Parses YAML as Compose does, and records the line of each value. Pure.
 
-PyYAML only parses. Its own values follow YAML 1.1, in which the port `22:22` is the number 1342
-and `restart: no` is false, and it neither limits nesting nor notices a key that is there twice.
+Only PyYAML's parser is used. Its constructor follows YAML 1.1, in which the port `22:22` is the
+number 1342 and `restart: no` is false, and it neither limits nesting nor detects duplicate
+keys.
 """
 
 import math
@@ -38,7 +39,8 @@ class YamlDocument(msgspec.Struct, kw_only=True):
     """One document of a file.
 
     Attributes:
-        replaced: places with `!reset` or `!override`: what earlier files have there is dropped.
+        replaced: paths tagged `!reset` or `!override`, which discard the values of earlier
+            files.
     """
 
     file: str
@@ -47,7 +49,7 @@ class YamlDocument(msgspec.Struct, kw_only=True):
     replaced: list[KeyPath] = []
 
     def known_part(self, path: KeyPath) -> KeyPath:
-        """Return the longest beginning of a path that the document has."""
+        """Return the longest prefix of a path that exists in the document."""
         while path and path not in self.lines:
             path = path[:-1]
         return path
@@ -57,10 +59,10 @@ class YamlDocument(msgspec.Struct, kw_only=True):
 
 
 class _Event(msgspec.Struct, gc=False):
-    """What is needed of the parser's event.
+    """The fields that we need from a parser event.
 
-    This and `_Node` form no cycles. Out of the garbage collector's sight, a large file does not
-    lengthen its pauses.
+    This and `_Node` form no cycles, so they are not tracked by the garbage collector and a
+    large file does not lengthen its pauses.
     """
 
     kind: type
@@ -72,9 +74,10 @@ class _Event(msgspec.Struct, gc=False):
 
 
 class _Node(msgspec.Struct, gc=False):
-    """The event that starts a value, and its items: for a mapping, keys and values in turn.
+    """A value's start event and its items; a mapping alternates keys and values.
 
-    `values` and `characters` are its size with aliases expanded, known before they are.
+    `values` and `characters` give its size with aliases expanded, computed without expanding
+    them.
     """
 
     event: _Event
@@ -87,7 +90,8 @@ def parse_documents(text: str, file: str) -> list[YamlDocument]:
     """Return the documents of a file, without empty ones.
 
     Raises:
-        InvalidArgument: it is no YAML, no mapping, or too large; with the line.
+        InvalidArgument: the file is not YAML, not a mapping, or too large. The message has the
+            line.
     """
     try:
         return list(_Reader(text, file).documents())
@@ -111,7 +115,7 @@ def _syntax_error(error: Any, text: str, file: str) -> str:
         sentence += ": indent with spaces, not with tabs"
     elif line.startswith("```"):
         sentence += ": remove the Markdown fence"
-    # After `key:`, such a space makes the parser stumble only at the next key.
+    # After `key:`, a no-break space causes an error only at the next key.
     return sentence + no_break_space_hint("".join(lines[max(number - 1, 0) : number + 1]))
 
 
@@ -161,7 +165,7 @@ class _Reader:
         return node
 
     def _value(self, node: _Node, path: KeyPath) -> Any:
-        """Return a node's value. Each use of an alias gets a copy of its own."""
+        """Return a node's value. Each use of an alias gets its own copy."""
         event = node.event
         self._check_limits(event, len(path))
         if issubclass(event.kind, yaml.ScalarEvent):
@@ -242,7 +246,7 @@ def _scalar(event: _Event) -> Any:
 
 
 def is_plain_text(text: str) -> bool:
-    """Whether this is read as a text without quotes too, and not as a number or the like."""
+    """Whether YAML parses this as a string even without quotes."""
     return isinstance(_unquoted(text), str)
 
 
