@@ -22,6 +22,7 @@ from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from shoal.common.aio.backoff import Backoff
+from shoal.common.engine_http.client_request import build_target
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
@@ -97,7 +98,7 @@ class PluginDistribution:
     async def _ask(
         self, node: NodeID, method: str, plugin: str, seconds: float, content: bytes = b""
     ) -> bytes | None:
-        target = f"{COPIES_PATH}?name={quote(plugin, safe='')}"
+        target = build_target(COPIES_PATH, query={"name": plugin})
         try:
             async with asyncio.timeout(seconds):
                 status, answer = await agent_http.ask(

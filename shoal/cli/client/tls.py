@@ -27,7 +27,7 @@ async def tls_dialer(endpoint: TlsEndpoint) -> Dial:
         # With TLS 1.3, a client only detects rejection when it reads.
         async with asyncio.timeout(_CONNECT_SECONDS):
             await Client("the host", connect).fetch(Request("GET", "/_ping"))
-    except (Unavailable, OSError) as error:
+    except (Unavailable, OSError, ValueError) as error:  # ValueError: an invalid domain
         raise Unavailable(
             f"cannot connect to {endpoint.url} with the certificates in"
             f" {endpoint.certificates}: {_failure_reason(error)}"

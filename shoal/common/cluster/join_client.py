@@ -191,7 +191,7 @@ async def _call(
         raise Unavailable(
             f"Timeout was reached before node joined: no answer from {authority}"
         ) from error
-    except (Unavailable, OSError) as error:
+    except (Unavailable, OSError, ValueError) as error:  # ValueError: an invalid domain
         hint = f"; beside a Docker Swarm, managers have port {BESIDE_SWARM.port}"
         hint = hint if port == USUAL.join_port else ""
         raise Unavailable(f"cannot reach the manager at {authority}: {error}{hint}") from error

@@ -81,6 +81,19 @@ async def use(url: str, config: Path) -> None:
             await client.hijack("/nothing").__aenter__()
 
 
+async def test_dots_in_a_name_do_not_select_another_route(api: Path) -> None:
+    """https://github.com/moby/moby/pull/29131."""
+    async with aclosing(Client("there", str(api))) as client:
+        with pytest.raises(NotFound):
+            await client.send("POST", "/networks/../echo")
+
+
+async def test_invalid_domain_in_a_tcp_url_is_reported(tmp_path: Path) -> None:
+    TlsAuthority(tmp_path).sign("cert")[1].rename(tmp_path / "key.pem")
+    with pytest.raises(ClusterError, match=r"cannot connect to tcp://a\.\.invalid"):
+        await use("tcp://a..invalid", tmp_path)
+
+
 async def test_unix_socket(api: Path, tmp_path: Path) -> None:
     await use(f"unix://{api}", tmp_path)
     with pytest.raises(ClusterError, match=r"no such file.*Is Shoal running"):

@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from aiohttp import web
 
+from manager.agents import agent_http
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.frames import STDERR, STDOUT, SYSTEM_ERROR, frame
 from shoal.common.engine_http.log_lines import LineSplitter
@@ -43,6 +44,8 @@ class Agent:
         router.add("POST", "/containers/{id}/exec", self.make_exec)
         router.add("GET", "/exec/{id}/json", self.inspect_exec)
         router.add("POST", "/exec/{id}/start", self.start_exec, stream=True)
+        router.add("GET", "/containers/{id}/headers", self.headers)
+        router.add("PUT", "/containers/{id}/archive", self.reject_upload)
         return router
 
     def _known(self, call: Call) -> str:
@@ -53,6 +56,12 @@ class Agent:
 
     async def inspect(self, call: Call) -> web.StreamResponse:
         return call.json({"Id": self._known(call)})
+
+    async def headers(self, call: Call) -> web.StreamResponse:
+        return call.json(dict(call.request.headers))
+
+    async def reject_upload(self, call: Call) -> web.StreamResponse:
+        raise NotFound(f"no such directory: {call.text('path')}")
 
     async def logs(self, call: Call) -> web.StreamResponse:
         self.asked.append(str(call.request.rel_url.query_string))
@@ -275,6 +284,34 @@ async def test_a_taken_over_connection_passes_both_ways(tmp_path: Path) -> None:
         writer.write(b"there")
         writer.write_eof()
         assert await reader.read() == b"heard hello there"
+        writer.close()
+
+
+async def test_request_to_an_agent_has_the_given_headers_and_the_hop(tmp_path: Path) -> None:
+    async with with_agents(tmp_path, w1=Agent({})) as (manager, _):
+        target, auth = "/containers/c/headers", {"X-Registry-Auth": "e30="}
+        _status, body = await agent_http.get(manager.agents, WORKER, target, auth)
+    assert msgspec.json.decode(body).items() >= {**auth, "X-Shoal-Hop": "manager"}.items()
+
+
+async def test_header_that_is_not_latin_1_is_forwarded(tmp_path: Path) -> None:
+    async with with_agents(tmp_path, w1=Agent({PLAIN: []})) as (_, client):
+        path, headers = f"/containers/{PLAIN}/headers", {"User-Agent": "客户"}
+        status, received = await client.ask("GET", path, headers=headers)
+    assert (status, received["User-Agent"]) == (200, "客户")
+
+
+async def test_error_is_forwarded_before_the_upload_ends(tmp_path: Path) -> None:
+    """https://github.com/docker/docker-py/issues/1808."""
+    async with asyncio.timeout(10), with_agents(tmp_path, w1=Agent({PLAIN: []})):
+        reader, writer = await asyncio.open_unix_connection(tmp_path / "manager.sock")
+        writer.write(
+            f"PUT /containers/{PLAIN}/archive?path=/x HTTP/1.1\r\nHost: d\r\n"
+            "Transfer-Encoding: chunked\r\n\r\n1\r\na\r\n".encode()
+        )
+        assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 404 ")
+        assert b"no such directory: /x" in await reader.readline()
+        writer.write(b"0\r\n\r\n")
         writer.close()
 
 

@@ -168,6 +168,8 @@ async def test_nobody_there_and_nobody_of_ours(door: RunningListener) -> None:
     token = str(door.backend.tokens.worker)
     with pytest.raises(Unavailable, match=r"cannot reach the manager at 127\.0\.0\.1:2"):
         await join("127.0.0.1:1", token, NEWCOMER, new_key_pem())
+    with pytest.raises(Unavailable, match=r"cannot reach the manager at a\.\.invalid"):
+        await join("a..invalid", token, NEWCOMER, new_key_pem())
 
     async def plain(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"220 mail.example.com\r\n")

@@ -124,6 +124,11 @@ async def test_requests_are_forwarded_with_their_caller(
         assert await proxy.ask(request("/echo", "x" * size)) == b"owner %d" % size
 
 
+async def test_http_1_0_client_gets_no_chunks(proxy: Servers) -> None:
+    proxy.writer.write(request("/broken").replace(b"HTTP/1.1", b"HTTP/1.0"))
+    assert (await proxy.reader.read()).endswith(b"\r\n\r\na part")
+
+
 async def test_caller_header_applies_to_one_request_only(
     proxy: Servers,
 ) -> None:
