@@ -1,4 +1,4 @@
-"""Replaces the network names in a service's spec by ids, and checks them. Pure."""
+"""Resolves and validates the networks in a service spec. Pure."""
 
 import msgspec
 
@@ -16,7 +16,7 @@ _HOST_NETWORKS = ("none", "docker_gwbridge")
 
 
 def resolve_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """Return the spec with network ids; `canonical_service` must have completed it before.
+    """Replace network names with IDs. The spec must come from `canonical_service`.
 
     Raises an error if a network does not exist or services cannot use it, or if ports cannot be
     published.
@@ -24,7 +24,7 @@ def resolve_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
     named = spec
     spec = _without_bridge(spec)
     template = spec.task_template
-    if any(one.target in (HOST, HOST_NETWORK) for one in template.networks):
+    if any(attachment.target in (HOST, HOST_NETWORK) for attachment in template.networks):
         return _on_host_network(spec)
     found: dict[str, NetworkAttachmentConfig] = {}
     for position, wanted in enumerate(template.networks):
@@ -58,9 +58,13 @@ def resolve_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
 
 
 def _without_bridge(spec: ServiceSpec) -> ServiceSpec:
-    """Remove the network `bridge`: tasks can reach the outside through their node anyway."""
+    """Drop the network `bridge`: tasks have outbound access through their node anyway."""
     template = spec.task_template
-    rest = tuple(one for one in template.networks if one.target not in (BRIDGE, BRIDGE_NETWORK))
+    rest = tuple(
+        attachment
+        for attachment in template.networks
+        if attachment.target not in (BRIDGE, BRIDGE_NETWORK)
+    )
     if rest == template.networks:
         return spec
     template = msgspec.structs.replace(template, networks=rest)

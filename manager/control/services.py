@@ -51,11 +51,11 @@ class ServiceUpdate(msgspec.Struct, frozen=True, kw_only=True):
     """A request to update a service.
 
     Attributes:
-        version: `Version.Index` of the service that the caller read.
-        registry_auth: the header with credentials; empty to keep the present ones.
-        registry_auth_from: `spec` or `previous-spec`. Both mean the same, because a service has
-            only one set of credentials, the last that was given.
-        rollback: `previous` to go back to the previous spec; else empty or `none`.
+        version: the service's `Version.Index` as the caller read it.
+        registry_auth: the credentials header; empty to keep the current credentials.
+        registry_auth_from: `spec` or `previous-spec`. They are equivalent, because a service
+            stores only its latest credentials.
+        rollback: `previous` to roll back to the previous spec; otherwise empty or `none`.
     """
 
     spec: ServiceSpec
@@ -108,7 +108,7 @@ class Services:
     async def update(
         self, name_or_id: str, request: ServiceUpdate
     ) -> tuple[Service, ServiceSpec]:
-        """Replace the spec, or roll it back. Return the service as it was, and its new spec."""
+        """Update or roll back a service. Return the old service and its new spec."""
         if request.rollback not in ("", "none", "previous"):
             raise invalid("rollback", f"unrecognized rollback option {request.rollback}")
         if request.registry_auth_from not in ("", "spec", "previous-spec"):
@@ -122,7 +122,7 @@ class Services:
             service = find_service(self._memory, name_or_id)
             self._check_version(service, request.version)
             changed = changed_service(self._memory, service, request, self._clock.now())
-            # Kept ones are sealed again, because earlier versions did not name their registry.
+            # Reseal existing credentials too: older versions did not record their registry.
             if text := auth or registry_auth_of(self._sealer, service):
                 given_for = request.spec if auth else service.spec
                 sealed = seal_registry_auth(self._sealer, service.id, text, given_for)
@@ -144,7 +144,7 @@ class Services:
     def _check_version(self, service: Service, version: int) -> None:
         """Refuse the update if the spec has changed since the caller read it.
 
-        Changes that the leader wrote since then, such as the state of an update, do not matter.
+        Later writes by the leader, such as the update status, are ignored.
         """
         key = f"{service.id}/{service.spec_version}"
         versions = self._memory.versions_of_service(service.id)
@@ -162,7 +162,7 @@ class Services:
 
 
 def new_service(view: View, spec: ServiceSpec, identity: ServiceID, now: datetime) -> Service:
-    """Return the service to store for a spec, or raise why the cluster cannot have it."""
+    """Validate a spec and return the new service to store."""
     _check_spec(spec, now)
     full = resolve_networks(view, canonical_service(spec))
     if view.service_named(full.name) is not None:
@@ -181,7 +181,7 @@ def new_service(view: View, spec: ServiceSpec, identity: ServiceID, now: datetim
 def changed_service(
     view: View, service: Service, request: ServiceUpdate, now: datetime
 ) -> Service:
-    """Return the service to store after an update, or raise why that is refused."""
+    """Validate an update and return the changed service to store."""
     spec = resolve_networks(view, _requested_spec(service, request, now))
     _check_against_cluster(view, spec, service.id)
     return _updated_service(service, spec, now, request.rolls_back)
@@ -193,7 +193,7 @@ def _check_spec(spec: ServiceSpec, now: datetime) -> None:
 
 
 def _check_against_cluster(view: View, spec: ServiceSpec, owner: ServiceID) -> None:
-    """Refuse a spec that needs what does not exist, or what another service has."""
+    """Reject a spec with missing references or conflicts with other services."""
     check_references(view, spec)
     check_ports_free(view, spec, owner)
     check_fixed_addresses(view, spec)
@@ -206,7 +206,7 @@ def _check_against_cluster(view: View, spec: ServiceSpec, owner: ServiceID) -> N
 
 
 def _requested_spec(service: Service, request: ServiceUpdate, now: datetime) -> ServiceSpec:
-    """Return the spec that the update asks for, checked and complete."""
+    """Return the requested spec, validated and with defaults."""
     if request.rolls_back:
         if service.previous_spec is None:
             raise failed_precondition(
@@ -253,14 +253,14 @@ def _updated_service(
 
 
 def _first_job_status(spec: ServiceSpec, now: datetime) -> JobStatus | None:
-    """Return the status of a new job: it runs at once, unless it has a schedule."""
+    """Return a new job's status: it runs immediately unless it has a schedule."""
     if not is_job(spec):
         return None
     return JobStatus(last_execution=None if job_schedule(spec) else now)
 
 
 def _next_job_status(service: Service, spec: ServiceSpec, now: datetime) -> JobStatus | None:
-    """Return the job's next run; with a schedule, an update starts one only if forced."""
+    """Return a job's status after an update. A cron job runs only if the update is forced."""
     if not is_job(spec):
         return None
     forced = spec.task_template.force_update != service.spec.task_template.force_update

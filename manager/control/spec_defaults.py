@@ -1,7 +1,7 @@
-"""Fills in what a user left out of a service's spec, before it is stored. Pure.
+"""Fills in the defaults of a service spec before it is stored. Pure.
 
-It adds only the values that Docker stores too. How orchestrators treat settings that are still
-missing is in `shoal.model.defaults`.
+It adds only the values that Docker stores too. The defaults that orchestrators apply to other
+unset fields are in `shoal.model.defaults`.
 """
 
 from msgspec.structs import replace
@@ -26,10 +26,10 @@ _Target = tuple[str, str, int, str]
 
 
 def as_swarm_reads(spec: ServiceSpec) -> ServiceSpec:
-    """Return a client's spec with what Swarm takes in several spellings in a single one.
+    """Normalize the values that Swarm accepts in several spellings.
 
-    That is a protocol, publish mode, mount type or propagation in any case, a mount without a
-    type, which is a bind, and -1 for no limit of processes.
+    These are the case of a protocol, publish mode, mount type or propagation; a mount without a
+    type, which is a bind; and -1 for no process limit.
     """
     template, endpoint = spec.task_template, spec.endpoint_spec
     if (container := template.container_spec) is not None:
@@ -133,9 +133,9 @@ def _port(port: PortConfig) -> PortConfig:
 def updated_endpoint(spec: ServiceSpec, before: Endpoint) -> Endpoint:
     """Return the service's endpoint with the ports of a new spec, which reserves them.
 
-    Where the spec leaves the published port open, the present number is kept; without one, the
-    port is missing here until the allocator has chosen it. `Endpoint.spec` does not change: the
-    allocator sets it when it is done.
+    If the spec has no published port, the current number is kept; without one, the port is
+    omitted until the allocator assigns it. `Endpoint.spec` does not change: the allocator sets
+    it when it is done.
     """
     wanted = endpoint_of(spec).ports
     named = {port.published_port for port in wanted}

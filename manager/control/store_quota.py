@@ -1,9 +1,9 @@
 """Refuses new objects before the store is full.
 
-When etcd reaches its quota it refuses all writes: no lease, so no leader, and no task status.
-So users' objects, and the tasks that the leader creates for them, may fill only a part of it
-(`shoal.model.store_usage`). Changes that delete, shrink or hardly grow objects are always
-allowed. `store_writer` asks here before each write.
+When etcd reaches its quota it rejects all writes: no lease, so no leader, and no task status.
+So users' objects and their tasks may fill only part of it (`shoal.model.store_usage`). Changes
+that delete, shrink or barely grow objects are always allowed. `store_writer` checks here before
+each write.
 """
 
 import asyncio
@@ -29,20 +29,20 @@ from shoal.model.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibyte
 _log = structlog.get_logger(__name__)
 
 SMALL_GROWTH_BYTES = 1024
-"""An update may always add this much, such as a label or another number of replicas."""
+"""An update may always add this much, such as a label or a new replica count."""
 
 TASK_BYTES = 2048
-"""What a task takes in the store, with its status."""
+"""The size of a task in the store, with its status."""
 FEW_TASKS = 10
 """An update may always add this many tasks."""
 
 USAGE_SECONDS = 5.0
 USAGE_PART = 0.02
-"""How long a usage is valid, and which part of the quota may be written meanwhile."""
+"""Cached usage expires after this time, or once this fraction of the quota is written."""
 
 ROOM_SECONDS = 20.0
 FREED_SECONDS = 1.5
-"""How long etcd takes after a compaction to count the pages as free."""
+"""How long etcd takes after a compaction to report the pages as free."""
 
 POLL_SECONDS = 0.25
 MAKING_ROOM = (
@@ -56,18 +56,18 @@ _KINDS: dict[type[StoredObject], str] = {
     Config: "config",
 }
 _ALWAYS_ALLOWED = (LastBackup, VolumeHold, EndedSession)
-"""Small records, few or short-lived, without which nobody could back up or log out."""
+"""Small records, few or short-lived, that backups and sign-out need."""
 
 
 class Growth(Struct, frozen=True):
-    """What a group of changes adds to the store: its largest object, and all bytes."""
+    """The growth caused by a group of changes: its largest object, and the total bytes."""
 
     what: str
     size: int
 
 
 class StoreQuota:
-    """Lets a group of changes be written only if there is room for it."""
+    """Admits a group of changes only if the store has room for it."""
 
     def __init__(self, store: KV, memory: Memory) -> None:
         self._store = store
@@ -80,13 +80,12 @@ class StoreQuota:
 
     @asynccontextmanager
     async def room_for(self, group: Group) -> AsyncIterator[None]:
-        """Make sure that there is room for the group; write it inside this context.
+        """Reserve room for the group; write it inside this context.
 
-        If there is too little room, the history is compacted first, and a defragmentation that
-        is due is waited for.
+        If space is short, compact the history first and wait for any pending defragmentation.
 
         Raises:
-            ResourceExhausted: says what does not fit, how full the store is and what helps.
+            ResourceExhausted: reports what does not fit, the store's usage, and the fix.
         """
         growth = growth_of(self._memory, group)
         if growth is None:
@@ -102,7 +101,7 @@ class StoreQuota:
             self._pending -= growth.size
 
     async def _make_room(self, growth: Growth) -> None:
-        """Return once there is room; raise an error for the user if there is none in time."""
+        """Compact and wait for free space. Raise a user-facing error on timeout."""
         loop = asyncio.get_running_loop()
         give_up = loop.time() + ROOM_SECONDS
         freed_by = give_up
@@ -121,7 +120,7 @@ class StoreQuota:
                 raise Unavailable(MAKING_ROOM, retry_after=ROOM_SECONDS)
 
     async def _recent_usage(self) -> StoreUsage:
-        """Return the usage of the fullest member, reading it again now and then."""
+        """Return the cached usage of the fullest member, refreshing it when stale."""
         usage = self._usage
         if (
             usage is None
@@ -137,7 +136,11 @@ class StoreQuota:
         All members have the same data, but one may have a smaller quota or less free disk
         space.
         """
-        smaller = [one for one in self._memory.store_usages.values() if one.quota < own.quota]
+        smaller = [
+            reported
+            for reported in self._memory.store_usages.values()
+            if reported.quota < own.quota
+        ]
         if not smaller:
             return own
         least = min(smaller, key=lambda one: one.quota)
@@ -166,9 +169,9 @@ class StoreQuota:
 
 
 def growth_of(memory: Memory, group: Group) -> Growth | None:
-    """Return what a group of changes adds; None if it is small enough to be always allowed."""
+    """Return a group's growth; None if it is small enough to be always allowed."""
     grown = [_growth(memory, change) for change in group.changes]
-    size = sum(each.size for each in grown)
+    size = sum(growth.size for growth in grown)
     largest = max(grown, key=lambda each: each.size, default=None)
     if largest is None or largest.size <= 0 or size <= 0:
         return None
@@ -176,7 +179,7 @@ def growth_of(memory: Memory, group: Group) -> Growth | None:
 
 
 def _growth(memory: Memory, change: Change) -> Growth:
-    """Return what a change adds; size 0 if it is always allowed."""
+    """Return a change's growth; size 0 if it is always allowed."""
     stored = change.object
     if not isinstance(stored, (*_KINDS, KeyedObject)) or isinstance(stored, _ALWAYS_ALLOWED):
         return Growth("", 0)
@@ -224,5 +227,8 @@ def _refusal(growth: Growth, usage: StoreUsage, memory: Memory) -> str:
 
 
 def _share(kind: str, payloads: Iterable[Config | Secret]) -> str:
-    size = sum(len(one.data if isinstance(one, Config) else one.sealed) for one in payloads)
+    size = sum(
+        len(payload.data if isinstance(payload, Config) else payload.sealed)
+        for payload in payloads
+    )
     return f"{kind} hold {mebibytes(size)} MiB" if size >= MIB / 10 else f"{kind} hardly any"

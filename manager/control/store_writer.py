@@ -1,10 +1,10 @@
-"""Writes what users change: optimistic transactions that are retried after a conflict.
+"""Writes user changes as optimistic transactions, retrying after conflicts.
 
-A caller passes a function that decides on the changes from memory. `StoreWriter` runs it when
-memory is up to date, commits the changes only if the objects are still the same, and runs it
-again after a conflict. It returns when this manager's memory shows the write, so the same
-client's next read does too. If the store's answer is lost, the commit finds out what happened:
-a change is only repeated if it was not and will not be written.
+A caller passes a function that computes the changes from memory. `StoreWriter` runs it when
+memory is up to date, commits only if the objects are unchanged, and reruns it after a conflict.
+It returns once this manager's memory shows the write, so clients read their own writes. If the
+store's response is lost, the commit determines the outcome: a change is retried only if it was
+not and will not be written.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ Decide = Callable[[], tuple[Group, T]]
 """Reads memory and returns the changes and the result for the caller. It must not await."""
 
 _PAUSES = (0.0, 0.2, 0.8, 2.0, 4.0, 0.0)
-"""After each attempt that the store did not take: a single manager's etcd may be restarting."""
+"""The pause after each failed attempt: a single manager's etcd may be restarting."""
 ATTEMPTS = len(_PAUSES)
 SHOW_SECONDS = 3.0
 
@@ -54,7 +54,7 @@ NOT_KNOWN = (
 
 
 async def _admit_admins(_: Sequence[Change]) -> Sequence[Change]:
-    if caller_is_limited():  # the request has waited at the agent while this manager restarted
+    if caller_is_limited():  # the request was queued at the agent while this manager restarted
         raise Unavailable("the manager is starting; try again", retry_after=1.0)
     return ()
 
@@ -64,7 +64,7 @@ async def _privileges_in_spec(spec: ServiceSpec) -> list[str]:
 
 
 class StoreWriter:
-    """Writes the changes that functions like `Decide` return, with their `audit` entries."""
+    """Writes the changes that a `Decide` function returns, with their audit entries."""
 
     def __init__(
         self,
@@ -78,18 +78,19 @@ class StoreWriter:
         self.admit: Callable[[Sequence[Change]], Awaitable[Sequence[Change]]] = _admit_admins
         """Raises if the caller may not make the changes; returns records to write with them.
 
-        Set by whoever lets roles in."""
+        Set by the access control layer.
+        """
         self.privileges: Callable[[ServiceSpec], Awaitable[list[str]]] = _privileges_in_spec
-        """What `admit` counts as the privileges of a service; set with it."""
+        """Returns a service's privileges as `admit` sees them; set together with `admit`."""
         self._memory = memory
         self._barrier = barrier
         self._commit = GroupCommit(Commit(store, memory, ids))
         self._quota = StoreQuota(store, memory)
 
     async def write(self, decide: Decide[T], size: int = 0) -> T:
-        """Write what `decide` returns, and return its result; its errors go to the caller.
+        """Commit the changes from `decide` and return its result. Its errors propagate.
 
-        `size` is that of the JSON which `decide` checks.
+        `size` is the length of the JSON that `decide` validates.
 
         Raises:
             Unavailable: there is no quorum, or it is unknown whether the change was written.
@@ -127,7 +128,7 @@ class StoreWriter:
         raise last_error
 
     async def record(self, kind: str, action: str, name: str, detail: str = "") -> None:
-        """Add an entry to the audit log for something that changes no stored object."""
+        """Add an audit log entry for an action that changes no stored object."""
         if self._audit is not None:
             await self._audit.write(
                 self._audit.records([Description(kind, action, name, detail)])
@@ -142,7 +143,7 @@ class StoreWriter:
         except NoSpace:
             if not all(isinstance(change, Delete) for change in group.changes):
                 raise
-        # A full store takes only deletions, and they are the way out.
+        # A full store accepts only deletions, which free space; the audit entry must wait.
         outcome = await self._commit.commit(group)
         if not outcome.conflicts:
             self._audit.postpone(records)

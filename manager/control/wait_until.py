@@ -1,4 +1,4 @@
-"""Waits for changes in memory, for requests whose answer needs the leader's work."""
+"""Waits for changes in memory, for requests whose response depends on the leader."""
 
 import asyncio
 from collections.abc import Callable
@@ -8,7 +8,7 @@ from shoal.model.objects import Object
 
 
 async def wait_until(memory: Memory, condition: Callable[[], bool], seconds: float) -> bool:
-    """Whether the condition became true in time; it is checked after each change of memory."""
+    """Wait for a condition, checked after each change of memory. Return False on timeout."""
     with memory.woken_by(Object) as changed:
         try:
             async with asyncio.timeout(seconds):

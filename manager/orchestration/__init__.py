@@ -1,1 +1,1 @@
-"""The control loop of the leader, and the pure deciders that it runs."""
+"""The leader's control loop and the pure deciders that it runs."""

@@ -1,8 +1,8 @@
-"""IP addresses: which ones of a network can be assigned, and which is the next free one. Pure.
+"""Finds the assignable and the next free IP addresses of a network. Pure.
 
-The search starts after the address that was assigned last, so that a released one is not reused
-at once. Never assigned: network and broadcast address, the gateway, what the user reserved,
-and the fixed addresses of services.
+The search starts after the last assigned address, so that a released one is not reused
+immediately. Never assigned: the network and broadcast addresses, the gateway, user-reserved
+addresses, and services' fixed addresses.
 """
 
 from collections.abc import Iterable, Sequence
@@ -22,7 +22,7 @@ INGRESS_PREFIX = 24
 
 
 class AddressRange(msgspec.Struct, frozen=True):
-    """The addresses of a pool that can be assigned, as numbers from `first` to `last`."""
+    """A pool's assignable IP addresses, as integers from `first` to `last`."""
 
     family: int
     prefix: int
@@ -38,7 +38,7 @@ class AddressRange(msgspec.Struct, frozen=True):
 
 @lru_cache(maxsize=4096)
 def range_of(subnet: str, ip_range: str, excluded: frozenset[str]) -> AddressRange:
-    """Return the addresses of a subnet, or of an IP range in it, that can be assigned."""
+    """Return the assignable addresses of a subnet, or of an IP range in it."""
     pool = network_of(subnet)
     assignable = network_of(ip_range) if ip_range else pool
     first, last = int(assignable.network_address), int(assignable.broadcast_address)
@@ -51,7 +51,7 @@ def range_of(subnet: str, ip_range: str, excluded: frozenset[str]) -> AddressRan
 
 
 def range_of_pool(network: Network, pool: NetworkPool) -> AddressRange:
-    """Return the addresses of a network's pool that can be assigned."""
+    """Return the assignable addresses of a network's pool."""
     excluded = {address for address in (pool.gateway, *pool.reserved.values()) if address}
     assignable = pool.ip_range
     if network.spec.ingress:
@@ -73,7 +73,7 @@ def ingress_service_range(pool: str) -> str:
 
 
 class AddressAllocator:
-    """Assigns addresses within one decision, and remembers what the view does not show yet."""
+    """Assigns IP addresses within one decision, tracking those not yet in the view."""
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -81,7 +81,7 @@ class AddressAllocator:
         self._last: dict[tuple[NetworkID, int], int] = {}
 
     def allocate(self, network: Network, pools: Iterable[NetworkPool]) -> str | None:
-        """Return a free address from the first pool that has one; None if none has."""
+        """Return a free address from the first pool that has one, or None."""
         found = (self._allocate_from(network, pool) for pool in pools)
         return next((address for address in found if address is not None), None)
 

@@ -1,8 +1,8 @@
-"""Addresses for containers that users attach to a cluster network with `docker run`. Pure.
+"""Assigns IP addresses to standalone containers on a cluster network. Pure.
 
-Keyed by the task that represents the container. It gets the addresses that the user asked for,
-or says why it cannot, and free ones for the other IP families. Then it is ASSIGNED: its node is
-known from the beginning, so the scheduler has nothing to do.
+Keyed by the task that represents the container. It gets the requested addresses, or an error,
+and free ones for the other IP families. Then it is ASSIGNED: its node is known from the start,
+so the scheduler is not involved.
 """
 
 from datetime import datetime
@@ -38,7 +38,7 @@ MESSAGE = "attached by hand"
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Give one container its addresses on the network, or write what it waits for."""
+    """Assign one container's IP addresses, or record why it must wait."""
     del ids
     task = view.task(TaskID(key))
     if task is None or task.attached is None or task.status.state is not TaskState.NEW:
@@ -66,7 +66,9 @@ def _attach(view: View, wanted: UserContainer) -> NetworkAttachment | str:
     for pools in pools_by_family(network):
         address = asked.pop(network_of(pools[0].subnet).version, "")
         if address:
-            pool = next((each for each in pools if _is_in(address, each)), pools[0])
+            pool = next(
+                (candidate for candidate in pools if _is_in(address, candidate)), pools[0]
+            )
             why = _why_unavailable(view, network, pool, address)
             if why is not None:
                 return why
@@ -92,7 +94,7 @@ def _is_in(address: str, pool: NetworkPool) -> bool:
 def _why_unavailable(
     view: View, network: Network, pool: NetworkPool, address: str
 ) -> str | None:
-    """Return why a container cannot have an address; None if it can."""
+    """Return why an address is unavailable to a container; None if it is free."""
     number = address_to_int(address)
     if not _is_in(address, pool):
         return f"address {address} is not in subnet {pool.subnet} of network {network.name}"

@@ -1,4 +1,4 @@
-"""Fixed addresses: which ones a network keeps free, and who is in their way. Pure."""
+"""Finds a network's reserved fixed IP addresses and their current holders. Pure."""
 
 from collections.abc import Iterator
 
@@ -15,7 +15,7 @@ def has_chosen_subnet(network: Network) -> bool:
 
 
 def reserved_addresses(view: View, network: Network) -> dict[int, str]:
-    """Return the fixed addresses on a network as numbers, each with its owner for messages."""
+    """Map a network's fixed addresses, as integers, to a description of their owner."""
     if not has_chosen_subnet(network):
         return {}
     found = {
@@ -30,7 +30,7 @@ def reserved_addresses(view: View, network: Network) -> dict[int, str]:
 
 
 def holders_of(view: View, network: Network, address: str) -> Iterator[Task | Service]:
-    """Yield the tasks that have an address now, and the service whose virtual IP it is."""
+    """Yield the tasks that hold an address, and the service whose virtual IP it is."""
     number = address_to_int(address)
     if number not in view.network_use(network.id).taken:
         return
@@ -52,7 +52,7 @@ def holders_of(view: View, network: Network, address: str) -> Iterator[Task | Se
 
 
 def describe_holder(holder: Task | Service) -> str:
-    """Return who has an address, as shown to users."""
+    """Describe the holder of an address, for messages."""
     if isinstance(holder, Service):
         return f"service {holder.spec.name}"
     return f"container {holder.name}" if holder.attached else f"task {holder.name}"

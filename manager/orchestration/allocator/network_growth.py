@@ -5,7 +5,7 @@ from shoal.model.formats.addresses import network_of
 from shoal.model.objects import Network
 
 RESERVED = 3
-"""Addresses of a subnet that nothing gets: network, gateway and broadcast."""
+"""Unassignable addresses per subnet: network, gateway and broadcast."""
 
 
 def ipv4_capacity(network: Network) -> int:
@@ -15,7 +15,7 @@ def ipv4_capacity(network: Network) -> int:
 
 
 def prefix_lengths(addresses: int, default: int) -> range:
-    """Return the sizes to try for a subnet: one that fits first, the default last.
+    """Return the prefix lengths to try, from one that fits to the default.
 
     >>> list(prefix_lengths(2000, 24)), list(prefix_lengths(0, 24))
     ([21, 22, 23, 24], [24])

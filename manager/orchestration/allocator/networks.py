@@ -1,8 +1,8 @@
 """Cluster networks: assigns each its VXLAN identifier (VNI) and subnets. Pure.
 
-Nothing else assigns them. A network that cannot have what its user asked for waits, and its
-tasks say why. A network keeps its subnets as long as it exists; a deploy may ask for a larger
-or a further one (`NetworkDemand`).
+Nothing else assigns them. A network whose requested values are unavailable waits, and its tasks
+report why. A network keeps its subnets as long as it exists; a deploy may request a larger or
+an additional one (`NetworkDemand`).
 """
 
 from collections.abc import Iterable
@@ -33,7 +33,7 @@ from shoal.model.subnet_conflicts import find_avoiding_routes
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Assign a network's VNI and subnets; all of them or nothing."""
+    """Assign a network's VNI and subnets, all or nothing."""
     del ids
     network = view.network(NetworkID(key))
     cluster = view.cluster()
@@ -61,7 +61,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 def _extend(
     view: View, network: Network, cluster: Cluster, demand: NetworkDemand, now: datetime
 ) -> Decision:
-    """Add a subnet. If none is free, the tasks that get no address say so."""
+    """Add a subnet. If none is free, tasks without an address report the error."""
     if demand.extends and demand.addresses > ipv4_capacity(network):
         pool = _choose_subnet(view, network, cluster, 4)
         if not isinstance(pool, str):
@@ -157,7 +157,7 @@ def _pool(
 
 
 def chosen_pools(network: Network) -> list[NetworkPool]:
-    """Return the pools of the subnets that the user chose, also before they are allocated."""
+    """Return the pools of the user-defined subnets, even before allocation."""
     return [_pool_of(config) for _, config in _requested_subnets(network) if config.subnet]
 
 
@@ -173,7 +173,7 @@ def _pool_of(config: IPAMConfig) -> NetworkPool:
 def _choose_subnet(
     view: View, network: Network, cluster: Cluster, family: int
 ) -> NetworkPool | str:
-    """Return a free subnet; the very first of the pools last: in Swarm that is `ingress`'s."""
+    """Return a free subnet. The first one is used last, since Swarm gives it to `ingress`."""
     spans = taken_by_others(view, network.id, cluster)
     spans += [span_of(network_of(pool.subnet)) for pool in network.pools]
     demand = view.keyed(NetworkDemand, network.id)

@@ -1,12 +1,12 @@
-"""Node subnets: part of the ingress network's pool for each node's task addresses. Pure.
+"""Assigns each node a subnet of the ingress network's pool for its tasks. Pure.
 
-A subnet has room for 1,000 tasks (a bridge has no more ports) if the pool is large, otherwise
-for 250. It overlaps no network and, where possible, nothing that a host routes outside of
-Shoal; so a node gets none before its agent has reported the host's routes.
+A subnet has room for 1,000 tasks (the port limit of a bridge) if the pool is large, otherwise
+for 250. It overlaps no network and, where possible, no host route outside of Shoal; so a node
+gets none until its agent has reported the host's routes.
 
-A node keeps its subnet; guard keys in the store prevent that a second node gets it. If the
-ingress network was created again with another pool, a node gets a new subnet as soon as it has
-no task. A node without a subnet takes no tasks, and the scheduler's message says so.
+A node keeps its subnet; guard keys in the store prevent duplicates. If the ingress network is
+recreated with another pool, a node gets a new subnet as soon as it has no task. A node without
+a subnet accepts no tasks, and the scheduler reports that.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -35,7 +35,7 @@ from shoal.model.subnet_conflicts import find_avoiding_routes
 LARGE_PREFIX, SMALL_PREFIX = 22, 24
 """Prefix lengths of a node's subnet: in a large pool, and in a small one."""
 SUBNET_COUNT_BITS = 8
-"""Subnets are larger than usual only if 2 to the power of this many of them fit in the pool."""
+"""Subnets are larger than usual only if 2**SUBNET_COUNT_BITS of them fit in the pool."""
 MANY_NODES = 5000
 """If fewer large subnets than this fit in the pool, its second half gets small ones."""
 
@@ -83,9 +83,11 @@ def _free_subnets(view: View, pool: str, count: int) -> list[str]:
     pool_network = network_of(pool)
     if not isinstance(pool_network, IPv4Network) or pool_network.prefixlen > SMALL_PREFIX:
         return []
-    others = (one for one in view.networks() if not one.spec.ingress)
+    others = (network for network in view.networks() if not network.spec.ingress)
     held = (*held_by_networks(others), *held_by_nodes(view.nodes()))
-    taken = [span_of(network_of(each)) for each in (ingress_service_range(pool), *dict(held))]
+    taken = [
+        span_of(network_of(subnet)) for subnet in (ingress_service_range(pool), *dict(held))
+    ]
     found: list[str] = []
 
     def find(routes: Iterable[AnyNetwork]) -> bool | None:

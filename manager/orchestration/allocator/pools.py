@@ -1,9 +1,8 @@
-"""Subnets: which ones are taken, and free ones for networks whose user chose none. Pure.
+"""Tracks used subnets and picks free ones for networks without a user-defined one. Pure.
 
 IPv4: the first free subnet of the cluster's address pools. It must not overlap another network,
-the address of a node or the nodes' pool. IPv6: a unique local /64 made from the network's id.
-Both avoid subnets that hosts route outside of Shoal, where that is possible
-(`shoal.model.subnet_conflicts`).
+a node's IP address or the node pool. IPv6: a unique local /64 derived from the network's ID.
+Where possible, both avoid host routes outside of Shoal (`shoal.model.subnet_conflicts`).
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -59,7 +58,7 @@ def free_subnets(pool: IPv4Network, size: int, spans: Sequence[Span]) -> Iterato
 
 
 def unique_local(network: NetworkID, taken: Collection[Span]) -> str | None:
-    """Return a /64 below fd00::/8 made from the network's id; tries others if it is taken."""
+    """Return a free /64 in fd00::/8 derived from the network's ID."""
     for attempt in range(_ATTEMPTS):
         digest = blake2b(f"{network}/{attempt}".encode(), digest_size=7).digest()
         subnet = IPv6Network((b"\xfd" + digest + bytes(8), 64))
@@ -70,10 +69,10 @@ def unique_local(network: NetworkID, taken: Collection[Span]) -> str | None:
 
 
 def pool_of_nodes(avoided: Iterable[str]) -> str:
-    """Return the pool for node subnets of a new cluster that avoids its pools and routes."""
+    """Choose a new cluster's node pool, avoiding the given pools and routes."""
 
     def find(avoided_subnets: Iterable[AnyNetwork]) -> str | None:
-        taken = [each for each in avoided_subnets if each.version == 4]
+        taken = [subnet for subnet in avoided_subnets if subnet.version == 4]
         clear = (p for p in NODE_POOLS if not any(e.overlaps(network_of(p)) for e in taken))
         return next(clear, None)
 
@@ -83,11 +82,11 @@ def pool_of_nodes(avoided: Iterable[str]) -> str:
 def routes_of(view: View, family: int) -> list[AnyNetwork]:
     """Return the subnets that the cluster's hosts route outside of Shoal."""
     routes = {route for node in view.nodes() for route in node.routes}
-    return [each for each in map(network_of, sorted(routes)) if each.version == family]
+    return [subnet for subnet in map(network_of, sorted(routes)) if subnet.version == family]
 
 
 def subnets_of(network: Network) -> Iterable[str]:
-    """Return the subnets that a network has, or that its user asked for."""
+    """Return a network's allocated subnets, or else its requested ones."""
     if network.pools:
         return [pool.subnet for pool in network.pools]
     return [config.subnet for config in network.spec.ipam.config if config.subnet]
@@ -96,14 +95,14 @@ def subnets_of(network: Network) -> Iterable[str]:
 def held_by_networks(networks: Iterable[Network]) -> Iterator[tuple[str, str]]:
     """Yield the networks' subnets, each with its owner for messages.
 
-    Of the `ingress` network only the part for services counts.
+    For the `ingress` network, only the service range is included.
     """
-    for one in networks:
-        owner = f"network {one.name}"
-        if one.pending_delete:
+    for network in networks:
+        owner = f"network {network.name}"
+        if network.pending_delete:
             owner += ", which is being removed"
-        for subnet in subnets_of(one):
-            yield (ingress_service_range(subnet) if one.spec.ingress else subnet), owner
+        for subnet in subnets_of(network):
+            yield (ingress_service_range(subnet) if network.spec.ingress else subnet), owner
 
 
 def held_by_nodes(nodes: Iterable[Node]) -> Iterator[tuple[str, str]]:
@@ -127,7 +126,7 @@ def taken_by_others(view: View, network: NetworkID, cluster: Cluster) -> list[Sp
 
 
 def _addresses_of(nodes: Iterable[Node]) -> Iterable[Span]:
-    """Yield the nodes' addresses. Agents report them, so they may not be IP addresses."""
+    """Yield the nodes' IP addresses, skipping invalid values that agents reported."""
     for node in nodes:
         for text in {node.addr, node.data_path_addr}:
             try:

@@ -1,8 +1,8 @@
 """Published ports of services in ingress mode. Pure; nothing else assigns them.
 
-Ports that the user chose are taken as they are. Others get the lowest free port of 30000 to
-32767 and keep it across updates. Guard keys in the store prevent that two services get the same
-port (`manager.store.keys`). Ports in mode `host` belong to tasks; the scheduler checks them.
+User-defined ports are used as they are. Others get the lowest free port from 30000 to 32767 and
+keep it across updates. Guard keys in the store prevent duplicates (`manager.store.keys`). Ports
+in mode `host` belong to tasks; the scheduler checks them.
 """
 
 from collections.abc import Iterable
@@ -24,7 +24,7 @@ Port = tuple[str, int]
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Assign the ports that a service publishes; all of them or none."""
+    """Assign a service's published ports, all or nothing."""
     del ids
     service = view.service(ServiceID(key))
     if service is None or allocated(service):
@@ -40,7 +40,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 
 def allocated(service: Service) -> bool:
-    """Whether the service has the ports that its spec asks for."""
+    """Whether all ports in the service's spec are allocated."""
     wanted = endpoint_of(service.spec)
     if service.endpoint.spec != wanted:
         return False
@@ -51,7 +51,7 @@ def allocated(service: Service) -> bool:
 
 
 def why_unallocated(view: View, service: Service) -> str | None:
-    """Return why the service cannot have its ports; None if it has them or can get them."""
+    """Return why the service's ports cannot be allocated; None if they can."""
     if allocated(service):
         return None
     found = _allocate(view, service)
@@ -59,7 +59,7 @@ def why_unallocated(view: View, service: Service) -> str | None:
 
 
 def _allocate(view: View, service: Service) -> tuple[PortConfig, ...] | str:
-    """Return all ports, or the message about the one that cannot be had."""
+    """Return all ports, or an error message for the one that is unavailable."""
     taken = _taken(view, service)
     wanted = endpoint_of(service.spec).ports
     for port in wanted:
@@ -116,7 +116,7 @@ def published_ports(endpoint: Endpoint) -> Iterable[PortConfig]:
 def _previous_port(
     port: PortConfig, kept: list[PortConfig], taken: dict[Port, str]
 ) -> PortConfig | None:
-    """Return the port that the service had before for the same target; None if it had none."""
+    """Return the service's previous port for the same target, if any."""
     for old in kept:
         same = old.target_port == port.target_port and protocol_of(old) == protocol_of(port)
         in_range = FIRST_AUTOMATIC <= old.published_port <= LAST_AUTOMATIC

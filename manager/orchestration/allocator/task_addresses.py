@@ -1,8 +1,8 @@
 """Assigns network addresses to new tasks: from NEW to PENDING. Pure.
 
-Called for a service when it or one of its new tasks changes, and when an address is released
-that they wait for; before the scheduler. If ports, a subnet or an address are missing, the
-tasks stay NEW and say why. A task keeps its addresses until it has ended.
+Runs before the scheduler, when a service or one of its new tasks changes, or an address that
+they wait for is released. If a port, subnet or address is missing, the tasks stay NEW and
+report why. A task keeps its addresses until it has ended.
 """
 
 from collections.abc import Sequence
@@ -39,7 +39,7 @@ MESSAGE = "pending task scheduling"
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Make the new tasks of one service PENDING, or write what they wait for."""
+    """Move one service's new tasks to PENDING, or record why they must wait."""
     del ids
     service = view.service(ServiceID(key))
     if service is None:
@@ -64,15 +64,15 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 
 def _why_unallocated(view: View, service: Service) -> str | None:
-    """Return what all tasks of the service wait for; None if nothing."""
+    """Return the reason that blocks all tasks of the service, if any."""
     why = ports.why_unallocated(view, service)
     if why is not None:
         return why
     if is_on_host_network(service.spec.task_template):
         return None
-    for one in service.spec.task_template.networks:
-        network = view.network(NetworkID(one.target))
-        why = networks.why_unallocated(view, network, one.target)
+    for attachment in service.spec.task_template.networks:
+        network = view.network(NetworkID(attachment.target))
+        why = networks.why_unallocated(view, network, attachment.target)
         if why is not None:
             return why
     return virtual_ips.why_unallocated(view, service)
@@ -85,11 +85,11 @@ def allocate_addresses(
     if is_on_host_network(task.spec):
         return ()
     found: list[NetworkAttachment] = []
-    for one in task.requested_networks:
-        network = view.network(NetworkID(one.target))
-        why = networks.why_unallocated(view, network, one.target)
+    for attachment in task.requested_networks:
+        network = view.network(NetworkID(attachment.target))
+        why = networks.why_unallocated(view, network, attachment.target)
         if network is None or why is not None:
-            return why or f"network {one.target} was removed"
+            return why or f"network {attachment.target} was removed"
         addresses: list[str] = []
         fixed = {family_of(text): text for text in fixed_addresses(task.spec, network.id)}
         for pools in pools_by_family(network):
@@ -103,17 +103,17 @@ def allocate_addresses(
                 return no_free_address(network, pools)
         found.append(
             NetworkAttachment(
-                network_id=network.id, addresses=tuple(addresses), aliases=one.aliases
+                network_id=network.id, addresses=tuple(addresses), aliases=attachment.aliases
             )
         )
     return tuple(found)
 
 
 def _why_in_use(view: View, network: Network, address: str, task: Task) -> str | None:
-    """Return who keeps a task from its fixed address.
+    """Return an error if another holder blocks a task's fixed address.
 
-    It may share it with a task that it waits for, so that its image is pulled meanwhile, and
-    with one on a node that is down. The dispatcher sends only one of them to the nodes.
+    A task may share it with the task it replaces, so that its image can be pulled early, and
+    with a task on a node that is down. The dispatcher sends only one of them to the nodes.
     """
     awaited = task.replaces if task.desired_state is TaskState.READY else None
     for holder in holders_of(view, network, address):

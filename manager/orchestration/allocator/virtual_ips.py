@@ -52,7 +52,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 
 def why_unallocated(view: View, service: Service) -> str | None:
-    """Return why the service has not got all its virtual IPs; None if it has."""
+    """Return why the service lacks a virtual IP; None if it has all of them."""
     for network, pools in _wanted(view, service):
         if not network.spec.ingress and _held(service, network, pools) is None:
             return no_free_address(network, pools)
@@ -60,14 +60,14 @@ def why_unallocated(view: View, service: Service) -> str | None:
 
 
 def lacks_virtual_ip(view: View, service: Service) -> bool:
-    """Whether the service lacks a virtual IP, so that a released address may be for it."""
+    """Whether the service lacks a virtual IP and could use a released address."""
     return any(
         _held(service, network, pools) is None for network, pools in _wanted(view, service)
     )
 
 
 def _wanted(view: View, service: Service) -> Iterable[tuple[Network, Pools]]:
-    """Yield where the service needs a virtual IP, by network and IP family; ingress first."""
+    """Yield each network and IP family that needs a virtual IP, ingress first."""
     if endpoint_of(service.spec).mode == DNSRR:
         return
     ingress = ingress_of(view) if ingress_ports(endpoint_of(service.spec).ports) else None
@@ -99,14 +99,14 @@ def _still_in_use(view: View, service: Service) -> Iterable[VirtualIP]:
     """Return the virtual IPs on networks that the service has left but still has tasks on."""
     if endpoint_of(service.spec).mode == DNSRR:
         return ()
-    named = {one.target for one in service.spec.task_template.networks}
+    named = {attachment.target for attachment in service.spec.task_template.networks}
     left = [ip for ip in service.endpoint.virtual_ips if ip.network_id not in named]
     if not left:
         return ()
     in_use = {
-        one.network_id
+        attachment.network_id
         for task in view.tasks_of_service(service.id)
         if not task.ended
-        for one in task.networks
+        for attachment in task.networks
     }
     return [ip for ip in left if ip.network_id in in_use]

@@ -1,7 +1,7 @@
 """VXLAN network identifiers (VNI). Pure.
 
-The search for a free one starts at a number made from the network's id, so that the identifier
-of a removed network is not reused soon: a host that was cut off may still send packets with it.
+The search for a free one starts at a hash of the network's ID, so that a removed network's VNI
+is not reused soon: a partitioned host may still send packets with it.
 """
 
 from collections.abc import Collection
@@ -10,7 +10,7 @@ from zlib import crc32
 from shoal.model.ids import NetworkID
 
 GATEWAY = 4095
-"""The VNI of the ingress network's mesh, which agents know."""
+"""The VNI of the routing mesh; agents use the same constant."""
 FIRST = 4096
 LAST = (1 << 24) - 1
 

@@ -1,4 +1,4 @@
-"""Keys for which a decider raises an error: when to try again, and how users see the error.
+"""Retries keys whose decider raised an error, and shows the error to users.
 
 One object that causes an error must not stop the rest of the cluster (`loop`). The leader's log
 has the traceback. Users see a short message in a field of the object, if it has a suitable one.
@@ -25,12 +25,12 @@ MESSAGE_PREFIX = "internal error in "
 
 
 class ErrorField(msgspec.Struct, frozen=True):
-    """The field in which the objects of a row show that their decider fails.
+    """The object field that shows a decider's error, for one row of the decider table.
 
     Attributes:
         set_error: (view, key, message, now) -> the changes that write the message. An empty
             message removes an earlier error.
-        keys_with_error: the keys whose objects show an error, written by an earlier leader.
+        keys_with_error: the keys whose objects show an error from an earlier leader.
     """
 
     set_error: Callable[[View, str, str, datetime], tuple[Group, ...]]
@@ -43,7 +43,7 @@ class _Failing(msgspec.Struct):
 
 
 class FailingKeys:
-    """The keys that fail now, by row."""
+    """The currently failing keys, by row of the decider table."""
 
     def __init__(self) -> None:
         self._failing: dict[tuple[int, str], _Failing] = {}
@@ -53,7 +53,7 @@ class FailingKeys:
         self._failing[position, key] = _Failing(RETRY_BACKOFF.without_jitter(), None)
 
     def record_failure(self, position: int, key: str, now: datetime) -> datetime | None:
-        """Record a failure. Return when to try again; None if that is already scheduled."""
+        """Record a failure. Return the retry time; None if a retry is already scheduled."""
         found = self._failing.setdefault(
             (position, key), _Failing(RETRY_BACKOFF.without_jitter(), None)
         )
@@ -63,7 +63,7 @@ class FailingKeys:
         return found.retry_at
 
     def remove(self, position: int, key: str) -> bool:
-        """Remove a key that did not fail. Return whether it had failed before."""
+        """Clear a key after a success. Return whether it had been failing."""
         return self._failing.pop((position, key), None) is not None
 
 
@@ -79,7 +79,7 @@ def error_message(row: str, error: Exception) -> str:
 def show_error(
     error_field: ErrorField, view: View, key: str, message: str, now: datetime
 ) -> tuple[Group, ...]:
-    """Return the changes that show the error; none if the object is too broken for that."""
+    """Return the changes that show the error; none if computing them fails too."""
     try:
         return error_field.set_error(view, key, message, now)
     except Exception as error:  # noqa: BLE001 - one object's error must not stop others
