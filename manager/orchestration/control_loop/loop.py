@@ -1,15 +1,15 @@
-"""The only control loop: it waits for changes, runs the deciders, and commits what they decide.
+"""The control loop: waits for changes, runs the deciders and commits their decisions.
 
-A pass calls the rows of the table in order, each for its dirty keys. All decide on one draft,
-so that a later decider sees the changes of an earlier one, and one commit writes everything.
-Work beyond the limit of a pass is left to the next one. A pass begins when memory has reached
-the revision of the last commit. After a write conflict the draft is dropped and the conflicting
-keys stay dirty. Delays are the `wake_at` of a decision, never a sleep in a decider, so a new
-leader loses nothing: it begins with every key dirty.
+A pass calls the rows of the table in order, each for its dirty keys. All deciders work on one
+draft, so a later one sees the changes of an earlier one, and one commit writes everything. Work
+beyond the limit of a pass is left to the next. A pass starts once memory has reached the
+revision of the last commit. After a write conflict the draft is dropped and the conflicting
+keys stay dirty. Delays are a decision's `wake_at`, never a sleep in a decider, so a new leader
+loses nothing: it starts with every key dirty.
 
-If a decider raises an error for a key, or its decision cannot be written, only that key fails
-(`failing_keys`): the error is logged, shown in the object if it has a field for it, and the key
-is tried again later.
+If a decider raises for a key, or its decision cannot be written, only that key fails
+(`failing_keys`): the error is logged, shown in the object if it has an error field, and the key
+is retried later.
 
 `manager.wiring` runs the loop while this manager leads, and cancels it afterwards.
 """
@@ -50,12 +50,14 @@ _log = structlog.get_logger(__name__)
 
 RETRY_SECONDS = 0.2
 _MANY_TASKS = 1000
-"""A decision on so many takes 20 ms, and is made in a thread."""
+"""A decision on this many tasks takes 20 ms, so it runs in a thread."""
 MAX_GROUPS = 250
-"""The most that one pass decides on. Every manager takes them in without a pause."""
+"""The most groups in one pass. Every manager applies them without yielding."""
 BUSY_PASSES, BUSY_SECONDS, REST_SECONDS = 8, 0.25, 0.02
-"""After so many passes in so little time the loop rests after each. Changes that come in a
-stream then share passes and commits, which costs far less; a single one never waits."""
+"""After this many passes within this time, the loop sleeps after each pass. A stream of changes
+is then batched into fewer passes and commits, which is much cheaper; a single change never
+waits.
+"""
 
 
 class Row(msgspec.Struct, frozen=True):
@@ -141,7 +143,7 @@ class ControlLoop:
         self._woken.set()
 
     def _wake_rows(self, event: Event, view: View, *, first: int) -> None:
-        """Mark the keys that an event wakes; all keys of a row whose rule fails."""
+        """Mark the keys that an event wakes. If a rule raises, mark all its row's keys."""
         kind = type(event.object)
         if kind not in self._rules:
             self._rules[kind] = rules_for(kind, [row.keys_to_wake for row in self._table])
@@ -154,7 +156,7 @@ class ControlLoop:
                         if position >= first:
                             self._dirty[position][key] = None
             except Exception as error:  # noqa: BLE001 - one object's error must not stop others
-                for position in (each for each in positions if each >= first):
+                for position in (index for index in positions if index >= first):
                     row = self._table[position]
                     about = {"row": row.name, "object": event.object.id}
                     _log.error("cannot find the keys to wake", **about, exc_info=error)
@@ -186,7 +188,7 @@ class ControlLoop:
         try:
             outcome = await self._committer.commit(groups)
         except Unavailable as error:
-            _log.warning("commit not known to be written", reason=str(error))
+            _log.warning("commit may not have been written", reason=str(error))
             self._mark_dirty(woken)
             await asyncio.sleep(RETRY_SECONDS)
             return
@@ -214,7 +216,7 @@ class ControlLoop:
             try:
                 outcome = await self._committer.commit(own)
             except Unavailable as error:
-                _log.warning("commit not known to be written", reason=str(error))
+                _log.warning("commit may not have been written", reason=str(error))
                 self._mark_dirty([origin])
                 await asyncio.sleep(RETRY_SECONDS)
             except Exception as error:  # noqa: BLE001 - one object's error must not stop others
@@ -255,7 +257,7 @@ class ControlLoop:
                 visited.append((position, key))
                 if key not in is_slow:
                     is_slow[key] = _tasks_behind(self._memory, key) >= _MANY_TASKS
-                if is_slow[key]:  # memory has to stand still until the thread has ended
+                if is_slow[key]:  # memory must not change until the thread has finished
                     decide = partial(self._decide_key, (position, key), draft, now)
                     decision = await uninterrupted(asyncio.to_thread(decide))
                 else:
@@ -277,7 +279,7 @@ class ControlLoop:
         return groups, origins, visited
 
     def _decide_key(self, of: tuple[int, str], draft: Draft, now: datetime) -> Decision:
-        """Return a row's decision on a key, or the changes that show its error if it raises."""
+        """Run a row's decider on a key. If it raises, return changes that show the error."""
         position, key = of
         row = self._table[position]
         try:
@@ -296,11 +298,11 @@ class ControlLoop:
     def _failed(
         self, of: tuple[int, str], now: datetime, error: Exception, *, about: str = ""
     ) -> None:
-        """Log the error and schedule the next try."""
+        """Log the error and schedule a retry."""
         position, key = of
         wake = self._failing_keys.record_failure(position, key, now)
         if wake is None:
-            return  # an event woke the key early; the next try is scheduled already
+            return  # an event woke the key early; the retry is already scheduled
         self._timers.set(of, wake, is_retry=True)
         name = self._table[position].name
         self._statistics.errors += 1
@@ -308,7 +310,7 @@ class ControlLoop:
 
 
 def _tasks_behind(memory: Memory, key: str) -> int:
-    """Estimate how many tasks a decider looks at, or creates."""
+    """Estimate how many tasks a decider will read or create."""
     if not key:
         return len(tuple(memory.pending_tasks()))
     service = memory.service(ServiceID(key))

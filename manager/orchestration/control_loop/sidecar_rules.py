@@ -1,4 +1,4 @@
-"""Wake rules for services that share namespaces: a change of one concerns the others."""
+"""Wake rules for services that share namespaces: a change to one wakes the others."""
 
 from collections.abc import Iterable, Sequence
 
@@ -38,6 +38,6 @@ def tasks_with_records(view: View) -> Iterable[str]:
 
 @on_change_of(Task)
 def deleted_task(event: Event, view: View) -> Iterable[str]:
-    """A task that was deleted and has a record."""
+    """Wake on a deleted task that still has a `NamespaceOwners` record."""
     is_left = event.after is None and view.keyed(NamespaceOwners, event.object.id) is not None
     return (event.object.id,) if is_left else ()

@@ -1,4 +1,4 @@
-"""What the control loop has done in all of this process's epochs, for `GET /metrics`."""
+"""Control loop metrics for `GET /metrics`, across all epochs of this process."""
 
 from bisect import bisect_left
 from collections import Counter
@@ -7,11 +7,11 @@ PASS_BOUNDS = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0)
 
 
 class LoopStatistics:
-    """Counters.
+    """Counters and a histogram of pass durations.
 
     Attributes:
-        passes: by the first of `PASS_BOUNDS` that they stayed within; last, all slower ones.
-        decisions: groups by decider.
+        passes: counts per bucket of `PASS_BOUNDS`; the last bucket holds all slower passes.
+        decisions: the number of groups per decider.
     """
 
     def __init__(self) -> None:

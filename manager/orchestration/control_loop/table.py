@@ -3,9 +3,9 @@
 Functions with the arguments (event, view) return the keys that an event wakes; those with only
 (view) return all keys of a row.
 
-The order of the rows matters, since a row sees what earlier rows decided in the same pass:
-first the state of nodes, then which tasks there should be, when they start, their addresses and
-nodes, and last the removal of what is no longer needed.
+The order of the rows matters, because a row sees what earlier rows decided in the same pass:
+first node states, then which tasks should exist, when they start, their addresses and nodes,
+and finally cleanup.
 """
 
 from collections.abc import Iterable
@@ -97,19 +97,22 @@ def _services(view: View) -> Iterable[str]:
 
 
 def _services_of_tasks(view: View) -> Iterable[str]:
-    """All services, also deleted ones that still have tasks."""
+    """All services, including deleted ones that still have tasks."""
     found: dict[str, None] = dict.fromkeys(service.id for service in view.services())
     found.update(dict.fromkeys(t.service_id for t in view.tasks() if t.service_id))
     return found
 
 
 def _services_with_remains(view: View) -> Iterable[str]:
-    """Also deleted services of which only specs are left."""
-    return (*_services_of_tasks(view), *(each.service_id for each in view.service_versions()))
+    """Like `_services_of_tasks`, plus deleted services that still have specs."""
+    return (
+        *_services_of_tasks(view),
+        *(version.service_id for version in view.service_versions()),
+    )
 
 
 def _nodes_of_tasks(view: View) -> Iterable[str]:
-    """All nodes, also removed ones that still have tasks."""
+    """All nodes, including removed ones that still have tasks."""
     found: dict[str, None] = dict.fromkeys(node.id for node in view.nodes())
     found.update((task.node_id, None) for task in view.tasks() if task.node_id is not None)
     return found
@@ -128,7 +131,7 @@ def _service(event: Event, view: View) -> Iterable[str]:
 
 
 def node_changed(event: Event) -> bool:
-    """Whether a node was added or removed, or changed so that other tasks may fit on it."""
+    """Whether a node was added, removed, or changed in a way that affects placement."""
     before, after = event.before, event.after
     if not isinstance(before, Node) or not isinstance(after, Node):
         return isinstance(event.object, Node)
@@ -160,7 +163,7 @@ def task_changed(event: Event) -> bool:
 
 @on_change_of(Service, Task)
 def _service_or_tasks(event: Event, view: View) -> Iterable[str]:
-    """A service that changed, or whose task did; and those that share its namespaces."""
+    """Wake a service when it or a task changes, and those sharing its namespaces."""
     linked = sidecar_rules.affected_services(event, view)
     if isinstance(event.object, Task):
         return (*_service_of(event.object), *linked) if task_changed(event) else linked
@@ -168,7 +171,7 @@ def _service_or_tasks(event: Event, view: View) -> Iterable[str]:
 
 
 def _service_of(task: Task) -> Iterable[str]:
-    """Return the task's service; the container of a user has none."""
+    """Return the task's service; a standalone container has none."""
     return (task.service_id,) if task.service_id else ()
 
 
@@ -198,7 +201,7 @@ def _changed_node(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(Service)
 def _ports(event: Event, view: View) -> Iterable[str]:
-    """The service; if it releases ports, also all services that wait for one."""
+    """Wake the service and, if it releases ports, all services waiting for one."""
     before, after = event.before, event.after
     released = isinstance(before, Service) and (
         not isinstance(after, Service) or before.endpoint.ports != after.endpoint.ports
@@ -209,7 +212,7 @@ def _ports(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(Service, Task, Network, AddressPlan, Node)
 def _new_tasks(event: Event, view: View) -> Iterable[str]:
-    """The service of a new task, and services whose tasks wait for what an event released."""
+    """Wake a new task's service, and services waiting for a released address or port."""
     if isinstance(event.object, Node):  # tasks on a node that is down release fixed addresses
         networks = view.networks() if node_changed(event) else ()
         return [key for network in networks for key in view.network_use(network.id).waiting]
@@ -224,7 +227,7 @@ def _new_tasks(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(Service, Task, Network)
 def _attachments(event: Event, view: View) -> Iterable[str]:
-    """A new attached container, and those that wait for addresses that an event released."""
+    """Wake a newly attached container, and those waiting for a released address."""
     found: dict[str, None] = {}
     if isinstance(event.object, Task) and event.object.attached is not None:
         found[event.object.id] = None
@@ -256,7 +259,7 @@ def _networks_with_freed_addresses(event: Event) -> Iterable[NetworkID]:
 def _networks_with_addresses(obj: StoredObject | None) -> set[NetworkID]:
     match obj:
         case Task() if not obj.ended:
-            return {one.network_id for one in obj.networks}
+            return {attachment.network_id for attachment in obj.networks}
         case Service():
             return {ip.network_id for ip in obj.endpoint.virtual_ips}
         case _:
@@ -265,7 +268,7 @@ def _networks_with_addresses(obj: StoredObject | None) -> set[NetworkID]:
 
 @on_change_of(Service, Task, Network, AddressPlan)
 def _virtual_ips(event: Event, view: View) -> Iterable[str]:
-    """The service, those that can get a missing address now, and that of a task that left."""
+    """Wake a changed service, and services whose virtual IP can be assigned or freed."""
     found: dict[str, None] = {}
     if isinstance(event.object, Service):
         found[event.object.id] = None
@@ -289,7 +292,7 @@ def _network_ids(view: View) -> Iterable[str]:
 
 @on_change_of(Network)
 def _networks(event: Event, view: View) -> Iterable[str]:
-    """The network; if it was deleted, those that may have waited for its subnet."""
+    """Wake the network or, if it was deleted, those that are waiting for a subnet."""
     if event.after is not None:
         return (event.object.id,)
     return [network.id for network in view.networks() if not network.allocated]
@@ -297,7 +300,7 @@ def _networks(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(Service, Task, Network)
 def _removed_networks(event: Event, view: View) -> Iterable[str]:
-    """Networks to be removed that changed or that a task has left."""
+    """Wake networks pending deletion when they change or a task leaves them."""
     found = []
     for identity in _networks_with_freed_addresses(event):
         network = view.network(identity)
@@ -332,7 +335,7 @@ def _subnets(event: Event, view: View) -> Iterable[str]:
     AppPlacement,
 )
 def _scheduler(event: Event, view: View) -> Iterable[str]:
-    """The one key, if tasks are pending and a change may let the scheduler place them."""
+    """Wake the scheduler if tasks are pending and the change may let it place them."""
     if isinstance(event.object, Node):
         relevant = node_changed(event)
     elif isinstance(event.object, Task):
@@ -347,13 +350,20 @@ def _scheduler(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(Service, Task, Node)
 def _volume_users(event: Event, view: View) -> Iterable[str]:
-    """A service that changed or whose task with mounts did; those that may abandon a node."""
+    """Wake a service when it or a task with mounts changes.
+
+    A node change wakes the services that may abandon volumes.
+    """
     match event.object:
         case Task() as task:
             container = task.spec.container_spec
             return _service_of(task) if container is not None and container.mounts else ()
         case Node() if node_changed(event):
-            return [each.id for each in view.services() if ABANDON_VOLUMES in each.spec.labels]
+            return [
+                service.id
+                for service in view.services()
+                if ABANDON_VOLUMES in service.spec.labels
+            ]
         case _:
             return _service(event, view)
 
@@ -375,7 +385,7 @@ def _names_with_claims(view: View) -> Iterable[str]:
 
 @on_change_of(Service, Node, NodeVolumes, VolumeClaim)
 def _unused_claims(event: Event, view: View) -> Iterable[str]:
-    """The name of a removed service; all names if a node was removed or has other volumes."""
+    """Wake a removed service's claims; all claims if a node or its volumes changed."""
     match event.object, event.after:
         case Service() as service, None:
             return (service.spec.name,)
@@ -389,7 +399,7 @@ def _unused_claims(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(Cluster, Node, ServiceVersion, Service, Task)
 def _reaper(event: Event, view: View) -> Iterable[str]:
-    """The service whose tasks may be over; if a node was removed, the services of its tasks."""
+    """Wake a service whose tasks may have ended, or whose tasks' node was removed."""
     match event.object:
         case Cluster():
             return _services(view)
@@ -403,13 +413,13 @@ def _reaper(event: Event, view: View) -> Iterable[str]:
 
 def _payload_ids(view: View) -> Iterable[str]:
     """All secrets and configs that were replaced by a new version."""
-    secrets = [one.id for one in view.secrets() if one.replaced]
-    return [*secrets, *(one.id for one in view.configs() if one.replaced)]
+    secrets = [secret.id for secret in view.secrets() if secret.replaced]
+    return [*secrets, *(config.id for config in view.configs() if config.replaced)]
 
 
 @on_change_of(Service, AppVersion, Secret, Config)
 def _payloads(event: Event, view: View) -> Iterable[str]:
-    """All replaced secrets and configs, if one of them changed or something released one."""
+    """Wake all replaced secrets and configs when one may have become unused."""
     before, after = event.before, event.after
     if isinstance(event.object, Service):
         released = isinstance(before, Service) and not (
@@ -431,7 +441,7 @@ def _apps(view: View) -> Iterable[str]:
 
 @on_change_of(Service, AppVersion)
 def _app(event: Event, view: View) -> Iterable[str]:
-    """The app of a version that changed, or one that may have lost a service."""
+    """Wake an app whose version changed, or that may have lost a service."""
     del view
     if isinstance(event.before, Service) and (app := app_of(event.before.spec.labels)):
         return (app,)
@@ -444,7 +454,7 @@ def _file_owners(view: View) -> Iterable[str]:
 
 @on_change_of(Service, AppVersion, ComposeFiles)
 def _file_owner(event: Event, view: View) -> Iterable[str]:
-    """All owners of Compose files, if one may be gone."""
+    """Wake all owners of Compose files if one may have been deleted."""
     is_gone = event.after is None and isinstance(event.before, Service | AppVersion)
     return _file_owners(view) if is_gone or isinstance(event.after, ComposeFiles) else ()
 

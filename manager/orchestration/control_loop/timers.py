@@ -1,4 +1,4 @@
-"""When the control loop decides on keys again without an event. Pure."""
+"""Timers that wake keys of the control loop without an event. Pure."""
 
 import heapq
 from collections.abc import Iterator
@@ -11,18 +11,18 @@ _MAX_OUTDATED = 100
 
 
 class Timers:
-    """One time for each key, and another one for the next try of a key that has failed."""
+    """One wake-up time per key, and a separate one for the retry of a failed key."""
 
     def __init__(self) -> None:
         self._times: dict[tuple[Key, bool], datetime] = {}
-        # Also has the times that were replaced, until they are due or too many.
+        # Also holds replaced times, until they are due or there are too many.
         self._queue: list[tuple[datetime, Key, bool]] = []
 
     def __len__(self) -> int:
         return len(self._queue)
 
     def set(self, key: Key, at: datetime, *, is_retry: bool = False) -> None:
-        """Wake a key at a time, instead of the time that was set before."""
+        """Wake a key at the given time, replacing its previous timer."""
         if self._times.get((key, is_retry)) == at:
             return
         self._times[key, is_retry] = at
@@ -32,7 +32,7 @@ class Timers:
             heapq.heapify(self._queue)
 
     def take_due(self, now: datetime) -> Iterator[Key]:
-        """Yield the keys whose time has come, and forget these times."""
+        """Yield the keys that are due, and clear their timers."""
         while self._queue and self._queue[0][0] <= now:
             at, key, is_retry = heapq.heappop(self._queue)
             if self._times.get((key, is_retry)) == at:

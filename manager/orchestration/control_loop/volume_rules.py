@@ -23,7 +23,10 @@ _ALL = ("",)
 def anonymous_volume_owners(view: View) -> Iterable[str]:
     """The services of apps, and deleted services that still have a record."""
     recorded = (record.id.partition("/")[2] for record in view.all_keyed(AnonymousVolumes))
-    return (*(each.id for each in view.services() if app_of(each.spec.labels)), *recorded)
+    return (
+        *(service.id for service in view.services() if app_of(service.spec.labels)),
+        *recorded,
+    )
 
 
 @on_change_of(Service, Task, NodeVolumeDetails, AppVersion)
@@ -33,7 +36,7 @@ def anonymous_volumes(event: Event, view: View) -> Iterable[str]:
         case Task() as task:
             return (task.service_id,) if app_of(task.service_spec.labels) else ()
         case NodeVolumeDetails(details=details):
-            tasks = (view.task(each.task_id) for each in details.tasks) if details else ()
+            tasks = (view.task(entry.task_id) for entry in details.tasks) if details else ()
             return [task.service_id for task in tasks if task is not None]
         case AppVersion() as version:
             return [service.id for service in view.services_of_app(version.app)]
@@ -43,14 +46,14 @@ def anonymous_volumes(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(OutdatedCopy, VolumeClaim, NodeVolumes, Service, Node)
 def outdated_copies(event: Event, view: View) -> Iterable[str]:
-    """The one key, if there are records; of services and nodes only the removal counts."""
+    """Wake if there are records. Services and nodes count only when removed."""
     is_relevant = event.after is None or not isinstance(event.object, Service | Node)
     return _ALL if is_relevant and view.all_keyed(OutdatedCopy) else ()
 
 
 @on_change_of(Service, NodeVolumeDetails)
 def host_mounts(event: Event, view: View) -> Iterable[str]:
-    """The one key, if a service's volumes or a node's host mounts have changed."""
+    """Wake if a service's volumes or a node's host mounts have changed."""
     del view
     return _ALL if _volumes(event.before) != _volumes(event.after) else ()
 

@@ -1,4 +1,4 @@
-"""Rules that say which keys of a row an event wakes, each for some kinds of objects."""
+"""Wake rules: map an event on certain kinds of objects to the keys of a row."""
 
 from collections.abc import Callable, Iterable, Sequence
 
@@ -23,12 +23,12 @@ class WakeRule(msgspec.Struct, frozen=True):
 
 
 def on_change_of(*kinds: type[Object]) -> Callable[[FindKeys], WakeRule]:
-    """Make a function the rule for events of these kinds."""
+    """Decorate a function as the wake rule for events on these kinds."""
     return lambda find_keys: WakeRule(kinds, find_keys)
 
 
 def rules_for(kind: type[Object], rules: Sequence[WakeRule]) -> dict[FindKeys, list[int]]:
-    """Return the rules for a kind, each once, with the positions of the rows that have it."""
+    """Return the distinct rules for a kind, each with the positions of its rows."""
     found: dict[FindKeys, list[int]] = {}
     for position, rule in enumerate(rules):
         if issubclass(kind, rule.kinds):

@@ -2,9 +2,9 @@
 
 Pure. Keyed by service; called when the service or one of its tasks changes, after `job_modes`,
 which creates the tasks of the run that is started here. Runs never overlap: the next one starts
-at the first scheduled time after the last one ended. If runs were missed while no manager led,
-one is made up for. The time of the next run is the message of the service's update status, with
-a state that tells clients not to wait for it.
+at the first scheduled time after the last one ended. If runs were missed while there was no
+leader, one catch-up run starts. The time of the next run is the message of the service's update
+status, with a state that keeps clients from waiting for it.
 """
 
 import re
@@ -38,9 +38,8 @@ _NICKNAMES = {
 def next_run(schedule: str, after: datetime) -> datetime | None:
     """Return when a schedule is due next; None if never again.
 
-    Takes `0 3 * * *`, `CRON_TZ=Europe/Berlin 30 2 * * MON-FRI` and `@daily`; times are UTC
-    unless the schedule names a time zone. Changes to and from summer time work as in Debian's
-    cron.
+    Accepts `0 3 * * *`, `CRON_TZ=Europe/Berlin 30 2 * * MON-FRI` and `@daily`; times are UTC
+    unless the schedule names a time zone. Daylight saving changes work as in Debian's cron.
 
     Raises:
         ValueError: the schedule cannot be parsed.
@@ -72,19 +71,20 @@ def check_schedule(spec: ServiceSpec, now: datetime) -> None:
     path = f"Labels.{JOB_SCHEDULE}"
     if not is_job(spec):
         raise invalid(
-            path, "only jobs run by the clock: take the mode replicated-job or global-job"
+            path,
+            "only jobs can have a cron schedule: use the mode replicated-job or global-job",
         )
     if schedule != AT_UPDATES and (why := why_no_schedule(schedule, now)):
         raise invalid(path, why)
 
 
 def why_no_schedule(schedule: str, now: datetime) -> str:
-    """Return why a text is invalid or never due; "" for a good schedule."""
+    """Return why a schedule is invalid or never due; "" if it is valid."""
     wanted = "give minute, hour, day of month, month and day of week, such as '0 3 * * *'"
     try:
         due = next_run(schedule, now)
     except ValueError as error:
-        return f"{schedule!r} is no schedule ({error}): {wanted}"
+        return f"{schedule!r} is not a valid cron schedule ({error}): {wanted}"
     return f"{schedule!r} is never due: {wanted}" if due is None else ""
 
 
@@ -121,7 +121,7 @@ def _is_under_way(view: View, service: Service) -> bool:
 
 
 def _last_end_or_change(view: View, service: Service, now: datetime) -> datetime:
-    """Return the time after which the next run is looked for.
+    """Return the time from which the next run is calculated.
 
     That is the end of the last run, or the user's last change of the service if that is later.
     A change by the user clears the update status; `decide` writes it again at once.

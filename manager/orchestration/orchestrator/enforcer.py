@@ -1,4 +1,4 @@
-"""The constraint enforcer: stops tasks whose node no longer meets what they ask for. Pure.
+"""The constraint enforcer: stops tasks whose node no longer meets their needs. Pure.
 
 Called when a node's labels, role, description or availability changed. It checks placement
 constraints and resource reservations, and only stops tasks; the service's mode creates the new
@@ -33,7 +33,9 @@ RESOURCES_REASON = "assigned node no longer has the reserved resources"
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Stop the tasks of one node that no longer fit on it."""
     node = view.node(NodeID(key))
-    groups = [Group((one,), "waiver ended") for one in waivers.withdraw(view, NodeID(key))]
+    groups = [
+        Group((change,), "waiver ended") for change in waivers.withdraw(view, NodeID(key))
+    ]
     if (
         node is None
         or node.state is not NodeState.READY
@@ -78,15 +80,18 @@ def _total_resources(node: Node) -> FreeResources:
 def _subtract(left: FreeResources, wanted: Resources) -> None:
     left.nano_cpus -= wanted.nano_cpus
     left.memory_bytes -= wanted.memory_bytes
-    for one in wanted.generic_resources:
-        if one.discrete_resource_spec is not None:
-            kind, count = one.discrete_resource_spec.kind, one.discrete_resource_spec.value
+    for resource in wanted.generic_resources:
+        if resource.discrete_resource_spec is not None:
+            kind, count = (
+                resource.discrete_resource_spec.kind,
+                resource.discrete_resource_spec.value,
+            )
             if left.named.get(kind):
                 del left.named[kind][:count]
             else:
                 left.discrete[kind] = left.discrete.get(kind, 0) - count
-        if one.named_resource_spec is not None:
-            named = one.named_resource_spec
+        if resource.named_resource_spec is not None:
+            named = resource.named_resource_spec
             left.named[named.kind].remove(named.value)
 
 

@@ -43,7 +43,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     for node in view.nodes():
         slot_key = (0, str(node.id))
         groups.extend(_for_node(make, node, tasks_by_slot.pop(slot_key, []), constraints))
-    for tasks in tasks_by_slot.values():  # the remaining slots are of nodes that were removed
+    for tasks in tasks_by_slot.values():  # the remaining slots belong to removed nodes
         groups.extend(stop_wanted(make, tasks, "its node was removed"))
     return Decision(groups=tuple(groups)) if groups else NOTHING
 
@@ -83,9 +83,12 @@ def _for_node(
 
 
 def _are_waived(make: TaskMaker, node: Node, tasks: Sequence[Task]) -> bool:
-    """An outdated task is not: the updater passes over nodes that do not match."""
+    """Whether the tasks may stay despite unmet constraints.
+
+    An outdated task may not, because the updater skips nodes that do not match.
+    """
     wanted, outdated = (
-        [one for one in tasks if one.wanted],
+        [task for task in tasks if task.wanted],
         OutdatedTasks(make.view, make.service),
     )
     return bool(wanted) and all(

@@ -109,7 +109,7 @@ def _global(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
 
 
 def _stop_rest(make: TaskMaker, tasks: Sequence[Task]) -> Iterable[Group]:
-    """Stop what still runs in a slot that is done; the completed task stays as it is."""
+    """Stop the remaining tasks of a finished slot, except the completed one."""
     changes: tuple[Change, ...] = tuple(
         make.stop(task, "its slot is done")
         for task in tasks

@@ -1,8 +1,8 @@
-"""Replicas on a node that is down: they are stopped only when a successor runs. Pure.
+"""Keeps a replica on a node that is down until its successor runs. Pure.
 
-The node may merely be unreachable. If it returns first, its task runs on, and the successor is
-stopped (`start_first_pairs`). A successor with local volumes takes over earlier, when it gets
-a node (`manager.orchestration.scheduler.schedule`). Called by `restart.heal`.
+The node may only be unreachable. If it returns first, its task keeps running and the successor
+is stopped (`start_first_pairs`). A successor with local volumes takes over earlier, as soon as
+it is scheduled (`manager.orchestration.scheduler.schedule`). Called by `restart.heal`.
 """
 
 from collections.abc import Iterable, Sequence
@@ -24,11 +24,11 @@ from shoal.model.objects import Node, Task
 from shoal.model.states import Availability, TaskState
 
 REPORT_TIME = timedelta(seconds=2)
-"""How long an agent may take, after it has connected, to report the tasks that have ended."""
+"""How long an agent may take after connecting to report its ended tasks."""
 
 
 def lost_task_to_keep(make: TaskMaker, tasks: Sequence[Task]) -> Task | None:
-    """Return the slot's task that may still run on a node that is down, if no other runs."""
+    """Return the slot's task on a down node, unless another task is running."""
     lost = [task for task in tasks if _may_still_run(make.view, task)]
     if not lost or any(task.wanted and is_running(make, task) for task in tasks):
         return None
@@ -49,7 +49,7 @@ def has_successor(make: TaskMaker, lost: Task, others: Sequence[Task]) -> bool:
 def create_successor(
     make: TaskMaker, slot_key: SlotKey, lost: Task, others: Sequence[Task]
 ) -> list[Group]:
-    """Create a task for another node, unless the restart policy has given up on that."""
+    """Create a replacement on another node, unless the restart policy has given up."""
     since = _node_of(make.view, lost).down_since or lost.created_at
     tried = [task for task in others if task.created_at >= since and not make.is_outdated(task)]
     why = why_it_must_leave(make.view, lost) or ""
@@ -62,9 +62,10 @@ def create_successor(
 
 
 def awaits_report_until(make: TaskMaker, tasks: Sequence[Task]) -> datetime | None:
-    """Return until when a slot keeps a task whose node has just returned, and its successor.
+    """Return how long to keep both a task whose node just returned and its successor.
 
-    After a reboot the old task only seems to run, and the successor may be almost healthy.
+    After a reboot the old task only appears to be running, and the successor may be almost
+    healthy.
     """
     living = [task for task in tasks if task.wanted and not task.ended]
     if (
@@ -82,7 +83,7 @@ def awaits_report_until(make: TaskMaker, tasks: Sequence[Task]) -> datetime | No
 
 
 def next_report_deadline(make: TaskMaker, slots: Iterable[Sequence[Task]]) -> datetime | None:
-    """Return when a mode has to heal these slots again, although no event comes."""
+    """Return the earliest time at which these slots must be reconciled again."""
     return min(
         filter(None, (awaits_report_until(make, tasks) for tasks in slots)), default=None
     )

@@ -25,7 +25,7 @@ from shoal.model.states import TaskState
 
 
 class TaskMaker(msgspec.Struct, frozen=True):
-    """Makes the changes to one service's tasks within one decision."""
+    """Builds the changes to one service's tasks within one decision."""
 
     view: View
     service: Service
@@ -90,7 +90,7 @@ class TaskMaker(msgspec.Struct, frozen=True):
         """Return the slot's task that is still stopping, which a new task has to wait for."""
         spec = self.service.spec
         if is_proxy(spec.name, spec.task_template.container_spec):
-            return None  # it stays for its open connections, beside the new one
+            return None  # the old proxy keeps serving its open connections beside the new one
         found = [
             task
             for task in tasks
@@ -99,7 +99,7 @@ class TaskMaker(msgspec.Struct, frozen=True):
         return found[-1] if found else None
 
     def task_to_wait_for(self, task: Task) -> Task:
-        """Return what a successor of `task` waits for.
+        """Return the task that a successor of `task` must wait for.
 
         That is `task`, or the older task that `task` itself still waits for.
         """

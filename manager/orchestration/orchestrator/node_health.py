@@ -1,11 +1,11 @@
-"""Node states: ready with a session, down after too long without one. Pure.
+"""Node health: a node is ready with a session, and down after too long without one. Pure.
 
-Called when a node changes. The dispatcher deletes the session key of a silent node; then the
-grace period starts here. A node that never had a session stays UNKNOWN. A doubted session does
-not count, even if its key exists until a dead manager's lease ends: the agent of a living host
-opens another one at once. A host that answers although its daemons do not
-(`manager.membership.restart_grace` asks it) gets more time; a node that left gets none.
-If most nodes fall silent together, the leader's own network is the likelier cause: they get
+Called when a node changes. The dispatcher deletes the session key of a silent node, which
+starts the grace period here. A node that never had a session stays UNKNOWN. A doubted session
+does not count, even though its key exists until a dead manager's lease expires: the agent of a
+live host opens a new one immediately. A host that responds while its daemons do not
+(`manager.membership.restart_grace` probes it) gets more time; a node that left gets none. If
+most nodes go silent together, the leader's own network is the likelier cause, so they get
 `MASS_SILENCE_LIMIT` instead of the grace period.
 """
 
@@ -22,21 +22,23 @@ from shoal.model.objects import Node
 from shoal.model.states import NodeState
 
 RECONNECT_MARGIN = timedelta(seconds=1.5)
-"""Added to two heartbeats (then an agent leaves a silent manager) it makes the grace period.
+"""The grace period is two heartbeats (when an agent leaves a silent manager) plus this.
 
-Together, 3.5 s with the default heartbeat of 1 s, it is longer than a restart of the daemons
-takes (one or two seconds on a busy machine). The loss of a host is noticed after two
-heartbeats, or after 3 s when its manager's lease ends. So its node is down after 5.5 to 7 s;
-its tasks are to run elsewhere after 8 s. A new leader notices the loss of the old leader's host
-at once (`manager.membership.leader_failover`)."""
+That is 3.5 s with the default heartbeat of 1 s, longer than a daemon restart (one or two
+seconds on a busy machine). A lost host is noticed after two heartbeats, or after 3 s when its
+manager's lease expires. So its node is down after 5.5 to 7 s; its tasks should run elsewhere
+after 8 s. A new leader notices the loss of the old leader's host immediately
+(`manager.membership.leader_failover`).
+"""
 FORCED_CLUSTER_GRACE = timedelta(seconds=20)
-"""Minimum time, after a forced new cluster, before a node without a session is down. Agents
-that had no manager for long ask rarely, and some of the managers that they ask no longer
-exist."""
+"""The minimum time after a forced new cluster before a node without a session is down. Agents
+that have long had no manager retry rarely, and some of their managers no longer exist.
+"""
 ANSWERING_HOST_LIMIT = timedelta(seconds=15)
-"""How long a node may be without a session while its host still answers, or twice the grace
-period if that is longer. Its containers run on while its daemons restart, are upgraded, or have
-not noticed yet that their manager is gone."""
+"""How long a node may lack a session while its host responds, or twice the grace period if that
+is longer. Its containers keep running while its daemons restart, are upgraded, or have not yet
+noticed that their manager is gone.
+"""
 MASS_SILENCE_LIMIT = timedelta(seconds=60)
 """How long nodes may be without a session while more than half of them are, and at least two.
 Otherwise a leader that is cut off would move all tasks to its own node."""
@@ -47,8 +49,9 @@ MASS_SILENCE_MESSAGE = (
 RECONNECT_SPREAD = timedelta(seconds=15)
 """How long after the first agents the last ones may reconnect, since all of them back off."""
 LATE_RETURN = timedelta(seconds=0.5)
-"""A network that returns this close to the end of the grace period has missed the last probe of
-`manager.membership.restart_grace`."""
+"""A network that recovers this close to the end of the grace period has missed the last probe
+of `manager.membership.restart_grace`.
+"""
 SAME_PROBE = timedelta(seconds=0.1)
 """Hosts whose sessions ended this close together are probed at the same time."""
 GRACE_GROWS_ABOVE_NODES = 500
@@ -66,20 +69,20 @@ def cluster_grace_period(view: View) -> timedelta:
 
 
 def in_grace_period(node: Node) -> bool:
-    """Whether the node has lost its session and its grace period runs."""
+    """Whether the node has lost its session and is within its grace period."""
     return (
         node.state is NodeState.READY and not node.is_connected and node.lost_since is not None
     )
 
 
 def last_heard(node: Node) -> datetime:
-    """Return when a node without a session, or its host, last gave a sign of life."""
+    """Return when a node without a session, or its host, last responded."""
     assert node.lost_since is not None  # noqa: S101 - callers ask only for lost nodes
     return max(node.lost_since, node.answered_at or node.lost_since)
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Set one node's state from its session, or return when to look again."""
+    """Set one node's state from its session, or return when to check again."""
     del ids
     node = view.node(NodeID(key))
     if node is None:
@@ -122,9 +125,9 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 def _are_most_nodes_silent(view: View, lost_at: datetime, now: datetime) -> bool:
     """Whether most nodes that were up are without a session, or were until a moment ago.
 
-    Agents that only had to change their manager are back early in the grace period, and do not
-    count; nor do restarting agents whose hosts answer. After a forced new cluster the cause is
-    known: the other managers are gone.
+    Agents that only switched managers reconnect early in the grace period and do not count; nor
+    do restarting agents whose hosts respond. After a forced new cluster the cause is known: the
+    other managers are gone.
     """
     cluster = view.cluster()
     if cluster and cluster.forced_at and lost_at < cluster.forced_at + FORCED_CLUSTER_GRACE:
@@ -142,7 +145,7 @@ def _are_most_nodes_silent(view: View, lost_at: datetime, now: datetime) -> bool
 
 
 def _has_answered_first_probe(node: Node, lost_at: datetime, due: datetime) -> bool:
-    """Whether its host answered while that of a node lost at `lost_at` did not."""
+    """Whether its host answered the probe that a node lost at `lost_at` missed."""
     if node.lost_since is None or node.lost_since > lost_at + SAME_PROBE:
         return False
     return node.lost_since < last_heard(node) <= due
@@ -153,7 +156,7 @@ def _connected_between(node: Node, start: datetime, end: datetime) -> bool:
 
 
 def _due(view: View, lost_at: datetime, heard_at: datetime) -> datetime:
-    """Return when a node is down that lost its session and was last heard at these times."""
+    """Return when to mark a node down, given its session loss and last response."""
     cluster, allowed = view.cluster(), cluster_grace_period(view)
     due = min(heard_at + allowed, lost_at + max(ANSWERING_HOST_LIMIT, 2 * allowed))
     if cluster is None or cluster.forced_at is None:

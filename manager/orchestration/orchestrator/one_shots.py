@@ -1,7 +1,7 @@
 """Turns a service into a job if it exits with 0 during the deploy that creates it. Pure.
 
-The deciders of replicated and global services ask here before they restart a task, so the
-command cannot run twice, however slow the deploy is to notice its end.
+The replicated and global deciders check this before they restart a task, so the command cannot
+run twice, however late the deploy notices its exit.
 """
 
 from datetime import datetime, timedelta
@@ -18,11 +18,11 @@ from shoal.model.states import TaskState
 from shoal.model.validate.service import check_service
 
 LONGEST_DEPLOY = timedelta(hours=1)
-"""A version whose client has left stays unfinished, but its deploy does not last for ever."""
+"""A version whose client disconnected stays unfinished, so its deploy needs a time limit."""
 
 
 def conversion(view: View, service: Service, now: datetime) -> Decision | None:
-    """Return the change of the service, its tasks and its app's version, if that is due."""
+    """Return the decision that converts the service to a job, if it qualifies."""
     if not may_run_once(service.spec) or (version := _creating(view, service, now)) is None:
         return None
     tasks = [
@@ -66,7 +66,7 @@ def conversion(view: View, service: Service, now: datetime) -> Decision | None:
 
 
 def _creating(view: View, service: Service, now: datetime) -> AppVersion | None:
-    """Return the version whose deploy has created the service and has not ended."""
+    """Return the app version that created the service, if it is still deploying."""
     app = app_of(service.spec.labels)
     if not app or service.spec_version != 1 or now > service.created_at + LONGEST_DEPLOY:
         return None

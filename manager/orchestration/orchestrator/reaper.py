@@ -1,9 +1,9 @@
 """The task reaper: deletes old tasks, unused spec versions, replaced secrets and configs. Pure.
 
 The task history limit is per slot (per node for global services), also for jobs, and includes
-the slot's living task. If the restart policy has `max_attempts`, enough ended tasks are kept to
+the slot's active task. If the restart policy has `max_attempts`, enough ended tasks are kept to
 count them. `decide` is keyed by service; `orphan_tasks`, keyed by node, marks tasks that no
-agent will report any more; `replaced_secret_or_config` is keyed by the secret's or config's id,
+agent will report again; `replaced_secret_or_config` is keyed by the secret's or config's id,
 `removed_app` by the app's name, `unowned_files` by their owner.
 """
 
@@ -25,13 +25,14 @@ from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.states import NodeState, TaskState
 
 KEPT_SPECS = 10
-"""A service's last specs stay without tasks, so that users can go back to them."""
+"""How many recent specs of a service are kept for rollbacks, even without tasks."""
 ORPHANED_AFTER = timedelta(hours=24)
 KEPT_STACKS = 50
-"""So many removed apps that only the Engine API has deployed keep their history."""
+"""How many removed apps from `docker stack deploy` keep their history."""
 CHECK_INTERVAL = timedelta(seconds=10)
-"""How often to look at a replaced secret or config that only tasks of an older spec still use:
-their end does not call the decider."""
+"""How often to check a replaced secret or config that only outdated tasks still use. Their exit
+does not wake the decider.
+"""
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -59,7 +60,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 
 def _is_deletable(view: View, task: Task) -> bool:
-    """Whether to delete a task that is not wanted: it never reached a node, or was removed."""
+    """Whether an unwanted task can be deleted: it was never assigned, or removed."""
     if task.wanted:
         return False
     if task.status.state < TaskState.ASSIGNED:
@@ -72,7 +73,7 @@ def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Tas
     """Return the slot's oldest ended tasks beyond the limit.
 
     The last task of a finished slot is kept, or the slot would look as if it never had a task.
-    So is a successor that has failed beside a living task, or it would be tried again at once.
+    So is a successor that failed beside an active task, or it would be retried immediately.
     """
     if limit < 0:
         return ()

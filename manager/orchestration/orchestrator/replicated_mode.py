@@ -1,6 +1,6 @@
 """Replicated services: as many slots as replicas, each with a task. Pure.
 
-Called when the service or its tasks change and when nodes come or go. Scaling up fills the
+Called when the service or its tasks change and when nodes join or leave. Scaling up fills the
 lowest free slots. Scaling down removes slots that are not running, then slots on the nodes with
 the most tasks of this service.
 """

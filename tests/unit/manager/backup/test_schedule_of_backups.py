@@ -129,7 +129,7 @@ def test_a_change_of_the_ca_makes_a_backup_due() -> None:
 @pytest.mark.parametrize(
     ("wrong", "reason"),
     [
-        (request(cron="often"), "is no schedule"),
+        (request(cron="often"), "is not a valid cron schedule"),
         (request(keep=0), "keep 1 to"),
         (request("backups"), "absolute path"),
         (request("ftp://host/b"), "neither a path nor s3"),

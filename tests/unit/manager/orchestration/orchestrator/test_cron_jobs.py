@@ -58,7 +58,7 @@ def spec(schedule: str | None, *, job: bool = True) -> ServiceSpec:
 @pytest.mark.parametrize(
     ("schedule", "sentence"),
     [
-        ("", "is no schedule"),
+        ("", "is not a valid cron schedule"),
         ("0 25 * * *", "Bad hour"),
         ("hourly", "Wrong number of fields"),
         ("TZ=Mars/Base 0 3 * * *", "no time zone 'Mars/Base'"),
@@ -76,7 +76,7 @@ def test_a_schedule_that_no_job_can_follow_is_refused(schedule: str, sentence: s
 def test_only_jobs_have_one() -> None:
     check_schedule(spec(None, job=False), START)
     check_schedule(spec("@daily"), START)
-    with pytest.raises(InvalidArgument, match="only jobs run by the clock"):
+    with pytest.raises(InvalidArgument, match="only jobs can have a cron schedule"):
         check_schedule(spec("@daily", job=False), START)
 
 
