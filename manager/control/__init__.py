@@ -1,1 +1,1 @@
-"""What users can do with the cluster's objects: create, update, remove, list. Knows no HTTP."""
+"""Operations on cluster objects: create, update, remove, list. Independent of HTTP."""

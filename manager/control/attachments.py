@@ -1,9 +1,9 @@
 """Attaches users' containers (`docker run --network`) to attachable cluster networks.
 
-The agent that has the container asks for it (`manager.dispatcher.service`). In the store, the
-container is a task without a service. The task's id is computed from node, container and
-network, so an agent can repeat a request at any manager. The leader's allocator assigns the
-addresses, and the request waits for them.
+The container's agent sends the request (`manager.dispatcher.service`). In the store, the
+container is a task without a service. The task's ID is derived from node, container and
+network, so an agent can retry at any manager. The leader's allocator assigns the addresses, and
+the request waits for them.
 """
 
 from hashlib import blake2b
@@ -37,7 +37,7 @@ _LENGTH = 25
 
 
 class AttachmentRequest(Struct, frozen=True, kw_only=True):
-    """What an agent asks for one of its containers; `network` is a name or an id."""
+    """An agent's request to attach a container; `network` is a name or an ID."""
 
     network: str
     container_id: str
@@ -49,7 +49,7 @@ class AttachmentRequest(Struct, frozen=True, kw_only=True):
 class Attachments:
     """Attaches and detaches containers.
 
-    `timeout`: how many seconds a request waits for addresses, which take a leader milliseconds.
+    `timeout`: seconds that a request waits for addresses. A leader needs milliseconds.
     """
 
     def __init__(
@@ -104,7 +104,9 @@ class Attachments:
         changed = replace(
             present,
             attached=renamed,
-            networks=tuple(replace(one, aliases=request.aliases) for one in present.networks),
+            networks=tuple(
+                replace(attachment, aliases=request.aliases) for attachment in present.networks
+            ),
             updated_at=self._clock.now(),
         )
         return Group((Update(changed),), f"container {present.name} has other names")
@@ -156,14 +158,16 @@ class Attachments:
             if task is None:
                 return Group(()), None
             if task.attached is None or task.node_id != node:
-                raise PermissionDenied(f"task {task_id} is no container attached by this node")
+                raise PermissionDenied(
+                    f"task {task_id} is not a container attached by this node"
+                )
             return Group((Delete(task),), f"container {task.name} detached"), None
 
         await self._writer.write(decide)
 
 
 def attachment_task_id(node: NodeID, container: str, network: NetworkID) -> TaskID:
-    """Return the id of the task for this container on this network; always the same."""
+    """Return the deterministic task ID for a container on a network."""
     digest = blake2b(f"{node}/{container}/{network}".encode(), digest_size=16).digest()
     number = int.from_bytes(digest)
     digits = []
@@ -174,7 +178,7 @@ def attachment_task_id(node: NodeID, container: str, network: NetworkID) -> Task
 
 
 def _normalized(request: AttachmentRequest) -> AttachmentRequest:
-    """Return the request with its addresses checked and in their usual notation."""
+    """Return the request with its IP addresses validated and normalized."""
     if not request.container_id:
         raise invalid("ContainerID", "a container must be named by its id")
     if not request.network:
@@ -186,15 +190,15 @@ def _normalized(request: AttachmentRequest) -> AttachmentRequest:
         except ValueError:
             raise invalid("Addresses", f"{address!r} is not an IP address") from None
         if family in found:
-            raise invalid("Addresses", f"more than one IPv{family} address is asked for")
+            raise invalid("Addresses", f"more than one IPv{family} address was requested")
         found[family] = int_to_address(number, family)
     return replace(request, addresses=tuple(found.values()))
 
 
 def _check_same_addresses(present: Task, request: AttachmentRequest) -> UserContainer:
-    """Return the present attachment; refuse a request for other addresses."""
+    """Return the existing attachment; refuse a request for other addresses."""
     if present.attached is None:
-        raise Conflict(f"task {present.id} is no attached container")
+        raise Conflict(f"task {present.id} is not an attached container")
     has = {
         without_prefix(address)
         for attachment in present.networks

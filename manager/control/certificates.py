@@ -1,4 +1,4 @@
-"""What users do with the ingress's certificates: add their own, remove, retry, read the CA."""
+"""Ingress certificate operations: add custom ones, remove, retry, read the CA."""
 
 import asyncio
 from collections.abc import Iterator
@@ -34,7 +34,7 @@ _SEE_LIST = "`shoal ingress certificates` lists them"
 
 
 class Certificates:
-    """Any manager does these; signing and ordering is the leader's."""
+    """Runs on any manager; only the leader signs and orders certificates."""
 
     def __init__(
         self, writer: StoreWriter, memory: Memory, sealer: Sealer, clock: Clock
@@ -48,7 +48,7 @@ class Certificates:
         return statuses(Inventory(self._memory), self._clock.now())
 
     async def root(self) -> str:
-        """Return the CA's certificate. Users may want it before the first name exists."""
+        """Return the CA certificate, creating the CA if no domain has needed it yet."""
 
         def decide() -> tuple[Group, str]:
             if (ca := self._memory.keyed(IngressCA, CA_NAME)) is not None:
@@ -59,8 +59,8 @@ class Certificates:
         return await self._writer.write(decide)
 
     async def add(self, pem: str) -> AddedCertificate:
-        """Store a user's certificate, in place of their earlier ones whose names it all has."""
-        bundle = await asyncio.to_thread(read_bundle, pem)  # checking an RSA key takes long
+        """Store a custom certificate, replacing earlier ones that it fully covers."""
+        bundle = await asyncio.to_thread(read_bundle, pem)  # validating an RSA key is slow
         now = self._clock.now()
         new = bundle.sealed(Source.OWN, self._sealer, now)
         if new.not_after <= now:
@@ -74,9 +74,9 @@ class Certificates:
 
         def decide() -> tuple[Group, None]:
             replaced = (
-                Delete(one)
-                for one in self._memory.all_keyed(Certificate)
-                if one.source is Source.OWN and set(one.names) < set(new.names)
+                Delete(certificate)
+                for certificate in self._memory.all_keyed(Certificate)
+                if certificate.source is Source.OWN and set(certificate.names) < set(new.names)
             )
             return Group((put(self._memory, new), *replaced), "certificate added"), None
 
@@ -87,20 +87,24 @@ class Certificates:
         )
 
     async def remove(self, name: str) -> None:
-        """Delete the user's own certificates with this name, or else those that Shoal got."""
+        """Delete a domain's custom certificates, or else those that Shoal obtained."""
         name = _normalized(name)
 
         def decide() -> tuple[Group, None]:
-            found = [one for one in self._memory.all_keyed(Certificate) if name in one.names]
+            found = [
+                certificate
+                for certificate in self._memory.all_keyed(Certificate)
+                if name in certificate.names
+            ]
             if not found:
                 raise NotFound(f"no certificate has the name {name}: {_SEE_LIST}")
-            own = [one for one in found if one.source is Source.OWN]
+            own = [certificate for certificate in found if certificate.source is Source.OWN]
             return Group(tuple(map(Delete, own or found)), "certificate removed"), None
 
         await self._writer.write(decide)
 
     async def retry(self, name: str) -> None:
-        """End the back-off of a name's order, unless the authority's limits forbid that."""
+        """Reset the back-off of a domain's order, if the CA's rate limits allow."""
         name = _normalized(name)
 
         def decide() -> tuple[Group, None]:
@@ -119,7 +123,7 @@ class Certificates:
 
 
 def _normalized(name: str) -> str:
-    """Return a name as certificates spell it; a user's own may have one that is no host's."""
+    """Normalize a domain. A custom certificate may have a name that is not one."""
     try:
         return parse_domain(name)
     except ValueError:
@@ -133,6 +137,6 @@ def _chain_warnings(bundle: Bundle, issuer: str, now: datetime) -> Iterator[str]
             f"the certificate of its issuer, {issuer}, is not there: unless that is a root"
             " which clients trust, add it again with its chain (fullchain.pem)"
         )
-    for one in signers:
-        if one.not_valid_after_utc <= now:
-            yield f"a certificate of its chain expired on {one.not_valid_after_utc:{_TIME}}"
+    for signer in signers:
+        if signer.not_valid_after_utc <= now:
+            yield f"a certificate of its chain expired on {signer.not_valid_after_utc:{_TIME}}"

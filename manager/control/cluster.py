@@ -82,7 +82,7 @@ class ClusterSettings:
         return self.secrets().unlock_key
 
     def unlock(self) -> None:
-        """Refuse: a manager that can answer this request is not locked."""
+        """Always refuse: a manager that can serve this request is not locked."""
         raise Conflict("swarm is not locked")
 
     async def update(self, spec: ClusterSpec, version: int, rotate: RotateFlags) -> None:
@@ -123,8 +123,8 @@ class ClusterSettings:
         if cluster.next_root:
             left = len(outdated_nodes(cluster, self._memory.nodes()))
             raise failed_precondition(
-                f"the cluster's CA is being changed already, and {left} nodes have not "
-                f"followed yet: wait for them, or remove those that do not come back"
+                f"the cluster's CA is being changed already, and {left} nodes do not have"
+                " the new one yet: wait for them, or remove those that are lost"
             )
         return start_rotation(cluster, secrets, new_ca)
 
@@ -154,9 +154,9 @@ class ClusterSettings:
 def _stored_spec(spec: ClusterSpec, before: ClusterSpec) -> ClusterSpec:
     """Return the spec as it is stored.
 
-    A user's own CA certificate and key are not part of it: they are kept encrypted. If no
-    validity of certificates is given, the present one stays, because 0 would mean certificates
-    that have already expired.
+    A custom CA certificate and key are omitted: they are stored encrypted. If no certificate
+    validity is given, the current one is kept, because 0 would mean certificates that have
+    already expired.
     """
     ca = msgspec.structs.replace(
         spec.ca_config,
@@ -168,7 +168,7 @@ def _stored_spec(spec: ClusterSpec, before: ClusterSpec) -> ClusterSpec:
 
 
 def cluster_tls(cluster: Cluster) -> TLSInfo:
-    """Return the CA that signs from now on, with the root that join tokens name."""
+    """Return the current signing CA, with the root that join tokens reference."""
     signing = tls_info(cluster.next_root or cluster.root_ca)
     return msgspec.structs.replace(signing, trust_root=cluster.root_ca)
 
@@ -185,7 +185,7 @@ def node_tls(cluster: Cluster, node: Node) -> TLSInfo:
 
 @lru_cache(maxsize=8)
 def tls_info(root_ca: str) -> TLSInfo:
-    """Return what clients are shown of a root certificate."""
+    """Return the public details of a root certificate."""
     if not root_ca:
         return TLSInfo()
     root = load_chain(root_ca.encode(), what="root certificate")[0]

@@ -1,9 +1,9 @@
 """Stores the registry credentials of a service, encrypted, in the service object.
 
-A service has one set of credentials, the last that was given. They count only while its image
-is from the registry that they were given for: one registry must not learn another's password.
-The text is that of the header `X-Registry-Auth`; the API never returns it. Agents get it with
-the service's tasks.
+A service has one set of credentials, the most recent. They apply only while its image comes
+from the registry they were given for, so that one registry never gets another's password. The
+value is that of the `X-Registry-Auth` header; the API never returns it. Agents get it with the
+service's tasks.
 """
 
 from manager.store.encryption import Sealer
@@ -35,7 +35,7 @@ def registry_auth_of(sealer: Sealer, service: Service) -> str:
 
 
 def keeps_login(sealer: Sealer, before: Service, after: Service) -> bool:
-    """Whether an update leaves the service the same credentials, for the same registry."""
+    """Whether an update keeps the same credentials for the same registry."""
     if not before.registry_auth or not after.registry_auth:
         return False
     registry = image_registry(before.spec)

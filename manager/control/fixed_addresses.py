@@ -27,10 +27,10 @@ from shoal.model.validate.spec_errors import invalid
 
 
 def check_fixed_addresses(view: View, spec: ServiceSpec) -> None:
-    """Refuse addresses that a network does not have, or that something else uses.
+    """Refuse addresses that are outside their network or already in use.
 
-    Whether an address is free is not checked if the service has it already, or if a deploy has
-    reserved it: that has checked the app as a whole, whose services may swap addresses.
+    Availability is not checked if the service already has the address, or if a deploy has
+    reserved it: the deploy checked the whole app, whose services may swap addresses.
     """
     plan = view.keyed(AddressPlan, app_of(spec.labels))
     present = view.service_named(spec.name)
@@ -104,7 +104,7 @@ def check_address_free(
     address: str,
     releasing: Container[str] = (),
 ) -> None:
-    """Refuse an address that is not the service's to take.
+    """Refuse an address that another service, app or container holds.
 
     `releasing` names the services that are about to give up their present addresses.
     """

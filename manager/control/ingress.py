@@ -18,7 +18,7 @@ from shoal.model.validate.ingress import check_ingress
 
 
 class IngressSwitch:
-    """Both operations may be repeated."""
+    """Both operations are idempotent."""
 
     def __init__(self, writer: StoreWriter, view: View, services: Services) -> None:
         self._writer = writer
@@ -26,7 +26,7 @@ class IngressSwitch:
         self._services = services
 
     async def turn_on(self, spec: IngressSpec) -> None:
-        """Store the settings. Traefik is replaced only if its own change, or it has failed."""
+        """Store the settings. Traefik restarts only if its spec changed or it failed."""
         check_ingress(spec)
         _check_ca(spec.acme_ca)
 

@@ -94,9 +94,13 @@ def _filtered_tasks(view: View, filters: Filters) -> list[Task]:
     up_to_date = filters.boolean("_up-to-date")
     source: Iterable[Task] = view.tasks()
     if services:
-        source = [task for one in sorted(services) for task in view.tasks_of_service(one)]
+        source = [
+            task
+            for service_id in sorted(services)
+            for task in view.tasks_of_service(service_id)
+        ]
     elif nodes:
-        source = [task for one in sorted(nodes) for task in view.tasks_of_node(one)]
+        source = [task for node_id in sorted(nodes) for task in view.tasks_of_node(node_id)]
     tests: list[Callable[[Task], bool]] = [lambda task: task.attached is None]
     if nodes:
         tests.append(lambda task: task.node_id in nodes)

@@ -1,4 +1,4 @@
-"""Finds the object that a user named by its id, its exact name or the start of its id. Pure."""
+"""Finds an object by ID, exact name or ID prefix. Pure."""
 
 from collections.abc import Callable, Iterable
 from typing import TypeVar
@@ -35,7 +35,7 @@ def find_node(view: View, name_or_id: str) -> Node:
 
 
 def visible_networks(view: View) -> list[Network]:
-    """Return the networks that users see: not those that are being removed."""
+    """Return the networks that users see, excluding those being removed."""
     return [network for network in view.networks() if not network.pending_delete]
 
 
@@ -53,8 +53,8 @@ P = TypeVar("P", Secret, Config)
 
 
 def visible_payloads(payloads: Iterable[P]) -> list[P]:
-    """Return the secrets or configs that users see: not those that were replaced."""
-    return [one for one in payloads if not one.replaced]
+    """Return the secrets or configs that users see, excluding replaced ones."""
+    return [payload for payload in payloads if not payload.replaced]
 
 
 def find_secret(view: View, name_or_id: str) -> Secret:
@@ -80,14 +80,16 @@ def find_config(view: View, name_or_id: str) -> Config:
 def _by_name(
     kind: str, name_or_id: str, among: Iterable[T], name: Callable[[T], str]
 ) -> T | None:
-    found = [one for one in among if name_or_id and name(one) == name_or_id]
+    found = [candidate for candidate in among if name_or_id and name(candidate) == name_or_id]
     if len(found) > 1:
         raise ambiguous(kind, name_or_id, len(found))
     return found[0] if found else None
 
 
 def _by_prefix(kind: str, name_or_id: str, among: Iterable[T]) -> T:
-    found = [one for one in among if name_or_id and one.id.startswith(name_or_id)]
+    found = [
+        candidate for candidate in among if name_or_id and candidate.id.startswith(name_or_id)
+    ]
     if len(found) > 1:
         raise ambiguous(kind, name_or_id, len(found))
     if not found:

@@ -1,7 +1,7 @@
 """Creates and removes cluster networks. Subnets and VXLAN ids are assigned by the allocator.
 
-A removed network disappears for users at once; the object is deleted when the last task on it
-has ended. Tasks that are only still stopping do not prevent the removal.
+A removed network is hidden from users immediately; the object is deleted once its last task has
+stopped. Tasks that are still stopping do not block the removal.
 """
 
 from collections.abc import Iterable
@@ -33,9 +33,9 @@ from shoal.model.validate.spec_errors import failed_precondition, invalid
 INGRESS = "ingress"
 MAX_ROUTE_WARNINGS = 3
 ALLOCATION_SECONDS = 0.5
-"""How long a creation waits for subnets.
+"""How long network creation waits for subnets.
 
-The network is created even if it gets none in time, for lack of a leader or of free subnets.
+The network is created even if none is allocated in time (no leader, or no free subnet).
 """
 
 
@@ -58,7 +58,7 @@ class Networks:
         network_id = NetworkID(self._ids.new())
 
         def decide() -> tuple[Group, NetworkID]:
-            if any(one.name == full.name for one in visible_networks(self._memory)):
+            if any(other.name == full.name for other in visible_networks(self._memory)):
                 raise AlreadyExists(f"network with name {full.name} already exists")
             if full.ingress:
                 self._check_ingress()
@@ -159,7 +159,9 @@ def route_conflicts_of(view: View) -> RouteConflicts:
     Where they overlap, containers cannot reach the machines behind the host's route.
     """
     networks = (
-        one for one in visible_networks(view) if not (one.spec.ingress or parent_of(one.spec))
+        network
+        for network in visible_networks(view)
+        if not (network.spec.ingress or parent_of(network.spec))
     )
     return RouteConflicts(dict((*held_by_networks(networks), *held_by_nodes(view.nodes()))))
 
@@ -179,9 +181,9 @@ def route_warnings(view: View, spec: NetworkSpec) -> list[str]:
 
 
 def users_of(view: View, network: Network) -> tuple[list[Service], list[Task]]:
-    """Return the services that name a network, and other tasks that will stay on it."""
+    """Return the services that use a network, and other tasks that remain on it."""
     if network.spec.ingress:
-        return [one for one in view.services() if _publishes(one)], []
+        return [service for service in view.services() if _publishes(service)], []
     services = list(view.services_on_network(network.id))
     named = {service.id for service in services}
     tasks = [

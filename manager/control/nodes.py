@@ -1,6 +1,6 @@
 """Updates and removes nodes.
 
-An update only stores the wanted role. `manager.membership.demotion` then removes a demoted
+An update only stores the desired role. `manager.membership.demotion` then removes a demoted
 manager from the Raft members; a promoted node joins them by itself. The leader decides whether
 a node is ready or down.
 """
@@ -40,7 +40,8 @@ class Nodes:
     async def update(self, name_or_id: str, spec: NodeSpec, version: int) -> None:
         """Replace the spec: labels, availability, role."""
         check_node(spec)
-        if named := set(plugins.labelled(spec.labels)):  # the node's report may be on its way
+        # the node's report may still be in flight
+        if named := set(plugins.labelled(spec.labels)):
             await self._wait_while(
                 name_or_id,
                 lambda node: bool(
@@ -62,7 +63,7 @@ class Nodes:
                 check_demotion(self._memory, node)
             _check_plugin_label(node, spec)
             changed = msgspec.structs.replace(node, spec=spec, updated_at=self._clock.now())
-            if is_returning(changed) and not is_returning(node):  # demoted before it was back
+            if is_returning(changed) and not is_returning(node):  # demoted before it rejoined
                 changed = msgspec.structs.replace(changed, role=NodeRole.WORKER)
             return Group((Update(changed),), f"node {node.hostname} updated"), None
 
@@ -127,7 +128,7 @@ def check_demotion(view: View, node: Node) -> None:
 
 
 def _check_plugin_label(node: Node, spec: NodeSpec) -> None:
-    """Refuse to name plugins for all hosts that no admin has enabled on this manager."""
+    """Refuse cluster-wide plugins that are not enabled on this manager."""
     enabled = plugins.reported(node, plugins.REVISION)
     for name in plugins.labelled(spec.labels):
         if name in plugins.labelled(node.spec.labels):

@@ -30,7 +30,7 @@ class RandomSources:
 
 
 class Operations:
-    """What users can do with the cluster through this manager.
+    """The cluster operations that this manager offers to users.
 
     Args:
         me: this manager's node.

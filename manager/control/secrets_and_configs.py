@@ -54,7 +54,9 @@ class Payloads:
         make = self._secret_maker(spec)
 
         def decide() -> tuple[Group, SecretID]:
-            if any(one.name == spec.name for one in visible_payloads(self._memory.secrets())):
+            if any(
+                other.name == spec.name for other in visible_payloads(self._memory.secrets())
+            ):
                 raise already_exists("secret", spec.name)
             secret = make(spec.name)
             return Group((Create(secret),), f"secret {spec.name} created"), secret.id
@@ -62,12 +64,13 @@ class Payloads:
         return await self._writer.write(decide)
 
     async def create_config(self, spec: PayloadSpec) -> ConfigID:
-        """Create a config."""
         check_spec(spec, "config", CONFIG_BYTES)
         make = self._config_maker(spec)
 
         def decide() -> tuple[Group, ConfigID]:
-            if any(one.name == spec.name for one in visible_payloads(self._memory.configs())):
+            if any(
+                other.name == spec.name for other in visible_payloads(self._memory.configs())
+            ):
                 raise already_exists("config", spec.name)
             config = make(spec.name)
             return Group((Create(config),), f"config {spec.name} created"), config.id
@@ -171,7 +174,7 @@ def new_config(spec: PayloadSpec, identity: ConfigID, now: datetime) -> Config:
 
 
 def secret_seal_name(secret: SecretID) -> str:
-    """Return the name that a secret's data is encrypted for."""
+    """Return the name that a secret's encrypted data is bound to."""
     return f"secret/{secret}"
 
 

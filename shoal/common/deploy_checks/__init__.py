@@ -1,4 +1,4 @@
-"""The last step of a deploy: the ingress is on, has certificates, and the services answer.
+"""The last step of a deploy: checks the ingress, certificates, and that services respond.
 
 `shoal deploy` runs it over the API. For the dashboard's edits the manager runs it itself.
 """

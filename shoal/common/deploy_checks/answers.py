@@ -1,4 +1,4 @@
-"""Waits until a service that runs also answers at its URLs and published ports."""
+"""Waits until a running service responds at its URLs and published ports."""
 
 import asyncio
 from collections.abc import Sequence
@@ -9,19 +9,19 @@ from shoal.model.api.probes import Probe, ProbeOutcome
 
 DEFAULT_SECONDS = 120
 _DOUBT_SECONDS = 10
-"""How long a route or a certificate may take to reach the last host."""
+"""How long a route or a certificate may take to reach the last node."""
 
 
 async def await_answer(
     cluster: Cluster, service: ServiceStatus, seconds: float, display: Display
 ) -> str:
-    """Return why the service does not answer after `seconds`, or "" as soon as it does."""
+    """Wait up to `seconds` for a service to respond; return the failure or ""."""
     clock = asyncio.get_running_loop().time
     began = last_failure = clock()
     while True:
         probes = await cluster.probe(service)
         failed = failed_probes(probes)
-        doubts = [each for each in probes if each.outcome is not ProbeOutcome.ANSWERED]
+        doubts = [probe for probe in probes if probe.outcome is not ProbeOutcome.ANSWERED]
         if failed:
             last_failure = clock()
         is_late = clock() - began >= seconds
@@ -38,7 +38,9 @@ async def await_answer(
         return f"runs, but has not answered within {seconds:g} s: {_describe(failed)}"
     if doubts:
         display.note(f"{service.name}: {_describe(doubts)}")
-    if hosts := {each.host for each in probes if each.outcome is not ProbeOutcome.UNREACHABLE}:
+    if hosts := {
+        probe.host for probe in probes if probe.outcome is not ProbeOutcome.UNREACHABLE
+    }:
         detail = f"on {len(hosts)} host{'' if len(hosts) == 1 else 's'}"
         display.update(
             Progress(
@@ -49,23 +51,26 @@ async def await_answer(
 
 
 def failed_probes(probes: Sequence[Probe]) -> list[Probe]:
-    """Return the probes that show that a service does not answer.
+    """Return the probes that show that a service does not respond.
 
-    Each URL must answer. A host that the manager cannot reach may be behind a firewall, and a
-    silent port beside an address that answers may be a debugger's: both are only warned of.
+    Every URL must respond. Two cases are only warnings: a node that the manager cannot reach
+    may be behind a firewall, and a silent port next to a responding address may be a
+    debugger's.
     """
-    reached = {each.address for each in probes if each.outcome is not ProbeOutcome.UNREACHABLE}
+    reached = {
+        probe.address for probe in probes if probe.outcome is not ProbeOutcome.UNREACHABLE
+    }
     return [
-        each
-        for each in probes
+        probe
+        for probe in probes
         if not reached
-        or each.outcome is ProbeOutcome.BAD_GATEWAY
-        or ("://" in each.address and each.address not in reached)
+        or probe.outcome is ProbeOutcome.BAD_GATEWAY
+        or ("://" in probe.address and probe.address not in reached)
     ]
 
 
 def _describe(probes: Sequence[Probe]) -> str:
     hosts: dict[str, list[str]] = {}
-    for each in probes:
-        hosts.setdefault(f"{each.address}: {each.detail}", []).append(each.host)
+    for probe in probes:
+        hosts.setdefault(f"{probe.address}: {probe.detail}", []).append(probe.host)
     return "; ".join(f"{what} (on {', '.join(sorted(names))})" for what, names in hosts.items())

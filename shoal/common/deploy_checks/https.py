@@ -1,4 +1,4 @@
-"""The ingress as a deploy needs it: on for an app's first host name, and with certificates."""
+"""Prepares the ingress for a deploy: turns it on for a first domain, awaits certificates."""
 
 import asyncio
 import shlex
@@ -26,9 +26,11 @@ _CERTIFICATE_SECONDS = 60
 async def ensure_ingress(
     cluster: Cluster, specs: Collection[ServiceSpec], email: str, display: Display
 ) -> IngressStatus | None:
-    """Switch the ingress on if it was never configured; None if it serves none of `specs`.
+    """Turn the ingress on if it was never configured.
 
-    `traefik.*` labels alone switch nothing on: they may be for a Traefik of the user's own.
+    Returns None if it serves none of `specs`.
+
+    `traefik.*` labels alone do not turn it on: they may be for the user's own Traefik.
     """
     if not any(map(urls_of, specs)):
         if email:
@@ -49,30 +51,33 @@ async def ensure_ingress(
         return None
     if status.configured:
         raise FailedPrecondition(
-            "the ingress was switched off, so no host name answers: run shoal ingress on"
+            "the ingress was switched off, so domains are unreachable: run shoal ingress on"
         )
-    display.note("Switching the ingress on: it takes ports 80 and 443 of every host.")
+    display.note("Switching the ingress on: it uses ports 80 and 443 of every node.")
     display.update(Progress(kind="ingress", name="", state="Starting"))
     status = await switch_on(cluster, IngressSpec(email=email))
     display.update(Progress(kind="ingress", name="", state="Running", done=True))
     addresses = ", ".join(host.address for host in status.hosts[:10])
-    display.note(f"Let host names lead to any of the hosts ({addresses}) in the DNS.")
+    display.note(
+        f"Create DNS A records that point your domains to one or more nodes ({addresses})."
+    )
     return status
 
 
 async def await_certificates(
     cluster: Cluster, specs: Collection[ServiceSpec], display: Display
 ) -> None:
-    """Give the authority a minute, and warn of each certificate that browsers will not trust.
+    """Wait a minute for certificates, then warn about those browsers distrust.
 
-    That fails no deploy: the cluster's own serves until the authority has signed.
+    This never fails a deploy: a certificate from the cluster's CA is served until the ACME CA
+    issues one.
     """
     names = {name for spec in specs for name in certificate_names(spec)}
     clock = asyncio.get_running_loop().time
     deadline = clock() + _CERTIFICATE_SECONDS
     while True:
         known = await cluster.certificates()
-        certificates = [each for each in known if each.name in names]
+        certificates = [certificate for certificate in known if certificate.name in names]
         for each in certificates:
             display.update(_certificate_row(each))
         if clock() > deadline or all(c.state != CertificateState.PENDING for c in certificates):
@@ -81,7 +86,7 @@ async def await_certificates(
     for each in certificates:
         if each.state != CertificateState.READY or each.source == Source.CLUSTER:
             display.note(f"Certificate of {each.name}: {each.message or each.state}")
-    if any(each.source == Source.CLUSTER for each in certificates):
+    if any(certificate.source == Source.CLUSTER for certificate in certificates):
         display.note("Browsers warn unless they trust the cluster's CA: shoal ingress ca")
 
 

@@ -1,4 +1,4 @@
-"""Turns the ingress on, and waits until its hosts serve."""
+"""Turns the ingress on, and waits until Traefik runs on its nodes."""
 
 import asyncio
 import shlex
@@ -36,5 +36,5 @@ async def switch_on(cluster: Cluster, spec: IngressSpec) -> IngressStatus:
         )
         advice = f"Run `docker node update {change} NODE`"
     raise FailedPrecondition(
-        "\n".join(("the ingress is on, but Traefik does not run as asked:", *lines, advice))
+        "\n".join(("the ingress is on, but Traefik failed to start:", *lines, advice))
     )

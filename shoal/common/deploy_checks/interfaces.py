@@ -10,7 +10,7 @@ from shoal.model.spec.service import ServiceSpec
 
 
 class Cluster(Protocol):
-    """Each method stands for one route of the API, and raises its errors."""
+    """Each method corresponds to one API route, and raises that route's errors."""
 
     async def app_status(self, app: str) -> AppStatus: ...
 
@@ -28,7 +28,7 @@ class Cluster(Protocol):
 
 
 class Display(Protocol):
-    """Rows of progress, and sentences that stay."""
+    """Shows progress rows that update in place, and permanent notes."""
 
     def update(self, progress: Progress) -> None: ...
 

@@ -1,4 +1,4 @@
-"""The last step of a deploy or rollback: whether the app that runs also answers."""
+"""The last step of a deploy or rollback: checks that the running app responds."""
 
 import asyncio
 from collections.abc import Collection
@@ -21,15 +21,17 @@ async def verify(
     names: Collection[str],
     email: str = "",
 ) -> Verdict:
-    """Return the verdict after asking the services `names`, or all if there are none."""
+    """Probe the services in `names` (default: all) and update the verdict."""
     app, version = verdict.status.name, verdict.status.version
     wanted = {name.replace(".", "-") for name in names}
-    services = [each for each in verdict.status.services if not wanted or each.name in wanted]
+    services = [
+        service for service in verdict.status.services if not wanted or service.name in wanted
+    ]
     failures = await unanswered_services(cluster, services, display, timeout, email)
     verdict = replace(verdict, status=await cluster.app_status(app))
     if not failures:
         return verdict
-    if verdict.changed:  # so that no later rollback lands on it
+    if verdict.changed:  # so that later rollbacks skip it
         await cluster.mark_failed(app, version)
     summary = f"{app} does not answer, and was not rolled back"
     if version > 1:
@@ -44,24 +46,25 @@ async def unanswered_services(
     timeout: int,
     email: str = "",
 ) -> tuple[ServiceFailure, ...]:
-    """Prepare the ingress for the services, and wait until each answers at its addresses."""
-    specs = {each.name: await cluster.service_spec(each) for each in services}
+    """Prepare the ingress, and return failures of services that do not respond."""
+    specs = {service.name: await cluster.service_spec(service) for service in services}
     problems = {}
     if ingress := await ensure_ingress(cluster, specs.values(), email, display):
         for name, spec in specs.items():
             if found := [
-                each.message for each in ingress.problems if each.service == spec.name
+                problem.message for problem in ingress.problems if problem.service == spec.name
             ]:
                 problems[name] = "; ".join(found)
                 display.note(f"{name}: {problems[name]}")
         await await_certificates(cluster, specs.values(), display)
     async with asyncio.TaskGroup() as group:
         waits = {
-            each.name: group.create_task(
-                await_answer(cluster, each, timeout or DEFAULT_SECONDS, display), name=each.name
+            service.name: group.create_task(
+                await_answer(cluster, service, timeout or DEFAULT_SECONDS, display),
+                name=service.name,
             )
-            for each in services
-            if each.running and each.state not in ("completed", "scheduled")
+            for service in services
+            if service.running and service.state not in ("completed", "scheduled")
         }
     return tuple(
         ServiceFailure(service=name, message=wait.result(), outcome=problems.get(name, _ADVICE))

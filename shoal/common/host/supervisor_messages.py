@@ -1,8 +1,8 @@
 """Messages between the supervisor and its child processes, agent and manager.
 
 Each is a JSON object in one datagram of a SEQPACKET socket. A child sends one request at a time
-and waits for the reply with the same number. Both sides are of the same installation, so that
-messages need no versions. The child's side is `supervisor_client`, the other one
+and waits for the reply with the same number. Both sides come from the same installation, so
+messages are not versioned. The child's side is `supervisor_client`, the other
 `shoal.supervisor`.
 """
 
@@ -12,11 +12,11 @@ import msgspec
 
 # macOS has no SIGPWR, and runs no agent; but `shoal completion` loads this module there.
 MACHINE_SHUTDOWN_SIGNAL: signal.Signals = getattr(signal, "SIGPWR", signal.SIGUSR2)
-"""Replaces SIGTERM for the agent when the machine shuts down: it then stops its containers."""
+"""Sent to the agent instead of SIGTERM at machine shutdown, so it stops its containers."""
 STOP_CONTAINERS_FILE = "stop-containers"
-"""With this file in the run directory, a stop of the host counts as such a shutdown."""
+"""If this file is in the run directory, stopping the host counts as a machine shutdown."""
 STOP_CONTAINERS_SECONDS = 90.0
-"""The time for stopping them, unless the agent asks for more (`NeedTime`)."""
+"""Timeout for stopping the containers, unless the agent requests more (`NeedTime`)."""
 MAX_STOP_CONTAINERS_SECONDS = 1500.0
 """systemd forces a reboot or power-off that has not happened after half an hour."""
 
@@ -35,7 +35,7 @@ class StartManager(msgspec.Struct, frozen=True, tag=True):
 class StopManager(msgspec.Struct, frozen=True, tag=True):
     """Stop the manager and do not run it again. Idempotent.
 
-    The reply comes when the manager has ended.
+    The reply is sent once the manager has exited.
     """
 
 
@@ -58,15 +58,15 @@ class StopEtcd(msgspec.Struct, frozen=True, tag=True):
 
 
 class Status(msgspec.Struct, frozen=True, tag=True):
-    """Ask for the process IDs."""
+    """Request the process IDs."""
 
 
 class Ready(msgspec.Struct, frozen=True, tag=True):
-    """Report that this host can be used: the API's socket answers. Only the agent may."""
+    """Report that the API socket is serving. Only the agent may send this."""
 
 
 class NeedTime(msgspec.Struct, frozen=True, tag=True):
-    """While the machine shuts down: the agent's containers may take so long to stop."""
+    """During machine shutdown: request this much time to stop the containers."""
 
     seconds: float
 
@@ -91,7 +91,7 @@ class DropDescriptor(msgspec.Struct, frozen=True, tag=True):
 
 
 class TakeDescriptors(msgspec.Struct, frozen=True, tag=True):
-    """Ask for copies of the kept descriptors, by name, beginning after the name `after`."""
+    """Request copies of the kept descriptors, in name order, starting after `after`."""
 
     after: str = ""
 
@@ -120,7 +120,7 @@ class Pids(msgspec.Struct, frozen=True):
 
 
 class NumberedRequest(msgspec.Struct, frozen=True):
-    """A request with its number, by which a reply is ignored whose caller has given up."""
+    """A request and its sequence number, used to discard replies to abandoned requests."""
 
     number: int
     request: Request
@@ -131,7 +131,7 @@ class Reply(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         error: why the request was refused, or "".
-        etcd_argv: the command line of etcd; empty if it is not to run.
+        etcd_argv: the command line of etcd; empty if etcd should not run.
         names: names of the descriptors that come with this reply, in the same order.
     """
 

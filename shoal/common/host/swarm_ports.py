@@ -1,7 +1,7 @@
-"""The ports of a cluster that was founded beside a Docker Swarm, which has the usual ones.
+"""Alternative ports for a cluster created next to a Docker Swarm, which uses the defaults.
 
-They replace defaults only, never a setting. `advertise` remembers the choice, so a cluster
-keeps them when the Swarm is gone.
+They only replace defaults, never an explicit setting. `advertise` stores the choice, so a
+cluster keeps them after the Swarm is removed.
 """
 
 import socket
@@ -17,7 +17,7 @@ _SETTINGS = ("port", "join_port", "agent_port", "vxlan_port")
 
 
 def is_swarm_here() -> bool:
-    """Whether this host is a node of a Docker Swarm, whose gossip takes 7946/udp as well."""
+    """Whether this host is a Docker Swarm node, whose gossip also uses 7946/udp."""
     if is_free(USUAL.agent_port, socket.SOCK_STREAM):
         return False
     return (
@@ -40,5 +40,5 @@ def describe_ports(config: HostConfig) -> str:
 
 
 def ports_notice(config: HostConfig) -> str:
-    """Say which ports a host that is in no cluster yet will take; "" if the usual ones."""
+    """Describe the ports a new host will use; "" if they are the defaults."""
     return describe_ports(beside_swarm(config)) if is_swarm_here() else ""

@@ -1,4 +1,4 @@
-"""`shoal.service` from outside, for the commands that install and restart it. Blocking."""
+"""Inspects and controls `shoal.service`, for the install and restart commands. Blocking."""
 
 import argparse
 import os
@@ -47,7 +47,7 @@ def start_command(unit_text: str) -> list[str]:
 
 
 def unit_config() -> HostConfig:
-    """Return this host's settings, with the directories and names that the unit's flags set."""
+    """Return this host's settings, including overrides from the unit's flags."""
     flags = _unit_flags()
     return load_config(flags.pop("config"), flags)
 

@@ -1,6 +1,6 @@
 """The settings `hosts` and `tls...`: the Engine API over TCP, configured as in dockerd. Pure.
 
-Client certificates are required, because whoever can use the API is root on every host.
+Client certificates are required, because API access is root access on every node.
 """
 
 import re
@@ -28,7 +28,7 @@ def parse_host(text: str) -> TcpHost:
     if found is None:
         hint = "tcp://ADDRESS:PORT, such as tcp://0.0.0.0:2376 for all addresses"
         if text.strip().startswith(("unix:", "fd:", "/")):
-            hint += "; the unix socket is always there and needs no entry"
+            hint += "; the unix socket is always enabled and needs no entry"
         raise InvalidArgument(f"hosts: {text!r} is not {hint}", field="hosts")
     port = int(found[3] or DEFAULT_PORT)
     if not 0 < port < 65536:
@@ -51,27 +51,27 @@ def parse_metrics_address(text: str) -> TcpHost:
 def check_hosts(hosts: Sequence[str], files: Mapping[str, str], *, verify: bool) -> None:
     """Refuse settings that would give access without a client certificate.
 
-    `files` are the paths of the TLS files by the names of their settings.
+    `files` maps setting names to the paths of the TLS files.
     """
     for host in hosts:
         parse_host(host)
     if not verify:
         raise InvalidArgument(
-            "tlsverify = false would make everybody who reaches the port root on all hosts of"
-            " the cluster: leave it out, and give clients certificates",
+            "tlsverify = false would give anyone who can reach the port root on all nodes"
+            " of the cluster: remove it, and give clients certificates",
             field="tlsverify",
         )
     given = [name for name, path in files.items() if path]
     if hosts and len(given) < len(files):
         missing = [name for name in files if name not in given]
         raise InvalidArgument(
-            f"hosts: {hosts[0]} needs {', '.join(missing)} too: without certificates everybody"
-            " who reaches the port would be root on all hosts of the cluster",
+            f"hosts: {hosts[0]} needs {', '.join(missing)} too: without certificates, anyone"
+            " who can reach the port would be root on all nodes of the cluster",
             field=missing[0],
         )
     if given and not hosts:
         raise InvalidArgument(
-            f"{given[0]} is of use only with hosts, such as hosts = ["
-            f'"tcp://0.0.0.0:{DEFAULT_PORT}"]',
+            f"{given[0]} has no effect without hosts, such as hosts ="
+            f' ["tcp://0.0.0.0:{DEFAULT_PORT}"]',
             field=given[0],
         )

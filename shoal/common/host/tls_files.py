@@ -51,7 +51,7 @@ class TlsFiles(Struct, frozen=True, kw_only=True):
         return to_pem(self.authorities)
 
     def context(self) -> ssl.SSLContext:
-        """Return a context that accepts clients with a certificate of one of the authorities.
+        """Return a server context that requires a client certificate from these CAs.
 
         Raises:
             InvalidArgument: OpenSSL rejects the files, for example because the key is too
@@ -86,7 +86,7 @@ def read_tls_files(config: HostConfig) -> TlsFiles:
     """Read the files that a host's configuration names.
 
     Raises:
-        InvalidArgument: a file is wrong; the message names it and what it should contain.
+        InvalidArgument: a file is invalid; the message names it and the expected content.
     """
     authorities = _read_certificates(f"tlscacert {config.tlscacert}", config.tlscacert)
     name = f"tlscert {config.tlscert}"
@@ -129,14 +129,13 @@ def _read_key(name: str, path: str) -> _Key:
         key = serialization.load_pem_private_key(text, password=None)
     except TypeError as error:
         raise InvalidArgument(
-            f"{name} has a passphrase, which nobody is there to type:"
-            f" `openssl pkey -in {shlex.quote(str(path))}`"
-            " writes the key without it"
+            f"{name} has a passphrase, which Shoal cannot prompt for: `openssl pkey -in"
+            f" {shlex.quote(str(path))}` writes the key without it"
         ) from error
     except ValueError as error:
         raise InvalidArgument(
             f"{name} holds no private key in PEM (-----BEGIN PRIVATE KEY-----)"
         ) from error
     if not isinstance(key, _Key):
-        raise InvalidArgument(f"{name} holds a key that signs nothing: use an EC or RSA key")
+        raise InvalidArgument(f"{name} holds a key that cannot sign: use an EC or RSA key")
     return key

@@ -269,7 +269,7 @@ async def test_a_change_of_ca_is_begun_once_and_never_shows_a_key(tmp_path: Path
         for node in await client.get("/nodes"):
             assert node["Description"]["TLSInfo"][issuer] == before["TLSInfo"][issuer]
         status, answer = await update(ForceRotate=1)
-        assert (status, "3 nodes have not followed" in answer["message"]) == (400, True)
+        assert (status, "3 nodes do not have the" in answer["message"]) == (400, True)
 
 
 async def test_the_unlock_key_comes_with_autolock_is_rotated_and_goes_with_it(

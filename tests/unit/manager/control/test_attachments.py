@@ -126,7 +126,7 @@ async def test_only_members_attach_and_only_their_own(tmp_path: Path) -> None:
         with pytest.raises(PermissionDenied, match="not a member"):
             await attach.attach(NodeID("stranger"), request())
         task = await attach.attach(WORKER, request())
-        with pytest.raises(PermissionDenied, match="no container attached by this node"):
+        with pytest.raises(PermissionDenied, match="not a container attached by this node"):
             await attach.detach(ME, task.id)
         template = {"ContainerSpec": {"Image": "x"}, "Networks": [{"Target": "back"}]}
         spec = {"Name": "web", "TaskTemplate": template}
