@@ -1,4 +1,4 @@
-"""Checks a channel's spec. No refusal quotes its address, which may be a credential."""
+"""Validates an alert channel's spec. Errors never quote its URL, which may be a credential."""
 
 import re
 from urllib.parse import unquote
@@ -29,7 +29,7 @@ _MAX_RECIPIENTS = 20
 
 
 def checked(spec: ChannelSpec) -> ChannelSpec:
-    """Return the spec with its defaults, and with the URL's credentials in their own fields."""
+    """Validate a spec, fill in defaults, and move URL credentials to their fields."""
     kind, severity = channel_kind(spec.kind), spec.severity.lower()
     for field, value, known in (("Kind", kind, ChannelKind), ("Severity", severity, Severity)):
         if value not in list(known):
@@ -68,15 +68,14 @@ def checked(spec: ChannelSpec) -> ChannelSpec:
 def parse_url(text: str, schemes: tuple[str, ...], field: str) -> URL:
     forms = " or ".join(f"{scheme}://HOST" for scheme in schemes)
     refusal = InvalidArgument(
-        f"{field}: give an address like {forms}, without spaces,"
-        f" of at most {_MAX_TEXT} characters",
+        f"{field}: give a URL like {forms}, without spaces, of at most {_MAX_TEXT} characters",
         field=field,
     )
     text = text.strip()
     if len(text) > _MAX_TEXT or not text.isprintable() or " " in text:
         raise refusal
     try:
-        # Encoding it again would break a signature in its query.
+        # Re-encoding the URL would break a signature in its query.
         url = URL(text, encoded=text.isascii())
         is_valid = url.scheme in schemes and url.host and URL(text).explicit_port != 0
     except ValueError:
@@ -87,7 +86,7 @@ def parse_url(text: str, schemes: tuple[str, ...], field: str) -> URL:
 
 
 def destination_of(spec: ChannelSpec) -> str:
-    """Return what anybody may know of where the messages go."""
+    """Return the channel's destination in a form that is safe to show."""
     return ", ".join(spec.to) or str(URL(spec.url).origin())
 
 
@@ -113,11 +112,12 @@ def _check_credentials(spec: ChannelSpec) -> None:
 def _checked_telegram(spec: ChannelSpec, url: URL) -> ChannelSpec:
     """Put the bot's token and the chat into the URL of `sendMessage`.
 
-    A leader without this kind posts a webhook's JSON there, whose `text` Telegram accepts.
+    An older leader that lacks this kind posts webhook JSON there, whose `text` Telegram
+    accepts.
     """
     path = _TELEGRAM_PATH.fullmatch(url.raw_path)
     prefix, token = (path[1], unquote(path[2] or "")) if path else ("", "")
-    if not token:  # a secret beside a token in the URL is for a proxy
+    if not token:  # if the URL has the token, the secret is for a proxy
         token, spec = spec.secret.removeprefix("bot"), replace(spec, secret="")
     if not _TELEGRAM_TOKEN.fullmatch(token):
         raise InvalidArgument(
@@ -137,7 +137,9 @@ def _checked_telegram(spec: ChannelSpec, url: URL) -> ChannelSpec:
 
 def _checked_mail(spec: ChannelSpec, url: URL) -> ChannelSpec:
     to = tuple(
-        one.strip() for one in ",".join(spec.to).split(",", _MAX_RECIPIENTS) if one.strip()
+        entry.strip()
+        for entry in ",".join(spec.to).split(",", _MAX_RECIPIENTS)
+        if entry.strip()
     )
     if not 0 < len(to) <= _MAX_RECIPIENTS:
         raise InvalidArgument(f"To: give 1 to {_MAX_RECIPIENTS} recipients", field="To")
@@ -150,5 +152,5 @@ def _checked_mail(spec: ChannelSpec, url: URL) -> ChannelSpec:
     if bool(spec.user) != bool(spec.secret):
         raise InvalidArgument("to log in at a mail server, give both a user and a password")
     if spec.no_tls and url.scheme == "smtps":
-        raise InvalidArgument("smtps:// always uses TLS: give smtp:// to do without")
+        raise InvalidArgument("smtps:// always uses TLS: use smtp:// to send without it")
     return replace(spec, to=to, sender=sender)

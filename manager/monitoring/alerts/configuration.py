@@ -1,4 +1,4 @@
-"""What users do with alerts: channels, settings and silences."""
+"""API operations that configure alert channels, settings and silences."""
 
 import math
 from collections.abc import Callable, Iterable
@@ -31,7 +31,7 @@ _MAX_DAYS = 365
 
 
 class Configuration:
-    """Writes what users ask for."""
+    """Validates and stores changes to the alert configuration."""
 
     def __init__(self, operations: Operations, clock: Clock) -> None:
         self._operations = operations
@@ -51,7 +51,9 @@ class Configuration:
         )
 
         def decide() -> Iterable[Change]:
-            others = [one for one in self._memory.all_keyed(AlertChannel) if one.id != identity]
+            others = [
+                other for other in self._memory.all_keyed(AlertChannel) if other.id != identity
+            ]
             if len(others) >= _MAX_CHANNELS:
                 raise InvalidArgument(f"there are {_MAX_CHANNELS} channels: remove one first")
             if not given.name and self._memory.find(identity) is not None:
@@ -64,12 +66,17 @@ class Configuration:
         await self._write(decide)
 
     async def remove_channel(self, name: str) -> None:
-        """Open alerts go with the last channel, because nobody follows them any longer."""
+        """Remove a channel.
+
+        Removing the last one also deletes the firing alerts, which nothing tracks any longer.
+        """
 
         def decide() -> Iterable[Change]:
             yield Delete(self._channel(name))
             if len(self._memory.all_keyed(AlertChannel)) == 1:
-                firing = [one for one in self._memory.all_keyed(Alert) if not one.resolved_at]
+                firing = [
+                    alert for alert in self._memory.all_keyed(Alert) if not alert.resolved_at
+                ]
                 yield from map(Delete, firing[:MAX_OPS])
 
         await self._write(decide)
@@ -84,7 +91,7 @@ class Configuration:
             kind="test",
             severity=Severity.WARNING.value,
             title="Test of Shoal's alerts",
-            reason=f"{current_caller()} has asked for this message. Nothing is wrong.",
+            reason=f"{current_caller()} requested this test message. Nothing is wrong.",
         )
         message = message_of(self._memory, operations.me, alert, None)
         is_heartbeat = channel.kind == ChannelKind.HEARTBEAT
@@ -138,21 +145,26 @@ class Configuration:
         await self._write(decide)
 
     def _resolve(self, text: str) -> str:
-        """Refuse what matches nothing: a typing error would leave the phone ringing."""
+        """Resolve a silence's target.
+
+        Reject unknown ones, so that a typo does not leave alerts unsilenced.
+        """
         alerts, text = self._memory.all_keyed(Alert), text.strip()
         names = (
             ALL,
             *map(str, ProblemKind),
-            *(one.cause for one in alerts),
-            *(one.spec.name for one in self._memory.services()),
-            *(one.hostname for one in self._memory.nodes()),
+            *(alert.cause for alert in alerts),
+            *(service.spec.name for service in self._memory.services()),
+            *(node.hostname for node in self._memory.nodes()),
         )
-        known = {name.lower(): name for name in names} | {one.name: one.cause for one in alerts}
+        known = {name.lower(): name for name in names} | {
+            alert.name: alert.cause for alert in alerts
+        }
         if found := text if text in names else known.get(text.lower()):
             return found
         raise NotFound(
-            f"{text!r} is no alert, service or host; `{ALL}` and these kinds can be silenced"
-            f" too: {', '.join(ProblemKind)}"
+            f"{text!r} is not an alert, service or node; `{ALL}` and these kinds can be"
+            f" silenced too: {', '.join(ProblemKind)}"
         )
 
     def _channel(self, name: str) -> AlertChannel:
@@ -166,7 +178,7 @@ class Configuration:
 
 
 def _link(text: str) -> str:
-    """Leave out credentials, and the view of an address that was copied from a browser."""
+    """Normalize the dashboard URL: strip credentials, query and fragment."""
     url = parse_url(text, HTTP, "Link")
     return f"{url.origin()}{url.raw_path}".rstrip("/")
 

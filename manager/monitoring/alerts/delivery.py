@@ -27,10 +27,10 @@ _BODY_BYTES = 16 << 10
 async def deliver(
     sealer: Sealer, channel: AlertChannel, message: Message | None, now: datetime
 ) -> None:
-    """Send the message, or without one a sign of life.
+    """Send the message, or a heartbeat if it is None.
 
     Raises:
-        Unavailable: it has not arrived; says why, without the channel's credentials.
+        Unavailable: delivery failed. The reason omits the channel's credentials.
     """
     spec = decode(sealer.open(channel.sealed, channel.id), ChannelSpec)
     try:
@@ -49,8 +49,9 @@ async def deliver(
                 await _request(spec, "POST", {**headers, "X-Shoal-Alert": message.id}, body)
     except (aiohttp.ClientConnectorError, TimeoutError) as error:
         raise Unavailable(printable(failure_reason(error))) from error
-    except (aiohttp.ClientError, OSError, ValueError) as error:  # their texts may have the URL
-        raise Unavailable(f"it gives no valid answer ({type(error).__name__})") from error
+    # their messages may contain the URL
+    except (aiohttp.ClientError, OSError, ValueError) as error:
+        raise Unavailable(f"invalid response ({type(error).__name__})") from error
 
 
 async def _request(
@@ -73,7 +74,7 @@ async def _request(
 
 
 async def _beginning_of(answer: aiohttp.ClientResponse) -> bytes:
-    """Return as much of a body as arrives soon. The status decides if nothing does."""
+    """Return the start of a body, with a short timeout; empty if none arrives."""
     content = b""
     with contextlib.suppress(aiohttp.ClientError, TimeoutError):
         async with asyncio.timeout(_BODY_SECONDS):

@@ -1,6 +1,6 @@
 """The HTTP headers and body of a message for each kind of channel. Pure.
 
-Messages quote log lines. No format lets them mention people or turn into markup.
+Messages quote log lines, so every format prevents them from becoming mentions or markup.
 """
 
 import base64
@@ -30,7 +30,7 @@ _GOOGLE_CHAT_HOST = "chat.googleapis.com"
 
 
 def encode_message(spec: ChannelSpec, message: Message) -> tuple[dict[str, str], bytes]:
-    """Return headers and body. An unknown kind, of a later version, gets a webhook's JSON."""
+    """Return the headers and body. A kind from a later version gets webhook JSON."""
     if spec.kind == ChannelKind.NTFY:
         return _for_ntfy(message)
     url = URL(spec.url, encoded=True)
@@ -63,7 +63,7 @@ def _with_code_block(subject: str, message: Message, max_bytes: int) -> str:
 
 
 def _for_webhook(message: Message) -> Document:
-    """Slack and Mattermost show `text`, Discord `content`."""
+    """Return generic webhook JSON. Slack and Mattermost show `text`, Discord `content`."""
     text = _text(message, _DISCORD_BYTES)
     return {
         **msgspec.structs.asdict(message),
@@ -88,7 +88,10 @@ def _for_discord(message: Message) -> Document:
 
 
 def _for_google_chat(message: Message) -> Document:
-    """It refuses unknown fields, and has no escapes for `<users/all>` and `<URL|text>`."""
+    """Format for Google Chat.
+
+    It rejects unknown fields and cannot escape `<users/all>` or `<URL|text>`.
+    """
     subject = message.subject.replace("`", "'")
     return {"text": _with_code_block(subject, message, _CHAT_BYTES).replace("<", f"<{_BREAK}")}
 

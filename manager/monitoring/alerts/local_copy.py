@@ -1,4 +1,4 @@
-"""What a manager needs to tell of a lost quorum, in a file of its own.
+"""A local file with the state that a manager needs to send an alert about a lost quorum.
 
 An etcd member that starts without a quorum serves no reads, not even of its own data.
 """
@@ -23,12 +23,12 @@ _log = structlog.get_logger(__name__)
 
 
 class LastKnown(msgspec.Struct, frozen=True, kw_only=True):
-    """Objects as the store had them; what is sealed there stays sealed.
+    """A snapshot of store objects; sealed fields stay sealed.
 
     Attributes:
-        stored: earlier losses of the quorum, whose ids are taken.
-        told: this manager's own alerts, which the store does not have yet.
-        waiting_since: when this manager first found no quorum at its start.
+        stored: earlier quorum alerts, whose ids are already in use.
+        told: alerts that this manager has raised but not yet stored.
+        waiting_since: when this manager first found no quorum during startup.
     """
 
     epoch: int = 0
@@ -54,13 +54,13 @@ class LastKnown(msgspec.Struct, frozen=True, kw_only=True):
             self.silences,
             self.stored,
         ):
-            for one in kind:
-                memory.put(one)
+            for item in kind:
+                memory.put(item)
         return memory
 
 
 class LocalCopy:
-    """The file's `content`, and a blocking function that replaces it."""
+    """The local copy, given its `content` and a blocking function that replaces the file."""
 
     def __init__(self, content: bytes, write: Callable[[bytes], None]) -> None:
         self._write = write
@@ -78,11 +78,14 @@ class LocalCopy:
     async def update(
         self, memory: Memory, told: Iterable[Alert], waiting_since: datetime | None = None
     ) -> None:
-        """Write what has changed. A full disk must not keep alerts from being sent."""
+        """Rewrite the file if it changed.
+
+        Errors are only logged: a full disk must not block alerts.
+        """
         known = LastKnown(
             epoch=memory.epoch,
             clusters=list(filter(None, [memory.cluster()])),
-            managers=[replace(one, applied=None) for one in memory.nodes() if one.manager],
+            managers=[replace(node, applied=None) for node in memory.nodes() if node.manager],
             access=memory.all_keyed(AccessSettings),
             settings=memory.all_keyed(AlertSettings),
             channels=memory.all_keyed(AlertChannel),
@@ -104,4 +107,4 @@ class LocalCopy:
 
 
 def _of_quorum(alerts: Iterable[Alert]) -> list[Alert]:
-    return [one for one in alerts if one.kind == ProblemKind.QUORUM_LOST]
+    return [alert for alert in alerts if alert.kind == ProblemKind.QUORUM_LOST]

@@ -21,7 +21,7 @@ _MAX_BYTES = 32 << 10
 
 
 async def send_mail(spec: ChannelSpec, message: Message, now: datetime) -> None:
-    """Use STARTTLS where it is offered, and insist on it before a password is sent."""
+    """Send an email, with STARTTLS if offered. A password requires TLS."""
     url = URL(spec.url)
     is_tls = url.scheme == "smtps"
     trust = await asyncio.to_thread(public_tls_context, extra_roots=spec.ca)
@@ -39,7 +39,7 @@ async def send_mail(spec: ChannelSpec, message: Message, now: datetime) -> None:
         refused, _ = await client.send_message(
             _mail(spec, message, now), sender=spec.sender, recipients=spec.to
         )
-        with contextlib.suppress(aiosmtplib.SMTPException):  # the server has taken the mail
+        with contextlib.suppress(aiosmtplib.SMTPException):  # the server has accepted the mail
             await client.quit()
     except (aiosmtplib.SMTPException, OSError) as error:
         raise Unavailable(
@@ -66,10 +66,10 @@ def _reason(error: Exception) -> str:
 def _mail(spec: ChannelSpec, message: Message, now: datetime) -> EmailMessage:
     mail, domain = EmailMessage(), spec.sender.rpartition("@")[2]
     mail["From"], mail["To"], mail["Date"] = spec.sender, ", ".join(spec.to), now
-    # The library would decode an encoded word, line breaks included.
+    # The library would decode an RFC 2047 encoded word, including line breaks.
     mail["Subject"] = message.subject.replace("=?", "= ?")
     mail["Message-ID"] = make_msgid(domain=domain)
-    mail["References"] = f"<{message.id}@{domain}>"  # makes one thread of an alert's mails
+    mail["References"] = f"<{message.id}@{domain}>"  # groups an alert's mails into one thread
     mail["X-Shoal-Alert"] = message.id
     mail["Auto-Submitted"] = "auto-generated"
     mail.set_content(message.body(_MAX_BYTES), cte="quoted-printable")

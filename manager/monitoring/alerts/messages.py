@@ -1,4 +1,4 @@
-"""What a message about an alert says. Pure."""
+"""The content of an alert notification. Pure."""
 
 from datetime import datetime
 
@@ -19,11 +19,11 @@ _LINE_LENGTH = 300
 
 
 class PartlyDelivered(Unavailable):
-    """Some recipients have the message, so it must not be sent again."""
+    """Some recipients got the message, so it must not be sent again."""
 
 
 class Message(Struct, frozen=True, kw_only=True):
-    """The fields of a webhook's JSON. No text in it has control characters."""
+    """The fields of the webhook JSON. No string contains control characters."""
 
     id: str
     status: str
@@ -49,7 +49,7 @@ class Message(Struct, frozen=True, kw_only=True):
         return f"[{word}] {self.title[:_LINE_LENGTH]}"
 
     def body(self, max_bytes: int) -> str:
-        """Return the text; a long one loses log lines, but never the link."""
+        """Return the body, dropping log lines to fit but always keeping the link."""
         ending = f"\n\n{self.link}\nAlert {self.id}, sent by {self.manager}"
         room, logs = max(0, max_bytes - len(ending.encode())), self.logs
         while logs and len(self._text(logs).encode()) > room:
@@ -65,14 +65,14 @@ class Message(Struct, frozen=True, kw_only=True):
             lines.append(f"Hosts: {', '.join(self.hosts)}")
         if self.exit_code is not None:
             lines.append(f"Exit code: {self.exit_code}")
-        for heading, items in (("Last log lines:", logs), ("What helps:", self.advice)):
+        for heading, items in (("Last log lines:", logs), ("How to fix:", self.advice)):
             if items:
                 lines += ["", heading, *(f"  {item}" for item in items)]
         return "\n".join(lines)
 
 
 def message_of(view: View, me: NodeID, alert: Alert, problem: Problem | None) -> Message:
-    """Return the message; `problem` is the alert's as it is now, if it still fires."""
+    """Build an alert's message. `problem` is its current problem, if still firing."""
     cluster, node = view.cluster(), view.node(me)
     logs, actions = (problem.logs[-_LOG_LINES:], problem.actions) if problem else ((), ())
     return Message(
@@ -87,7 +87,7 @@ def message_of(view: View, me: NodeID, alert: Alert, problem: Problem | None) ->
         hosts=tuple(map(printable, alert.hosts)),
         exit_code=problem.exit_code if problem else None,
         logs=tuple(printable(line[:_LINE_LENGTH]) for line in logs),
-        advice=tuple(printable(f"{one.label}: {one.command}") for one in actions),
+        advice=tuple(printable(f"{action.label}: {action.command}") for action in actions),
         since=alert.created_at,
         resolved_at=alert.resolved_at,
         link=f"{_dashboard(view, me)}/#/alerts?id={alert.name}",

@@ -195,7 +195,7 @@ def _tracker_from(copy: LocalCopy, memory: Memory) -> Tracker:
 
 
 def _common_name(memory: Memory, problem: Problem) -> str:
-    """Return an id on which managers agree without a word: they knew the same leader."""
+    """Derive an alert id from the last epoch, so that all managers pick the same."""
     cluster = memory.cluster()
     known = f"{cluster.id if cluster else ''} {memory.epoch} {problem.id}"
     while True:

@@ -1,9 +1,9 @@
 """The scheduler: assigns pending tasks to nodes. Pure.
 
-It has one key; each pass looks at all pending tasks. Tasks of the same service and spec version
-are filtered together and placed by the spread preferences. Tasks of global services already
-have their node, which is only checked; tasks with local volumes go where those are. A task for
-which no node is suitable stays PENDING and says why.
+It has a single key; each pass considers all pending tasks. Tasks of the same service and spec
+version are filtered together and placed by the spread preferences. Tasks of global services
+already have a node, which is only checked; tasks with local volumes go to the node that has
+them. A task without a suitable node stays PENDING and shows the reason.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
@@ -68,7 +68,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 
 class SchedulingPass:
-    """One scheduling pass; each placement counts for the next ones."""
+    """One scheduling pass. Each placement is taken into account by the next."""
 
     def __init__(self, view: View, now: datetime) -> None:
         self._view = view
@@ -88,7 +88,10 @@ class SchedulingPass:
         return SidecarPlacement(self._view, self._load, self._volumes, self._apps)
 
     def schedule_or_report_failure(self, tasks: Sequence[Task]) -> Iterable[Group]:
-        """Call `schedule`; if it fails, these tasks show the error and other services go on."""
+        """Call `schedule`.
+
+        On an error, show it in these tasks and keep other services unaffected.
+        """
         made: list[Group] = []
         try:
             made.extend(self.schedule(tasks))
@@ -121,7 +124,7 @@ class SchedulingPass:
         filters: Sequence[Filter],
         tasks_per_node: dict[NodeID, int],
     ) -> Iterable[Group]:
-        """Place a task that is a sidecar or has some."""
+        """Place a task that is a sidecar or has sidecars."""
         if (why := self._sidecars.why_owner_is_missing(task)) is not None:
             yield from self._keep_pending(task, why) if why else ()
             return
@@ -186,7 +189,7 @@ class SchedulingPass:
         filters: Sequence[Filter],
         tasks_per_node: dict[NodeID, int],
     ) -> Iterable[Group]:
-        """Place tasks where their volumes are; the first with a new one decides its host."""
+        """Place tasks on their volumes' nodes. A new volume follows its first task."""
         spreads, refused = _spreads(tasks[0], demand), partial(self._refused, demand, filters)
 
         def place(some: Sequence[Task], nodes: Sequence[Node]) -> Iterable[Group]:
@@ -201,7 +204,7 @@ class SchedulingPass:
                     others.append(task)
                     continue
                 hosts = sorted(frozenset.intersection(*required.values()))
-                refusals = {each: refused(each) for each in hosts}
+                refusals = {host: refused(host) for host in hosts}
                 if nodes := [n for h in hosts if not refusals[h] and (n := self._view.node(h))]:
                     yield from place([task], nodes)
                 else:
@@ -230,7 +233,7 @@ class SchedulingPass:
         filters: Sequence[Filter],
         tasks_per_node: dict[NodeID, int],
     ) -> Iterable[Group]:
-        """Leave out the nodes on which a task would find an outdated copy of its volume."""
+        """Place tasks, skipping nodes that have an outdated copy of their volumes."""
         unaffected = []
         for task in tasks:
             outdated = {
@@ -376,9 +379,10 @@ class SchedulingPass:
         yield Group(tuple(changes), reason=ASSIGNED_MESSAGE)
 
     def _stop_lost_predecessor(self, task: Task) -> Iterable[Update]:
-        """Stop the slot's task on a node that is down: its volumes are on another node now.
+        """Stop the slot's task on a down node, since its volumes are now elsewhere.
 
-        If it ran on after its node's return, the slot's next task would get the wrong data.
+        If it kept running after the node returned, the slot's next task would get the wrong
+        data.
         """
         lost = self._view.task(task.replaces) if task.replaces is not None else None
         node = self._view.node(lost.node_id) if lost and lost.node_id else None
@@ -391,7 +395,7 @@ class SchedulingPass:
             )
 
     def _keep_pending(self, task: Task, why: str) -> Iterable[Group]:
-        """Keep the task PENDING with the reason; write nothing if it shows that already."""
+        """Keep the task PENDING with a reason; write nothing if it is unchanged."""
         if task.status.err == why:
             return
         status = TaskStatus(
@@ -405,7 +409,7 @@ class SchedulingPass:
 
 
 def _spreads(task: Task, demand: Demand) -> bool:
-    """Whether the spec wants replicas on different hosts."""
+    """Whether the spec asks for replicas on different nodes."""
     return bool(label_readers(task.spec.placement) or demand.max_replicas or demand.host_ports)
 
 
@@ -421,9 +425,8 @@ def _rotated(nodes: Sequence[Node], task: Task) -> Iterator[Node]:
 def _tasks_per_node(view: View, task: Task) -> dict[NodeID, int]:
     """Count the service's tasks of the same template by node.
 
-    Tasks of another template are being replaced and must not keep their successors out.
-    Templates that differ only in constraints count as the same, since their tasks stay where
-    they fit.
+    Tasks of another template are being replaced and must not block their successors. Templates
+    that differ only in constraints count as the same, since their tasks stay where they fit.
     """
     found: dict[NodeID, int] = {}
     template = without_constraints(task.spec)

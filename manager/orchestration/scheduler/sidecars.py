@@ -43,11 +43,11 @@ from shoal.model.states import NodeState, TaskState
 
 
 class _Member(msgspec.Struct, frozen=True):
-    """A slot that has to be on one node with others, and what it needs there.
+    """A slot that must share a node with other slots, and the resources it needs.
 
     Attributes:
-        task: stands for the slot's next task.
-        living: the slot's tasks that have a node.
+        task: a placeholder for the slot's next task.
+        living: the slot's active tasks that have a node.
     """
 
     task: Task
@@ -59,7 +59,7 @@ class _Member(msgspec.Struct, frozen=True):
 
 
 class SidecarPlacement:
-    """Answers for one scheduling pass; `add` counts the tasks that it has placed."""
+    """Sidecar placement rules for one scheduling pass; `add` records placed tasks."""
 
     def __init__(self, view: View, load: Load, volumes: VolumeHosts, apps: AppNodes) -> None:
         self._apps = apps
@@ -73,7 +73,7 @@ class SidecarPlacement:
         self._placed[task.service_id, task.slot] = node.id
 
     def why_owner_is_missing(self, task: Task) -> str | None:
-        """Say why a sidecar has no task to join; "" if that task is just being placed."""
+        """Return why a sidecar has no owner task yet; "" if it is being placed."""
         if why := self._why_forbidden(task):
             return why
         for name in owner_names(task.service_spec):
@@ -97,12 +97,12 @@ class SidecarPlacement:
         return lambda _demand, node, _load: refusals.get(node.id)
 
     def suitable_nodes(self, task: Task) -> set[NodeID]:
-        """Return the nodes that can run the task and all that share namespaces with it."""
+        """Return the nodes that can run the task and all that share its namespaces."""
         refusals = self._refusals(self._members(task))
         return {node.id for node in self._view.nodes() if node.id not in refusals}
 
     def why_ports_are_busy(self, task: Task, node: Node) -> str | None:
-        """Say which task of the slot is still in the network that this one would join.
+        """Return which task of the slot still uses the network that this one would join.
 
         A start-first task was meant for another task of the owner, which may have failed since.
         """
@@ -130,7 +130,7 @@ class SidecarPlacement:
         return [Create(record)] if owners else []
 
     def move_owners(self, task: Task, now: datetime) -> Iterator[Group]:
-        """Mark the owners of a sidecar that found no node, if another node suits them all."""
+        """Mark an unplaceable sidecar's owners to move, if another node suits them all."""
         roots = [root for member in self._members(task) for root in _movable_tasks(member)]
         if not roots or not all(self._is_reachable(root) for root in roots):
             return
@@ -143,7 +143,10 @@ class SidecarPlacement:
                 yield Group((Update(replace(root, moves=why, updated_at=now)),), why)
 
     def _why_forbidden(self, task: Task) -> str:
-        """Managers refuse such writes, but two at the same moment do not see each other."""
+        """Return why a deployer's sidecar may not join a privileged service.
+
+        Managers reject such writes, but two concurrent ones do not see each other.
+        """
         spec = task.service_spec
         if not is_sidecar(spec) or self._view.keyed(DeployerSidecar, task.service_id) is None:
             return ""
@@ -172,7 +175,8 @@ class SidecarPlacement:
     def _unsuitable(self, task: Task) -> Mapping[NodeID, str]:
         """Return the nodes to which the sidecars of an owner's task could not follow.
 
-        If that is so for all, the owner runs alone, unless a new volume would pin it there.
+        If that excludes all nodes, the owner runs alone, unless a new volume would pin it
+        there.
         """
         members = self._members(task) if task.slot else []
         refusals = self._refusals(members)
@@ -194,7 +198,10 @@ class SidecarPlacement:
         return refusals
 
     def _refusals(self, members: Sequence[_Member]) -> dict[NodeID, str]:
-        """Return why each node cannot run all members. Those that it has need no more room."""
+        """Return why each node cannot run all members.
+
+        Members already there need no extra resources.
+        """
         nodes, found = list(self._view.nodes()), dict[NodeID, str]()
         for member in members:
             required = self._volumes.required(member.task, spreads=False)
@@ -242,7 +249,7 @@ class SidecarPlacement:
         """Return the slots that share namespaces with the task's, by service name."""
         slots = [(task.service_spec.name, task.slot)]
         members = []
-        for name, slot in slots:  # grows meanwhile
+        for name, slot in slots:  # grows during the loop
             if (service := self._view.service_named(name)) is not None:
                 members.append(self._member(service, slot))
                 slots += [new for new in self._linked_slots(service, slot) if new not in slots]
@@ -280,13 +287,16 @@ class SidecarPlacement:
         return _Member(next_task, demand_of(service.spec, per_node), living)
 
     def _is_reachable(self, task: Task) -> bool:
-        """A node that has lost its session may be back before anything has to move."""
+        """Whether the task's node is connected.
+
+        One without a session may return before anything has to move.
+        """
         node = self._view.node(task.node_id) if task.node_id is not None else None
         return node is not None and node.state is NodeState.READY and node.lost_since is None
 
 
 def _movable_tasks(member: _Member) -> list[Task]:
-    """Return the task of an owner that joins no other, unless it is being replaced already."""
+    """Return a root owner's task, unless it is already being replaced."""
     if is_sidecar(member.task.service_spec) or not member.task.slot or len(member.living) != 1:
         return []
     return [task for task in member.living if not task.moves]

@@ -1,8 +1,9 @@
-"""Placement preferences: a tree of nodes by spread labels, and the order of nodes in it. Pure.
+"""Spread preferences: a tree of nodes by label, and the order of nodes in it. Pure.
 
 A task goes to the branch with the fewest tasks of its service, counted over all nodes of the
-branch that are up, also those that take no tasks. There it goes to the node with the fewest
-recent failures of the service, then the fewest tasks of the service, then the fewest tasks.
+branch that are up, including those that accept no tasks. Within it, the task goes to the node
+with the fewest recent failures of the service, then the fewest tasks of the service, then the
+fewest tasks.
 """
 
 import heapq

@@ -1,6 +1,6 @@
-"""The commands that let a task go on while it waits for the node of its volumes. Pure.
+"""Suggests commands that unblock a task that is waiting for its volumes' node. Pure.
 
-The one that keeps the data always comes first.
+The command that preserves the data always comes first.
 """
 
 import re
@@ -24,8 +24,8 @@ class VolumeAdvice(NamedTuple):
     """Commands for a waiting task.
 
     Attributes:
-        move: takes the data along; empty if its node is down or removed.
-        restore: brings the data back from backups; empty if it can be moved.
+        move: moves the data to another node; empty if its node is down or removed.
+        restore: restores the data from a backup; empty if it can be moved.
         abandon: starts the task without the data on the hosts `abandoned`.
     """
 
@@ -56,7 +56,10 @@ def volume_advice(
     required: Mapping[str, frozenset[NodeID]],
     hosts: Mapping[NodeID, str],
 ) -> VolumeAdvice:
-    """`required` has the nodes of each volume; `hosts` names those that the task waits for."""
+    """Return the commands for a waiting task.
+
+    `required` has each volume's nodes; `hosts` names the nodes that the task waits for.
+    """
     away = [node for node in sorted(hosts) if can_abandon(spec, view.node(node))]
     leaving = away or sorted(hosts)[-1:]
     names = sorted(hosts[node] for node in leaving)

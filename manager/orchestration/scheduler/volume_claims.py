@@ -1,8 +1,8 @@
-"""Records on which host each slot has used its local volumes. Pure.
+"""Volume claims: records the node on which each slot has used its local volumes. Pure.
 
-Claims follow the tasks that have started, not the scheduler's choices. So a task that was
-rejected claims nothing, and tasks that a leader of an earlier version has placed count too.
-Tasks of global services need no claim: they have their node.
+Claims follow the tasks that have started, not the scheduler's choices. So a rejected task
+claims nothing, and tasks placed by a leader of an earlier version count too. Tasks of global
+services need no claim, because they are bound to their node.
 """
 
 from collections.abc import Iterator
@@ -32,12 +32,12 @@ from shoal.model.volumes.locations import (
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Bring the claims of one service up to date, and drop those on hosts that it abandons."""
+    """Update one service's claims, and drop those on nodes that it abandons."""
     del ids
     service = view.service(ServiceID(key))
     if service is None:
         return NOTHING
-    stored = {each.id: each for each in view.all_keyed(VolumeClaim, service.spec.name)}
+    stored = {record.id: record for record in view.all_keyed(VolumeClaim, service.spec.name)}
     newest = dict(stored)
     for claim in _claims_of_tasks(view, service, now):
         if claim.id not in newest or newest[claim.id].task_created_at < claim.task_created_at:
@@ -56,18 +56,20 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
             if claim.node_id != before.node_id:
                 copies += left_behind(before, claim.hostname, now)
     reason = "record a volume's host"
-    if copies:  # together, or a change of the leader could lose the copy's record
+    if copies:  # one group, or a leader change could lose the copy's record
         return Decision(groups=(Group((*changes, *recording(view, copies)), reason),))
-    return Decision(groups=tuple(Group((each,), reason) for each in changes))
+    return Decision(groups=tuple(Group((change,), reason) for change in changes))
 
 
 def delete_unused(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Delete the claims of a removed service, by its name, whose volume or node is gone too."""
+    """Delete a removed service's claims once their volume or node is gone too."""
     del now, ids
     if view.service_named(key) is not None:
         return NOTHING
-    gone = (each for each in view.all_keyed(VolumeClaim, key) if _is_gone(view, each))
-    return Decision(groups=tuple(Group((Delete(each),), "its volume is gone") for each in gone))
+    gone = (claim for claim in view.all_keyed(VolumeClaim, key) if _is_gone(view, claim))
+    return Decision(
+        groups=tuple(Group((Delete(claim),), "its volume is gone") for claim in gone)
+    )
 
 
 def _is_gone(view: View, claim: VolumeClaim) -> bool:
@@ -100,7 +102,7 @@ def _claims_of_tasks(view: View, service: Service, now: datetime) -> Iterator[Vo
 
 
 def shared_plugins(view: View) -> IsShared:
-    """Return the test for the scope `global`. Until a host knows it, a scope is `local`."""
+    """Return a test for plugins of scope `global`; an unreported scope is `local`."""
     return cache(
         lambda name: any(short_name(name) in reported(n, SHARED) for n in view.nodes())
     )
@@ -137,11 +139,11 @@ def can_abandon(spec: ServiceSpec, node: Node | None) -> bool:
 
 
 def is_abandoned(view: View, spec: ServiceSpec, node: NodeID, hostname: str) -> bool:
-    """Whether a service does without its volumes on a host.
+    """Whether a service has abandoned its volumes on a node.
 
-    The label alone is not enough: one that was forgotten, or that a rollback brings back, must
-    not take a service away from a host that works.
+    The label alone is not enough: a forgotten label, or one restored by a rollback, must not
+    move a service off a healthy node.
     """
     hosts, known = shoal_labels.abandoned_hosts(spec.labels), view.node(node)
     names = (node, hostname, known.hostname if known is not None else "")
-    return any(each.lower() in hosts for each in names) and can_abandon(spec, known)
+    return any(name.lower() in hosts for name in names) and can_abandon(spec, known)

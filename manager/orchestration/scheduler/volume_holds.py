@@ -1,4 +1,4 @@
-"""Stops the tasks that mount a held volume; their successors wait until the hold ends. Pure."""
+"""Volume holds: stops the tasks that use a volume until the hold is released. Pure."""
 
 from datetime import datetime
 
@@ -32,7 +32,7 @@ def anonymous_volumes(view: View, task: Task, node: NodeID) -> set[str]:
 
 
 def users_of(view: View, volumes: tuple[str, ...], node: NodeID) -> list[Task]:
-    """Return the tasks that a node was given, that have not ended and mount one of these."""
+    """Return a node's assigned, unfinished tasks that mount any of these volumes."""
     return [
         task
         for task in view.tasks_of_node(node)
@@ -43,7 +43,7 @@ def users_of(view: View, volumes: tuple[str, ...], node: NodeID) -> list[Task]:
 
 
 def why_held(view: View, task: Task, node: NodeID) -> str | None:
-    """Say for which copy a task has to wait on a node."""
+    """Return why a task must wait for a volume copy on a node, if it must."""
     for hold in view.all_keyed(VolumeHold):
         if node in hold.nodes and (held := mounted_volumes(view, task, node) & {*hold.volumes}):
             return f"waits while volume {min(held)} is copied"
@@ -51,7 +51,7 @@ def why_held(view: View, task: Task, node: NodeID) -> str | None:
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Stop the users of one hold's volumes, say when they have ended, and let it expire."""
+    """Stop the tasks using a hold's volumes, mark it stopped, and expire it."""
     del ids
     hold = view.keyed(VolumeHold, key)
     if hold is None:
@@ -60,7 +60,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return Decision(groups=(Group((Delete(hold),), "the hold was not renewed"),))
     reason = f"volume {', '.join(hold.volumes)} is copied"
     users = [task for node in hold.nodes for task in users_of(view, hold.volumes, node)]
-    if users and hold.stopped:  # a leader of an earlier version has started one meanwhile
+    if users and hold.stopped:  # a leader of an earlier version has started a task
         return Decision(groups=(Group((Delete(hold),), "the hold was broken"),))
     changes = [
         Update(replace(task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=reason))
@@ -69,4 +69,6 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     ]
     if not users and not hold.stopped:
         changes.append(Update(replace(hold, stopped=True)))
-    return Decision(groups=tuple(Group((one,), reason) for one in changes), wake_at=hold.until)
+    return Decision(
+        groups=tuple(Group((change,), reason) for change in changes), wake_at=hold.until
+    )

@@ -1,13 +1,13 @@
-"""The hosts on which a task finds the data of its local volumes. Pure.
+"""Finds the nodes that have the data of a task's local volumes. Pure.
 
-A slot that has used a volume returns to that host, or waits. One that is new to a volume goes
-where the other slots of its service use it, else where other services do, else to a host that
-reports it. Only if its spec rules all of those out does it get a new volume elsewhere.
+A slot that has used a volume returns to that node, or waits. A slot that is new to a volume
+goes where the other slots of its service use it, else where other services do, else to a node
+that reports it. It gets a new volume elsewhere only if its spec rules out all of those.
 
 No task goes to a node whose copy of its volume is outdated.
 
-A host with another replica attracts it only under the label `shoal.volumes.share`: stacks for
-Swarm count on replicas being spread, each with its host's volume.
+Replicas share a node's volume only with the label `shoal.volumes.share`: Swarm stacks rely on
+replicas being spread, each with its node's own volume.
 """
 
 from collections import defaultdict
@@ -40,7 +40,7 @@ _NAMED_HOSTS = 3
 
 
 class VolumeHosts:
-    """Where volumes are, during one scheduling pass; tasks about to start count too."""
+    """Volume locations during one scheduling pass, including tasks about to start."""
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -69,7 +69,7 @@ class VolumeHosts:
                     self.add(task)
 
     def add(self, task: Task) -> None:
-        """Count a task on its node, or on the host that it waits for."""
+        """Count a task on its node, or on the node that it is waiting for."""
         service = task.service_spec.name
         for volume in pinned_volumes(self._view, task) if task.slot else ():
             host = task.node_id or self._claimed_host(task, volume)
@@ -78,14 +78,14 @@ class VolumeHosts:
                 self._occupied[volume, service].add(host)
 
     def required(self, task: Task, *, spreads: bool) -> HostsByVolume:
-        """Return for each volume that exists already the hosts on which the task may use it.
+        """Return, for each existing volume, the nodes on which the task may use it.
 
-        `spreads`: its spec wants replicas on different hosts, each with a volume of its own.
+        `spreads`: its spec asks for replicas on different nodes, each with its own volume.
         """
         volumes = pinned_volumes(self._view, task)
-        found = {each: self._hosts_with(each, task, spreads=spreads) for each in volumes}
+        found = {name: self._hosts_with(name, task, spreads=spreads) for name in volumes}
         required = {volume: hosts for volume, hosts in found.items() if hosts}
-        # Anonymous volumes hold a task only while their node can run it.
+        # Anonymous volumes pin a task only while their node can run it.
         adopted = adopted_volumes(self._view, self._view.service(task.service_id))
         if adopted is not None and all(adopted.node_id in at for at in required.values()):
             spec, node = current_spec(self._view, task), self._view.node(adopted.node_id)
@@ -94,7 +94,7 @@ class VolumeHosts:
         return required
 
     def why_outdated(self, task: Task, node: NodeID) -> str:
-        """Say which of the task's volumes is an outdated copy on a node; "" if none is."""
+        """Return why a node's copy of the task's volume is outdated; "" if none is."""
         for volume in pinned_volumes(self._view, task) if self._outdated else ():
             if (copy := self._outdated.get((node, volume))) is not None:
                 where = join((volume, "--node", self._hostnames[node]))
@@ -107,21 +107,24 @@ class VolumeHosts:
         return ""
 
     def preferred(self, task: Task, nodes: Sequence[Node]) -> Sequence[Node]:
-        """Return those nodes to which the other services with the task's volumes can follow."""
+        """Return the nodes that also suit the other services using the task's volumes."""
         for volume in pinned_volumes(self._view, task):
             for spec in self._specs[volume]:
                 if spec.name == task.service_spec.name:
                     continue
-                nodes = [each for each in nodes if meets_constraints(spec, each)]
+                nodes = [node for node in nodes if meets_constraints(spec, node)]
                 for other in local_volumes(spec, self._is_shared):
                     if hosts := self._in_use(other) or self._reported[other]:
-                        nodes = [each for each in nodes if each.id in hosts]
+                        nodes = [node for node in nodes if node.id in hosts]
         return nodes
 
     def explain(
         self, task: Task, required: HostsByVolume, refusals: Mapping[NodeID, str]
     ) -> str:
-        """Say why a task waits, and how to let it go. `refusals`: of hosts with all volumes."""
+        """Explain why a task waits and how to unblock it.
+
+        `refusals` covers the nodes that have all its volumes.
+        """
         if refusals:
             places = [f"{self._hostnames[n]} ({refusals[n]})" for n in sorted(refusals)]
             why = f"waits for volume {', '.join(required)} on {_either(places)}"
@@ -151,17 +154,17 @@ class VolumeHosts:
     def known_hosts(
         self, volume: str, spec: ServiceSpec, occupied: Set[NodeID] = frozenset()
     ) -> frozenset[NodeID]:
-        """Return the hosts on which a service would find a volume, except `occupied` ones."""
+        """Return the nodes on which a service would find a volume, except `occupied`."""
         for hosts in (
             self._used[volume][spec.name],
             self._in_use(volume),
             self._reported[volume],
         ):
             usable = frozenset(
-                each
-                for each in hosts - occupied
-                if self._counts(each, volume, spec)
-                and ((node := self._view.node(each)) is None or meets_constraints(spec, node))
+                host
+                for host in hosts - occupied
+                if self._counts(host, volume, spec)
+                and ((node := self._view.node(host)) is None or meets_constraints(spec, node))
             )
             if usable:
                 return usable
@@ -182,33 +185,33 @@ class VolumeHosts:
         return self._host_of(claim) if claim is not None else None
 
     def _host_of(self, claim: VolumeClaim) -> NodeID:
-        """Return a claim's node, or the new one of its host if that has joined again."""
+        """Return a claim's node, or its new node ID if the host has rejoined."""
         if self._view.node(claim.node_id) is not None:
             return claim.node_id
         same = (n for n in self._reported[claim.volume] if self._hostnames[n] == claim.hostname)
         return min(same, default=claim.node_id)
 
     def _names(self, hosts: Iterable[NodeID]) -> list[str]:
-        return sorted(self._hostnames[each] for each in hosts)
+        return sorted(self._hostnames[host] for host in hosts)
 
 
 def pinned_volumes(view: View, task: Task) -> tuple[str, ...]:
-    """Return the volumes that tie a task to hosts."""
+    """Return the volumes that pin a task to nodes."""
     return volumes_of_task(task, current_spec(view, task), shared_plugins(view))
 
 
 def has_local_data(view: View, task: Task) -> bool:
-    """Whether a task has named or anonymous volumes that it should find again."""
+    """Whether a task has named or anonymous volumes that it must reuse."""
     return bool(
         pinned_volumes(view, task) or adopted_volumes(view, view.service(task.service_id))
     )
 
 
 def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
-    """Say which copy, or earlier task of the slot, may still use the task's volumes on a node.
+    """Return which volume copy or earlier task may still use the task's volumes.
 
-    The orchestrator holds a task only for the one that it replaces: not for one on a host that
-    was down, of a slot that was scaled away, or of a removed service with the same name.
+    The orchestrator makes a task wait only for the task that it replaces: not for one on a node
+    that was down, in a slot that was scaled away, or of a removed service with the same name.
     """
     if held := why_held(view, task, node):
         return held
@@ -236,7 +239,7 @@ def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
 
 
 def current_spec(view: View, task: Task) -> ServiceSpec:
-    """Return the service's spec: a change of its labels replaces no task."""
+    """Return the service's current spec, since label changes replace no task."""
     service = view.service(task.service_id)
     return service.spec if service is not None else task.service_spec
 

@@ -7,11 +7,11 @@ from shoal.model.volumes.locations import NodeVolumeDetails, VolumeDetails
 
 
 def details_of(view: View, node: NodeID) -> VolumeDetails | None:
-    """Return None for an agent of a version before 0.3."""
+    """Return a node's volume details; None for an agent older than 0.3."""
     known = view.keyed(NodeVolumeDetails, node)
     return known.details if known is not None else None
 
 
 def node_of_copy(view: View, node: NodeID, hostname: str) -> Node | None:
-    """Return the node, or the new one of its host if that was removed and has joined again."""
+    """Return the node, or its new node if the host was removed and has rejoined."""
     return view.node(node) or next((n for n in view.nodes() if n.hostname == hostname), None)
