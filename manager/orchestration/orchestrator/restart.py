@@ -1,8 +1,8 @@
 """Restarts: replace tasks of a slot that ended, or whose node is lost or drained. Pure.
 
-Each service mode calls `heal` for every slot that it keeps. `decide` is the decider that starts
-held tasks: their restart delay must be over, and the task that they replace must have stopped.
-That one gets the stop grace period that its user set; if its node is down, nobody waits for it.
+Each service mode calls `heal` for every slot that it keeps. `decide` starts held (READY) tasks
+once their restart delay is over and the task that they replace has stopped. The old task gets
+its stop grace period, unless its node is down.
 """
 
 from collections.abc import Sequence
@@ -41,13 +41,14 @@ from shoal.model.objects import Task
 from shoal.model.states import Availability, TaskState, ended_with_host
 
 STOP_MARGIN = timedelta(seconds=45)
-"""How long after its stop grace period a task may take to end: until no host sends it requests,
-until SIGKILL has worked, and until a busy agent has reported the end."""
+"""Extra time for a task to end beyond its stop grace period: for connection draining, for
+SIGKILL to take effect, and for a busy agent to report the exit.
+"""
 TOO_MANY = "one task too many in its slot"
 
 
 def heal(make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]) -> list[Group]:
-    """Return the changes that a slot needs now so that it has a running task; often none."""
+    """Return the changes, if any, that give a slot a running task."""
     if awaits_report_until(make, tasks) is not None:
         return []
     lost = lost_task_to_keep(make, tasks)
@@ -60,7 +61,7 @@ def heal(make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]) -> list[Grou
 def _heal_tasks(make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]) -> list[Group]:
     delayed = [task for task in tasks if _is_in_restart_delay(task, make.now)]
     if any(task.wanted and not task.ended for task in tasks):
-        # An outdated one is not tried again while another task of the slot lives.
+        # An outdated task is not retried while another task of the slot is alive.
         delayed = [task for task in delayed if not make.is_outdated(task)]
     tasks = [task for task in tasks if task not in delayed]
     to_stop = tasks_to_stop(make, tasks)
@@ -73,7 +74,7 @@ def _heal_tasks(make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]) -> li
 def _replace_ended_or_lost(
     make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task], delayed: Sequence[Task]
 ) -> list[Group]:
-    """Replace the slot's tasks that ended, or whose node cannot keep them."""
+    """Replace the slot's tasks that ended or must leave their node."""
     wanted = [task for task in tasks if task.wanted]
     leaving = [task for task in wanted if _must_leave_node(make.view, task)]
     dead = [task for task in wanted if task.ended and task not in leaving]
@@ -90,9 +91,9 @@ def _replace_ended_or_lost(
 
 
 def _is_in_restart_delay(task: Task, now: datetime) -> bool:
-    """Whether the task failed before its restart delay was over; the rest of the delay is kept.
+    """Whether the task failed during its restart delay, which then still applies.
 
-    Otherwise a task that fails already while it is prepared would be tried again without delay.
+    Otherwise a task that fails during preparation would be retried without delay.
     """
     held = task.desired_state is TaskState.READY and task.ended
     return held and _end_of_delay(task, now) > now
@@ -113,7 +114,7 @@ def _must_leave_node(view: View, task: Task) -> bool:
 def _finish_replacement(
     make: TaskMaker, slot_key: SlotKey, tasks: Sequence[Task]
 ) -> list[Group]:
-    """Clear ended tasks beside a living one; if that is outdated, try its replacement again."""
+    """Stop ended tasks next to a live one. If that one is outdated, retry its replacement."""
     dead = [task for task in tasks if task.wanted and task.ended]
     if not dead:
         return []
@@ -133,9 +134,9 @@ def _finish_replacement(
 def _move_to_other_node(
     make: TaskMaker, slot_key: SlotKey, leaving: Sequence[Task], dead: Sequence[Task]
 ) -> list[Group]:
-    """Replace tasks on another node at once.
+    """Replace tasks on another node immediately.
 
-    The restart policy does not apply, since no task ended by itself.
+    The restart policy does not apply, since no task exited on its own.
     """
     newest = max(leaving, key=creation_order)
     why = why_it_must_leave(make.view, newest) or ""
@@ -156,10 +157,10 @@ def _replace_start_first(
     running: Task,
     delayed: Sequence[Task],
 ) -> list[Group]:
-    """Replace a task that has to leave its node, but let it run until the new one does.
+    """Replace a task that must leave its node, keeping it until the new one runs.
 
-    If a replacement has failed before, the restart policy decides and its delay applies.
-    Otherwise replacements would follow each other as fast as they fail.
+    If a replacement has already failed, the restart policy and its delay apply. Otherwise
+    replacements would be created as fast as they fail.
     """
     why = why_it_must_leave(make.view, running) or ""
     changes: list[Change] = [
@@ -182,7 +183,7 @@ def _replace_start_first(
 
 
 def _task_to_keep_meanwhile(make: TaskMaker, leaving: Sequence[Task]) -> Task | None:
-    """Return the task that runs until its replacement does, if the order is start-first."""
+    """Return the task to keep running during a start-first move, if any."""
     if not moves_start_first(make.service.spec):
         return None
     running = [
@@ -198,13 +199,13 @@ def _restart(
 ) -> list[Group]:
     """Replace the last ended task after the restart delay, if the restart policy allows it.
 
-    The last one is the newest, but an up-to-date task comes before an outdated one.
+    The newest task is chosen, preferring up-to-date tasks over outdated ones.
     """
     newest = max(dead, key=lambda task: (not make.is_outdated(task), creation_order(task)))
     changes: list[Change] = [make.stop(task, "ended") for task in dead]
     if may_restart(newest, tasks):
         delay = restart_rule(newest.service_spec).delay
-        # The delay slows crash loops down; after a reboot there is none.
+        # The delay throttles crash loops, so it is skipped after a reboot.
         has_rebooted = (
             ended_with_host(newest.status.err) and newest.created_at + delay <= make.now
         )
@@ -219,7 +220,8 @@ def _restart(
             )
         )
     elif not is_finished(tasks):
-        # It has outlived its successors. As the slot's last tasks, they would cause a restart.
+        # Remove the successors that it outlived: as the slot's last tasks, they would cause a
+        # restart.
         changes.extend(
             make.remove(task, "the task that it was to replace has ended")
             for task in tasks
@@ -240,7 +242,7 @@ def _is_on_drained_node(view: View, task: Task) -> bool:
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Start the service's held tasks that are due, or return when the next one is."""
+    """Start the service's held tasks that are due, and schedule the next wake-up."""
     del ids
     service = ServiceID(key)
     groups: list[Group] = []
@@ -259,7 +261,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 
 def _earliest_start(view: View, task: Task, now: datetime) -> datetime:
-    """Return the earliest time at which a held task may start, as far as is known now."""
+    """Return the earliest start time of a held task, given the current state."""
     earliest = _end_of_delay(task, now)
     before = view.task(task.replaces) if task.replaces is not None else None
     if before is None or not stopping(before) or unreachable(view, before):

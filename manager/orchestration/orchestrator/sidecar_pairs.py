@@ -1,4 +1,4 @@
-"""When a sidecar's task follows a new task of its owner, and what waits for that. Pure.
+"""Decides when a sidecar is replaced to follow its owner's new task. Pure.
 
 `decide`, keyed by task, deletes the record of a pair when the sidecar's task is deleted.
 """
@@ -36,8 +36,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 def why_it_follows_owner(view: View, task: Task) -> str | None:
     """Return why a sidecar's task has to be replaced because of its owner, if so.
 
-    A start-first sidecar gets its new task at once. Any other runs on until the owner's new
-    task can be joined, and a job until its owner's task stops.
+    A start-first sidecar is replaced immediately. Other sidecars keep running until the owner's
+    new task can be joined, and jobs until the owner's task stops.
     """
     if not is_sidecar(task.service_spec):
         return None
@@ -55,7 +55,7 @@ def why_it_follows_owner(view: View, task: Task) -> str | None:
 
 
 def would_share_ports(view: View, service: ServiceID, slot: int, node: str) -> bool:
-    """Whether a slot's new task would run in the same network namespace as its running one."""
+    """Whether a slot's new task would share the network namespace of its running one."""
     for task in view.tasks_of_service(service):
         is_in_slot = task.slot == slot and node in ("", task.node_id)
         runs = task.wanted and task.status.state is TaskState.RUNNING
@@ -66,9 +66,9 @@ def would_share_ports(view: View, service: ServiceID, slot: int, node: str) -> b
 
 
 def is_kept_for_sidecars(view: View, owner: Task) -> bool:
-    """Whether a replaced task runs on, because a sidecar in it has no running successor yet.
+    """Whether a replaced owner keeps running until its sidecars' successors run.
 
-    A successor that has failed or finds no room is not waited for.
+    A successor that has failed or cannot be scheduled is not waited for.
     """
     name = owner.service_spec.name
     for service in network_sidecars(view, name):
@@ -87,9 +87,9 @@ def is_kept_for_sidecars(view: View, owner: Task) -> bool:
 
 
 def is_kept_for_owner(view: View, task: Task) -> bool:
-    """Whether a replaced sidecar runs on, because its owner's successor is not ready yet.
+    """Whether a replaced sidecar keeps running until its owner's successor is ready.
 
-    Until then requests reach the old owner's address, where this task may be what listens.
+    Until then requests go to the old owner's IP address, where this task may be the listener.
     """
     name = network_owner(task.service_spec)
     if not name or why_owner_is_gone(view, task) or not _starts_first(view, task):
@@ -101,7 +101,7 @@ def is_kept_for_owner(view: View, task: Task) -> bool:
 
 
 def sidecars_stop_time(view: View, owner: Task) -> timedelta:
-    """Return how long the sidecars may take that stop before this task does."""
+    """Return the total stop time of the sidecars that must stop before this task."""
     if not view.sidecars_of(owner.service_spec.name):
         return timedelta()
     specs = (service.spec for service in linked_services(view, owner.service_spec))
@@ -115,7 +115,7 @@ def _has_outcome(successor: Task) -> bool:
 
 
 def _starts_first(view: View, task: Task) -> bool:
-    """The tasks of a global service are not moved, so they always stop first."""
+    """Whether the task is replaced start-first. Global tasks always stop first."""
     service = view.service(task.service_id)
     if service is None or not task.slot:
         return False

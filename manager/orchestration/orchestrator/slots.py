@@ -1,7 +1,7 @@
-"""Groups tasks by slot and answers questions about a slot's tasks. Pure.
+"""Groups tasks by slot, and provides queries on a slot's tasks. Pure.
 
-A slot is a number of a replicated service, or a node of a global one. Called by the deciders of
-the service modes, the updater and the reaper.
+A slot is a replica number in a replicated service, or a node in a global one. Called by the
+deciders of the service modes, the updater and the reaper.
 """
 
 from collections.abc import Iterable, Sequence
@@ -55,18 +55,18 @@ def creation_order(task: Task) -> tuple[object, str]:
 
 
 def ended_by_itself(task: Task) -> bool:
-    """Whether the task completed, failed or was rejected: not stopped, not powered off."""
+    """Whether the task completed, failed or was rejected, other than by a power loss."""
     return task.status.state in _BY_ITSELF and not ended_with_host(task.status.err)
 
 
 def ended_with_owner(task: Task) -> bool:
-    """Whether a wanted sidecar was stopped by its agent, since its owner's container ended."""
+    """Whether a wanted sidecar was stopped because its owner's container exited."""
     is_stopped = task.status.state is TaskState.SHUTDOWN
     return is_stopped and task.wanted and is_sidecar(task.service_spec)
 
 
 def stopping(task: Task) -> bool:
-    """Whether the task is to stop but may still run."""
+    """Whether the task should stop but may still be running."""
     return not task.wanted and not task.ended and task.status.state >= TaskState.ASSIGNED
 
 
@@ -89,16 +89,16 @@ def why_it_must_leave(view: View, task: Task) -> str | None:
 
 
 def _never_accepted(node: Node, task: Task) -> bool:
-    """Whether the node lost its session before its agent reported that it has the task.
+    """Whether the node lost its session before its agent accepted the task.
 
-    Such a task can be moved at once, without waiting until the node is down. The agent may
-    have begun with it all the same, and stops it when it is back.
+    Such a task can be moved immediately, without waiting until the node is down. If the agent
+    did start it, the agent stops it after reconnecting.
     """
     return node.lost_since is not None and task.status.state <= TaskState.ASSIGNED
 
 
 def unreachable(view: View, task: Task) -> bool:
-    """Whether no agent can stop the task now: its node is down, removed or never took it."""
+    """Whether no agent can stop the task: its node is down, gone or never accepted it."""
     node = view.node(task.node_id) if task.node_id is not None else None
     return node is None or node.state is NodeState.DOWN or _never_accepted(node, task)
 
@@ -111,7 +111,7 @@ def name_of(node: Node) -> str:
 def may_restart(task: Task, history: Sequence[Task]) -> bool:
     """Whether the restart policy allows a new task after the end of `task`.
 
-    Attempts are the slot's earlier tasks of the same spec version that ended by themselves,
+    Attempts are the slot's earlier tasks of the same spec version that exited on their own
     within the policy's window. Tasks that were stopped, or ended with their host, do not count.
     """
     if (ended_with_host(task.status.err) or ended_with_owner(task)) and task.wanted:
@@ -143,8 +143,8 @@ def may_restart(task: Task, history: Sequence[Task]) -> bool:
 def last_task(tasks: Sequence[Task]) -> Task | None:
     """Return the task whose end decides whether the slot is finished.
 
-    That is the newest one that is not to be removed; or the one that it was to replace, if that
-    ran on and ended later.
+    That is the newest task not marked for removal, or the task it was meant to replace if that
+    one ended later.
     """
     kept = [task for task in tasks if task.desired_state < TaskState.REMOVE]
     if not kept:
@@ -160,16 +160,17 @@ def last_task(tasks: Sequence[Task]) -> Task | None:
 def is_finished(tasks: Sequence[Task]) -> bool:
     """Whether the slot's last task has ended and the restart policy allows no other.
 
-    A slot that version 0.2 gave up after a power cut stays finished: an upgrade reruns no job.
+    A slot that version 0.2 abandoned after a power loss stays finished, so an upgrade reruns no
+    job.
     """
     last = last_task(tasks)
     return last is not None and last.status.state in _BY_ITSELF and not may_restart(last, tasks)
 
 
 class OutdatedTasks(msgspec.Struct):
-    """Finds the tasks that must be replaced because the service's spec changed since.
+    """Finds the tasks that must be replaced because the service's spec has changed.
 
-    Made for one decision; compares each spec version only once.
+    Valid for one decision; caches the comparison for each spec version.
     """
 
     view: View
@@ -203,7 +204,10 @@ class OutdatedTasks(msgspec.Struct):
 
 
 def compare_specs(old: ServiceSpec, new: ServiceSpec) -> tuple[bool, bool]:
-    """Return whether both specs make equal tasks, and whether only their constraints differ."""
+    """Compare specs.
+
+    Return whether their tasks are equal, and whether they are equal apart from constraints.
+    """
     if endpoint_of(old) != endpoint_of(new):
         return False, False
     if run_options(old.labels) != run_options(new.labels):
@@ -217,7 +221,7 @@ def compare_specs(old: ServiceSpec, new: ServiceSpec) -> tuple[bool, bool]:
 def comparable_template(spec: ServiceSpec) -> TaskSpec:
     """Return the task template with its mounts sorted.
 
-    Their order means nothing, and each `docker service update` sorts them by source.
+    Mount order is irrelevant, and each `docker service update` sorts them by source.
     """
     template, container = spec.task_template, spec.task_template.container_spec
     if container is None or len(container.mounts) < 2:

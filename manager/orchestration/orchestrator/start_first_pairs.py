@@ -1,9 +1,9 @@
-"""Slots with more than one wanted task: which one runs, which one replaces it, which ones stop.
+"""Decides which tasks to keep or stop in a slot with more than one wanted task.
 
-Pure. Called by `restart.heal`. A slot has at most two wanted tasks: one that runs and, for a
-start-first update or a drained node, the one that replaces it as soon as it runs too. A running
-task that is up to date and can stay on its node needs no replacement, so an update that is
-taken back does not disturb it, nor does a successor that was created while its node was down.
+Pure. Called by `restart.heal`. A slot has at most two wanted tasks: the running one and, during
+a start-first update or a drain, its replacement. A running task that is up to date and can stay
+on its node needs no replacement, so it is not disturbed by a reverted update, or by a successor
+created while its node was down.
 """
 
 from collections.abc import Mapping, Sequence
@@ -26,17 +26,17 @@ from shoal.model.states import TaskState
 
 
 def is_running(make: TaskMaker, task: Task) -> bool:
-    """Whether the task runs, as far as is known, on a node that can be reached."""
+    """Whether the task was last reported running, on a reachable node."""
     return task.status.state is TaskState.RUNNING and not unreachable(make.view, task)
 
 
 def can_stay(make: TaskMaker, task: Task) -> bool:
-    """Whether a living task is up to date and its node can keep it."""
+    """Whether a live task is up to date and can stay on its node."""
     return not make.is_outdated(task) and why_it_must_leave(make.view, task) is None
 
 
 def tasks_to_stop(make: TaskMaker, tasks: Sequence[Task]) -> Mapping[TaskID, str]:
-    """Return the living tasks that the slot does not need, each with the reason to stop it."""
+    """Return the slot's surplus live tasks, each with the reason to stop it."""
     living = [task for task in tasks if task.wanted and not task.ended]
     if len(living) < 2:
         return {}
@@ -66,7 +66,7 @@ def _running_task(make: TaskMaker, living: Sequence[Task]) -> Task | None:
 
 
 def _next_task(make: TaskMaker, living: Sequence[Task], running: Task | None) -> Task | None:
-    """Return the task that is to run next; None if the running one needs no replacement."""
+    """Return the replacement task to keep; None if the running one needs none."""
     if running is not None and can_stay(make, running):
         return None
     next_task = max(
@@ -87,10 +87,10 @@ def _next_task(make: TaskMaker, living: Sequence[Task], running: Task | None) ->
 
 
 def _may_join(make: TaskMaker, task: Task, running: Task) -> bool:
-    """Whether the task may go on beside the running one.
+    """Whether the task may continue alongside the running one.
 
-    A successor that still waits when the old task's node returns could be placed on that node,
-    and use the same volumes. A stop-first update replaces the old task in its turn instead.
+    A successor that is still pending when the old task's node returns could be placed on that
+    node and use the same volumes. A stop-first update replaces the old task later instead.
     """
     return (
         task.status.state >= TaskState.ASSIGNED

@@ -1,13 +1,13 @@
 """Rolling updates and rollbacks: decides the next step. Pure.
 
 Keyed by service; called when the service or its tasks change, after the service's mode.
-Progress is stored in `Service.update`, what users see in `Service.update_status`. If a user
-changes the service, `manager.control` sets `update_status` to None (ROLLBACK_STARTED for a
-rollback), and the update starts again but keeps watching the slots that it has begun.
+Progress is stored in `Service.update`, and the user-visible status in `Service.update_status`.
+If a user changes the service, `manager.control` sets `update_status` to None (ROLLBACK_STARTED
+for a rollback), and the update restarts but keeps monitoring the slots already started.
 
 A slot is busy until its new task runs, has ended or has missed the deadline, and then for
-`Delay`; `Parallelism` slots are busy at a time. Early ends and missed deadlines are failures.
-The service's own change is written first, so that every slot being updated is on record; an
+`Delay`; `Parallelism` slots are busy at a time. Early exits and missed deadlines are failures.
+The service's own change is written first, so that every slot being updated is recorded; an
 entry whose task was never created is dropped later.
 """
 
@@ -49,8 +49,9 @@ from shoal.model.states import FailureAction, TaskState, UpdateState
 TasksBySlot = dict[SlotKey, list[Task]]
 _IN_PROGRESS = frozenset({UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED})
 CHECK_INTERVAL = timedelta(seconds=30)
-"""How often to look at a task past its deadline that waits for its health check: if its start
-fails, no event calls the decider."""
+"""The polling interval for an overdue task that awaits its health check: if its start fails, no
+event triggers the decider.
+"""
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -77,7 +78,7 @@ def _is_in_progress(service: Service) -> bool:
 
 
 def _superseded(service: Service, progress: UpdateProgress) -> bool:
-    """Whether a user's change or an automatic rollback has replaced the update in progress."""
+    """Whether a user's change or an automatic rollback superseded the current update."""
     return service.update_status is None or progress.spec_version != service.spec_version
 
 
@@ -88,9 +89,9 @@ def _still_watched_slots(
     outdated: TasksBySlot,
     now: datetime,
 ) -> tuple[UpdatedSlot, ...]:
-    """Return the slots of the previous update that are still watched: their task is up to date.
+    """Return the previous update's slots whose tasks are up to date, to keep monitoring.
 
-    A task that had missed its deadline gets its whole time again.
+    A task that had missed its deadline gets a new one.
     """
     if progress is None:
         return ()
@@ -123,7 +124,7 @@ def _begin(
 
 
 def _outdated_slots(view: View, service: Service, tasks_by_slot: TasksBySlot) -> TasksBySlot:
-    """Return the slots to update: without an up-to-date task, or with one that cannot start."""
+    """Return the slots that have no up-to-date task, or one that cannot start."""
     outdated_tasks = OutdatedTasks(view, service)
     updatable = _Updatable(view, service)
     found: TasksBySlot = {}
@@ -163,7 +164,7 @@ def _has_finished_this_version(service: Service, tasks: Sequence[Task]) -> bool:
 
 
 class _Updatable:
-    """Tells on which nodes a global service's task is updated now: those that get new tasks."""
+    """Whether a global service's task on a node is updated now: only if it accepts tasks."""
 
     def __init__(self, view: View, service: Service) -> None:
         self._view = view
@@ -220,10 +221,10 @@ class _Step:
         status = service.update_status
         return Group((Update(changed),), reason=status.message if status is not None else "")
 
-    # -- slots that were begun -----------------------------------------------------------------
+    # -- slots in progress ----
 
     def _watch(self) -> tuple[tuple[UpdatedSlot, ...], tuple[TaskID, ...]]:
-        """Return the slots to watch further, and all tasks that failed so far."""
+        """Return the slots to keep monitoring, and all tasks that have failed so far."""
         failed = dict.fromkeys(self._progress.failed)
         kept: list[UpdatedSlot] = []
         for slot in map(self._by_own_clock, self._progress.slots):
@@ -253,9 +254,9 @@ class _Step:
         if task is None or slot_key_of(task) in self._outdated_slots:
             return ()
         successors = [
-            one
-            for one in self._make.view.tasks_of_service(task.service_id)
-            if not self._is_replaced(one) and slot_key_of(one) == slot_key_of(task)
+            candidate
+            for candidate in self._make.view.tasks_of_service(task.service_id)
+            if not self._is_replaced(candidate) and slot_key_of(candidate) == slot_key_of(task)
         ]
         successor = max(successors, key=creation_order, default=None)
         return (
@@ -300,7 +301,7 @@ class _Step:
                 found.append(slot.settled_at + self._rule.delay)
         return [instant for instant in found if instant > self._now]
 
-    # -- slots to begin ------------------------------------------------------------------------
+    # -- starting slots ----
 
     def _begin_slots(
         self, watched: Sequence[UpdatedSlot]
@@ -328,7 +329,7 @@ class _Step:
         return tuple(slots), groups
 
     def _replace(self, slot_key: SlotKey, tasks: Sequence[Task]) -> tuple[TaskID, Group]:
-        """Create a slot's new task, and stop the old ones unless one runs on (start-first)."""
+        """Create a slot's new task and stop the old ones, keeping one if start-first."""
         wanted = [task for task in tasks if task.wanted]
         running = [task for task in wanted if task.status.state is TaskState.RUNNING]
         start_first = starts_first(self._make.view, self._service, slot_key)
@@ -350,7 +351,7 @@ class _Step:
             if running:
                 before = running[-1]
             created = self._make.create(slot_key, before, reason="update")
-        # Start-first stops them only because none of them runs: the commit checks that again.
+        # Start-first stops them only because none is running; the commit rechecks that.
         unreported = tuple(task.id for task in wanted) if start_first and not running else ()
         group = Group(
             (*changes, created),
@@ -360,7 +361,7 @@ class _Step:
         )
         return TaskID(created.object.id), group
 
-    # -- ends ----------------------------------------------------------------------------------
+    # -- completion ----
 
     def _complete(self) -> Service:
         state, message = UpdateState.COMPLETED, "update completed"
@@ -380,7 +381,7 @@ class _Step:
         return msgspec.structs.replace(self._service, update=update, update_status=status)
 
     def _apply_failure_action(self, task: TaskID) -> Service | None:
-        """Return the service with its update paused or rolled back; None if it goes on."""
+        """Return the service with its update paused or rolled back; None to continue."""
         why = f"due to failure or early termination of task {task}"
         if self._rule.failure_action is FailureAction.CONTINUE:
             return None
@@ -408,14 +409,14 @@ class _Step:
 
 
 def next_deadline(view: View, service: Service) -> datetime | None:
-    """Return when the next new task of an update in progress is too late."""
+    """Return the earliest deadline among the new tasks of an update in progress."""
     slots = service.update.slots if service.update and _is_in_progress(service) else ()
     rule = rule_of(service)
     return min((_deadline(view, rule, s) for s in slots if s.settled_at is None), default=None)
 
 
 def _deadline(view: View, rule: UpdateRule, slot: UpdatedSlot) -> datetime:
-    """Return the deadline of a slot's new task; it includes the old one's time to stop."""
+    """Return the deadline of a slot's new task, including the old task's stop time."""
     task = view.task(slot.task)
     if rule.strict or task is None:
         return slot.begun_at + rule.deadline
@@ -425,20 +426,20 @@ def _deadline(view: View, rule: UpdateRule, slot: UpdatedSlot) -> datetime:
 
 
 def _last_progress_at(task: Task) -> datetime:
-    """Return when the agent last reported progress, as it does each minute of an image pull."""
+    """Return the time of the agent's last progress report (each minute of a pull)."""
     return task.status.timestamp if task.status.state >= TaskState.PREPARING else EPOCH
 
 
 def _awaits_health_check(task: Task) -> bool:
-    """Whether the task has started and waits for its health check, which ends the wait.
+    """Whether the task has started and awaits its health check, which has a timeout.
 
-    Only the agent knows how long that may take, since an image can bring its own health check.
+    Only the agent knows that timeout, since an image can define its own health check.
     """
     return task.status.state is TaskState.STARTING and not task.status.err
 
 
 def _missing_reference(view: View, spec: ServiceSpec) -> str:
-    """Return the name of something that a spec refers to and that no longer exists, or ""."""
+    """Return the name of an object in the spec that no longer exists, or ""."""
     for wanted in spec.task_template.networks:
         network = view.network(NetworkID(wanted.target))
         if wanted.target != HOST_NETWORK and (network is None or network.pending_delete):

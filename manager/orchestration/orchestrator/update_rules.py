@@ -1,4 +1,4 @@
-"""Which of a service's update and rollback settings apply now. Pure."""
+"""Selects the update or rollback settings that currently apply to a service. Pure."""
 
 from manager.orchestration.orchestrator.sidecar_pairs import would_share_ports
 from manager.orchestration.orchestrator.slots import SlotKey
@@ -30,8 +30,8 @@ def rule_of(service: Service) -> UpdateRule:
 def starts_first(view: View, service: Service, slot_key: SlotKey) -> bool:
     """Whether the order is start-first and the new task can start while the old one runs.
 
-    On a global service both would need the same fixed host-mode port. A task that adopts
-    anonymous volumes would use the same files, a sidecar in the same task the same ports.
+    In a global service both would need the same fixed host-mode port. A task that adopts
+    anonymous volumes would share files, and a sidecar of the same owner task would share ports.
     """
     if rule_of(service).order is not UpdateOrder.START_FIRST or adopted_volumes(view, service):
         return False

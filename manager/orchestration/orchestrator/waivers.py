@@ -1,8 +1,7 @@
-"""Constraints that do not stop a task, because a restore has made them false. Pure.
+"""Waivers that keep tasks running when a restore invalidates their constraints. Pure.
 
-A restore takes the role from managers that do not answer, and from every node the labels that
-it was given since the backup. A waiver lasts until its task ends or its node meets the
-constraint again. New tasks never have one.
+A restore demotes unresponsive managers and drops node labels added since the backup. A waiver
+lasts until its task ends or its node meets the constraint again. New tasks never have one.
 """
 
 from collections.abc import Iterator
@@ -27,11 +26,11 @@ def may_stay(view: View, task: Task, spec: ServiceSpec, node: Node) -> bool:
         return True
     stored = view.keyed(ConstraintWaivers, node.id)
     waived = stored.by_task.get(task.id, ()) if stored is not None else ()
-    return not task.ended and all(each.text in waived for each in unmet)
+    return not task.ended and all(constraint.text in waived for constraint in unmet)
 
 
 def grant(view: View) -> Iterator[Change]:
-    """Waive what would stop the tasks of a store that was just restored."""
+    """Waive the constraints that would stop tasks after a restore."""
     for node in view.nodes():
         needed, stored = _needed(view, node), view.keyed(ConstraintWaivers, node.id)
         if stored is not None:
@@ -51,7 +50,7 @@ def withdraw(view: View, identity: NodeID) -> Iterator[Change]:
     left = {
         task: still
         for task, waived in stored.by_task.items()
-        if (still := tuple(each for each in waived if each in needed.get(task, ())))
+        if (still := tuple(text for text in waived if text in needed.get(task, ())))
     }
     if not left:
         yield Delete(stored)
@@ -69,7 +68,11 @@ def _needed(view: View, node: Node) -> dict[TaskID, tuple[str, ...]]:
             unmet = (*_unmet(task.service_spec, node), *_unmet(service.spec, node))
         except InvalidArgument:
             continue
-        if texts := {one.text for one in unmet if one.key.lower().startswith(_SET_BY_MANAGERS)}:
+        if texts := {
+            constraint.text
+            for constraint in unmet
+            if constraint.key.lower().startswith(_SET_BY_MANAGERS)
+        }:
             needed[task.id] = tuple(sorted(texts))
     return needed
 
@@ -77,4 +80,4 @@ def _needed(view: View, node: Node) -> dict[TaskID, tuple[str, ...]]:
 def _unmet(spec: ServiceSpec, node: Node) -> list[Constraint]:
     placement = spec.task_template.placement
     constraints = parse_all(placement.constraints) if placement is not None else ()
-    return [each for each in constraints if not matches(each, node)]
+    return [constraint for constraint in constraints if not matches(constraint, node)]

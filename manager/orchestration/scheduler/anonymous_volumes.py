@@ -1,8 +1,8 @@
 """Records the anonymous volumes of a service with one replica, for its next task. Pure.
 
-As under Docker Compose, an image's `VOLUME` keeps its data when the container is replaced. This
-holds for the services of `shoal deploy`; all others get new volumes for each task, as in Swarm.
-Only the host of a task knows its volumes, so the record follows the agents' reports.
+As with Docker Compose, an image's `VOLUME` keeps its data when the container is replaced. This
+applies to the services of `shoal deploy`; all others get new volumes for each task, as in
+Swarm. Only a task's node knows its volumes, so the record is updated from agent reports.
 """
 
 from collections.abc import Iterator, Mapping
@@ -38,7 +38,7 @@ def keeps_anonymous_volumes(view: View, service: Service) -> bool:
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Bring the record of one service up to date."""
+    """Update the anonymous volume record of one service."""
     del ids
     service, record = view.service(ServiceID(key)), view.keyed(AnonymousVolumes, key)
     changes: tuple[Change, ...] = ()
@@ -56,7 +56,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 def replacing(
     view: View, service: Service, node: Node, names: Mapping[str, str], now: datetime
 ) -> Iterator[Change]:
-    """Yield the changes that give a service these volumes; its others become outdated."""
+    """Yield the changes that assign these volumes and mark the old ones outdated."""
     record, hostname = view.keyed(AnonymousVolumes, service.id), node.hostname or node.id
     if record is None:
         identity = AnonymousVolumes.id_for(service.id)
@@ -89,7 +89,10 @@ def replacing(
 def _follow_task(
     view: View, service: Service, record: AnonymousVolumes | None, now: datetime
 ) -> Iterator[Change]:
-    """Two tasks are left alone: the second one of a start-first update must adopt nothing."""
+    """Record the volumes of the only live task.
+
+    With two tasks, do nothing: the new task of a start-first update must not adopt volumes.
+    """
     tasks = _living_tasks(view, service)
     if len(tasks) != 1 or (found := _reported(view, tasks[0])) is None:
         return
@@ -104,7 +107,7 @@ def _follow_task(
 def _release_if_replaced(
     view: View, service: Service, record: AnonymousVolumes, now: datetime
 ) -> Iterator[Change]:
-    """With several replicas, the volumes stay claimed until only other ones are in use."""
+    """With several replicas, release the volumes once no task uses them."""
     started = filter(has_started, _living_tasks(view, service))
     reports = [found for task in started if (found := _reported(view, task))]
     used = {name for _, names in reports for name in names.values()}
@@ -123,7 +126,10 @@ def _reported(view: View, task: Task) -> tuple[Node, Mapping[str, str]] | None:
     details = details_of(view, node.id) if node is not None else None
     if node is None or details is None:
         return None
-    return next(((node, each.names) for each in details.tasks if each.task_id == task.id), None)
+    return next(
+        ((node, reported.names) for reported in details.tasks if reported.task_id == task.id),
+        None,
+    )
 
 
 def _is_settled(service: Service, task: Task) -> bool:

@@ -1,4 +1,4 @@
-"""Narrows the nodes for a task by its app's `AppPlacement`. Pure.
+"""Narrows a task's candidate nodes using its app's `AppPlacement`. Pure.
 
 A pinned path decides first, then the task's volumes, then its group, then the nodes that have
 its other paths. A task leaves its group's node if that is down, drained or ruled out, unless it
@@ -33,13 +33,13 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 
 FOR_SIDECARS = "with its sidecars, "
-"""Begins the reason for refusing a node to an owner whose sidecars could not follow it."""
+"""Prefixes the reason for rejecting a node on which an owner's sidecars cannot run."""
 Refused = Callable[[NodeID], str]
-"""Says why a node cannot run the task; "" if it can."""
+"""Returns why a node cannot run the task; "" if it can."""
 
 
 class Choice(NamedTuple):
-    """The nodes for one task. With `wait`, there is none for that reason."""
+    """The candidate nodes for one task. If `wait` is set, it is the reason there are none."""
 
     wait: str = ""
     only: frozenset[NodeID] | None = None
@@ -56,7 +56,7 @@ class Choice(NamedTuple):
 
 
 class AppNodes:
-    """The apps' placements during one scheduling pass; tasks assigned in it count too."""
+    """App placements during one scheduling pass, including tasks assigned in the pass."""
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -71,7 +71,10 @@ class AppNodes:
         return any(rule.nodes or rule.lacking for rule in rules) or bool(self._group(task))
 
     def choose(self, task: Task, refused: Refused, volumes: frozenset[NodeID] | None) -> Choice:
-        """`volumes` are the nodes with the task's volumes; None if it has none yet."""
+        """Choose candidate nodes.
+
+        `volumes` are the nodes with the task's volumes, or None if it has none yet.
+        """
         spec, rules = current_spec(self._view, task), path_rules(self._view, task.service_spec)
         pins = defaultdict[NodeID, list[PathRule]](list)
         for rule in rules:
@@ -110,7 +113,7 @@ class AppNodes:
         return Choice(only=only, lacking=lacking)
 
     def _group(self, task: Task) -> NodeGroup | None:
-        """A sidecar follows its owner's task, wherever that is."""
+        """Return the task's group. Sidecars have none: they follow their owner."""
         record = placement_of(self._view, task.service_spec)
         group = record.group_of(task.service_spec.name) if record is not None else None
         if group is None or owner_names(task.service_spec):
@@ -144,7 +147,7 @@ class AppNodes:
 
 
 def live_tasks(view: View, services: Sequence[str]) -> list[Task]:
-    """Return the tasks of these services that have a node and are to run."""
+    """Return these services' wanted tasks that are assigned and have not ended."""
     return [
         task
         for service in filter(None, map(view.service_named, services))

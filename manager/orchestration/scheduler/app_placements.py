@@ -21,11 +21,11 @@ from shoal.model.states import Availability, NodeState
 from shoal.model.volumes.local_volumes import local_volumes
 
 KEPT_REMOVED_APPS = 100
-"""So many removed apps keep their pins."""
+"""The maximum number of removed apps that keep their pins."""
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Let pins and groups follow their tasks; of a removed app keep only the pins."""
+    """Move pins and groups to follow their tasks. For a removed app, keep only pins."""
     del ids
     record = view.keyed(AppPlacement, key)
     if record is None or record.is_removed:
@@ -61,7 +61,7 @@ def _removal(view: View, record: AppPlacement, now: datetime) -> tuple[Change, .
 
 
 def _followed_pin(view: View, name: str, rule: PathRule) -> PathRule:
-    """A pin moves to where a task has started, if it held none or its host has joined again."""
+    """Move an inactive pin, or that of a rejoined host, to where a task has started."""
     service = view.service_named(name)
     if service is None or rule.use is not PathUse.PINNED:
         return rule
@@ -84,7 +84,7 @@ def _followed_pin(view: View, name: str, rule: PathRule) -> PathRule:
 
 
 def _followed_group(view: View, record: AppPlacement, group: NodeGroup) -> NodeGroup:
-    """A group follows its data. Without data it moves only if its node is out of use."""
+    """Move a group to follow its data. Without data, it moves only if its node is unusable."""
     services = filter(None, map(view.service_named, group.services))
     specs = [service.spec for service in services]
     with_data = [spec.name for spec in specs if local_volumes(spec) or pins_of(view, spec)]

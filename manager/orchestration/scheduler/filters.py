@@ -1,8 +1,8 @@
 """The scheduler's filters: whether a node can run a task, and why not. Pure.
 
-A filter returns None, or the reason why it refuses the node; the first refusal counts. What the
-tasks of one service and spec version need of a node is a `Demand`, computed once for all of
-them.
+A filter returns None, or the reason for rejecting the node; the first rejection wins. A
+`Demand` holds the requirements of one service and spec version, computed once for all its
+tasks.
 """
 
 from collections.abc import Callable, Mapping
@@ -28,11 +28,12 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 class Demand(msgspec.Struct, frozen=True, kw_only=True):
-    """What the tasks of one (service, spec version) need of a node.
+    """The node requirements of the tasks of one service and spec version.
 
     Attributes:
-        copies: how many tasks of this spec each node has; only filled if there is a maximum.
-        bad: why the placement cannot be parsed; empty if it can.
+        tasks_per_node: how many tasks of this spec each node has; only filled if there is a
+            maximum.
+        invalid_placement: why the placement cannot be parsed; empty if it can.
     """
 
     resources: Resources
@@ -46,7 +47,7 @@ class Demand(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def demand_of(spec: ServiceSpec, tasks_per_node: Mapping[NodeID, int]) -> Demand:
-    """Return what tasks of a spec need of a node."""
+    """Return the node requirements of a spec's tasks."""
     placement = spec.task_template.placement or _NO_PLACEMENT
     constraints: tuple[Constraint, ...] = ()
     invalid_placement = ""
@@ -72,8 +73,8 @@ def demand_of(spec: ServiceSpec, tasks_per_node: Mapping[NodeID, int]) -> Demand
 
 def _plugins_of(task: TaskSpec) -> tuple[str, ...]:
     mounts = task.container_spec.mounts if task.container_spec is not None else ()
-    drivers = [each.volume_options.driver_config for each in mounts if each.volume_options]
-    names = [each.name for each in drivers if each and is_volume_plugin(each.name)]
+    drivers = [mount.volume_options.driver_config for mount in mounts if mount.volume_options]
+    names = [driver.name for driver in drivers if driver and is_volume_plugin(driver.name)]
     if task.log_driver is not None and is_log_plugin(task.log_driver.name):
         names.append(task.log_driver.name)
     return tuple(map(short_name, names))
@@ -105,7 +106,7 @@ def subnet(demand: Demand, node: Node, load: Load) -> str | None:
 
 
 def resources(demand: Demand, node: Node, load: Load) -> str | None:
-    """The node has the CPU, memory and generic resources left that the task reserves."""
+    """The node has enough free CPU, memory and generic resources for the reservations."""
     wanted = demand.resources
     if not (wanted.nano_cpus or wanted.memory_bytes or wanted.generic_resources):
         return None
@@ -124,7 +125,7 @@ def constraints(demand: Demand, node: Node, load: Load) -> str | None:
 
 
 def platform(demand: Demand, node: Node, load: Load) -> str | None:
-    """The image is made for the node's operating system and architecture."""
+    """The image supports the node's operating system and architecture."""
     del load
     if not demand.platforms:
         return None
@@ -145,7 +146,7 @@ def _architecture(platform: Platform) -> str:
 
 
 def plugins(demand: Demand, node: Node, load: Load) -> str | None:
-    """The node has the task's plugins. Of what kind one is, it may only learn by using it."""
+    """The node has the task's plugins, of any kind: it may learn the kind only on use."""
     del load
     for name in demand.plugins:
         if name not in reported(node, VOLUME, LOG):

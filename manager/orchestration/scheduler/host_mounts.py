@@ -1,7 +1,7 @@
-"""Remembers the volumes that are host mounts for as long as a service mounts them. Pure.
+"""Records which volumes are host mounts for as long as a service mounts them. Pure.
 
-Such a volume makes its service privileged. The service must stay so when the volume's node goes
-down or is removed, or when the volume is deleted.
+Such a volume makes its service privileged. The service must remain privileged when the volume's
+node goes down or is removed, or when the volume is deleted.
 """
 
 from collections.abc import Iterator
@@ -18,7 +18,7 @@ from shoal.model.volumes.locations import HostMountVolume
 
 
 def known_host_mounts(view: View) -> set[str]:
-    """Return the names, some with placeholders, that the store knows as host mounts."""
+    """Return the names of known host mount volumes; some contain placeholders."""
     remembered = (record.volume for record in view.all_keyed(HostMountVolume))
     return {*remembered, *_reported(view), *_declared(view)}
 
@@ -29,13 +29,13 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     known = known_host_mounts(view)
     services = view.services() if known else ()
     sources = {mount.source for service in services for mount in volume_mounts(service.spec)}
-    mounted = {name for name in known if any(may_be_same(name, each) for each in sources)}
+    mounted = {name for name in known if any(may_be_same(name, source) for source in sources)}
     stored = {record.volume: record for record in view.all_keyed(HostMountVolume)}
     changes: list[Change] = [Delete(stored[name]) for name in sorted(stored.keys() - mounted)]
     for name in sorted(mounted - stored.keys()):
         identity = HostMountVolume.id_for(quote(name, safe=""))
         changes.append(Create(HostMountVolume(id=identity, created_at=now, volume=name)))
-    return Decision(groups=tuple(Group((each,), "track a host mount") for each in changes))
+    return Decision(groups=tuple(Group((change,), "track a host mount") for change in changes))
 
 
 def _reported(view: View) -> Iterator[str]:
@@ -45,7 +45,7 @@ def _reported(view: View) -> Iterator[str]:
 
 
 def _declared(view: View) -> Iterator[str]:
-    """Yield the volumes that services will create wherever their tasks start."""
+    """Yield the host mount volumes that service specs create on any node."""
     for service in view.services():
         for mount in volume_mounts(service.spec):
             driver = mount.volume_options and mount.volume_options.driver_config

@@ -19,7 +19,7 @@ _NO_DESCRIPTION = NodeDescription()
 
 
 class PassTotals(msgspec.Struct):
-    """What this pass has assigned to a node."""
+    """The resources assigned to a node in this pass."""
 
     nano_cpus: int = 0
     memory_bytes: int = 0
@@ -31,7 +31,7 @@ class PassTotals(msgspec.Struct):
 
 
 class Load:
-    """What is used and left on each node, during one pass."""
+    """The used and free resources of each node during one pass."""
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -56,7 +56,7 @@ class Load:
         return placed is not None and port in placed.host_ports
 
     def available(self, node: Node, *, generic: bool) -> FreeResources:
-        """Return what is left of a node's resources; generic ones only if asked for."""
+        """Return a node's free resources, including generic ones only if `generic`."""
         has = (node.description or _NO_DESCRIPTION).resources
         totals = self._view.totals(node.id)
         placed = self._placed.get(node.id)
@@ -89,12 +89,12 @@ class Load:
         placed.memory_bytes += wanted.memory_bytes
         placed.by_service[task.service_id] = placed.by_service.get(task.service_id, 0) + 1
         placed.host_ports |= ports
-        for one in generic:
-            if one.discrete_resource_spec is not None:
-                found = one.discrete_resource_spec
+        for resource in generic:
+            if resource.discrete_resource_spec is not None:
+                found = resource.discrete_resource_spec
                 _merge(placed.discrete, {found.kind: found.value})
-            if one.named_resource_spec is not None:
-                name = one.named_resource_spec
+            if resource.named_resource_spec is not None:
+                name = resource.named_resource_spec
                 _merge(placed.named, {(name.kind, name.value): 1})
 
 

@@ -28,7 +28,7 @@ _Copy = tuple[NodeID, str]
 
 
 def outdated_copies(view: View) -> dict[_Copy, OutdatedCopy]:
-    """Return the copies that no task may use."""
+    """Return the outdated copies, which no task may use."""
     records = [copy for copy in view.all_keyed(OutdatedCopy) if copy.moved_to]
     in_use = _in_use(view) if records else set()
     unused = (copy for copy in records if not _is_used(view, copy, in_use))
@@ -36,10 +36,10 @@ def outdated_copies(view: View) -> dict[_Copy, OutdatedCopy]:
 
 
 def left_behind(claim: VolumeClaim, moved_to: str, now: datetime) -> list[OutdatedCopy]:
-    """Return the record for the volume of a claim that leaves its node, if one is due.
+    """Return the outdated copy record, if any, for a claim that leaves its node.
 
-    A volume that is named after its node has no other copy. A host that joins again under its
-    name has the same disk.
+    A volume named after its node has no other copy. A host that rejoins under the same name has
+    the same disk.
     """
     if is_named_by_node(claim.volume) or moved_to == claim.hostname:
         return []
@@ -57,7 +57,7 @@ def left_behind(claim: VolumeClaim, moved_to: str, now: datetime) -> list[Outdat
 
 
 def recording(view: View, copies: Iterable[OutdatedCopy]) -> Iterator[Change]:
-    """Yield one write for each copy; of several slots, the lowest is recorded."""
+    """Yield one write per copy. If several slots share it, the lowest is recorded."""
     by_id = {copy.id: copy for copy in sorted(copies, key=lambda copy: -copy.slot)}
     for copy in by_id.values():
         before = view.keyed(OutdatedCopy, copy_name(copy.node_id, copy.volume))
@@ -78,7 +78,7 @@ def records_of(view: View, node: NodeID, volumes: Iterable[str]) -> list[Outdate
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Complete the records of slots that have started elsewhere, and delete needless ones."""
+    """Complete the records of slots that started elsewhere, and delete obsolete ones."""
     del key, now, ids
     records = view.all_keyed(OutdatedCopy)
     in_use = _in_use(view) if records else set()
@@ -89,7 +89,9 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
             changes.append(Delete(copy))
         elif not copy.moved_to and claim is not None:
             changes.append(Update(replace(copy, moved_to=claim.hostname)))
-    return Decision(groups=tuple(Group((each,), "track an outdated copy") for each in changes))
+    return Decision(
+        groups=tuple(Group((change,), "track an outdated copy") for change in changes)
+    )
 
 
 def _is_gone(view: View, copy: OutdatedCopy) -> bool:

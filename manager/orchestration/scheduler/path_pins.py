@@ -33,9 +33,9 @@ def path_rules(view: View, spec: ServiceSpec) -> list[PathRule]:
 
 
 def pinned_node(view: View, spec: ServiceSpec, rule: PathRule) -> NodeID | None:
-    """Return the node to which a rule holds a service, whose current labels are in `spec`.
+    """Return the node to which a rule pins a service; `spec` has its current labels.
 
-    A host that was removed and has joined again under its name gets its tasks back.
+    A removed host that rejoins under the same name gets its tasks back.
     """
     if rule.use is not PathUse.PINNED or is_global(spec):
         return None
@@ -49,18 +49,18 @@ def pinned_node(view: View, spec: ServiceSpec, rule: PathRule) -> NodeID | None:
 
 
 def pins_of(view: View, spec: ServiceSpec) -> list[PathRule]:
-    """Return the rules that hold a service on a node."""
+    """Return the rules that pin a service to a node."""
     return [rule for rule in path_rules(view, spec) if pinned_node(view, spec, rule)]
 
 
 def written_paths(view: View, spec: ServiceSpec) -> set[str]:
-    """Return the pinned paths to which tasks of this spec write, also on an abandoned node."""
+    """Return the pinned paths that this spec writes to, even on an abandoned node."""
     pinned = [rule.path for rule in path_rules(view, spec) if rule.use is PathUse.PINNED]
     return {path for path in pinned if host_paths(spec)[path].is_writable}
 
 
 def leave_command(spec: ServiceSpec, rule: PathRule) -> str:
-    """Return the command that starts a service on `NODE`, with what that has at the path."""
+    """Return the command that moves a service to `NODE`, using that node's data."""
     identity, hostname = next(iter(rule.nodes.items()))
     # The label is a list, so it cannot hold a name with a space or a comma.
     entry = hostname if len(hostname.replace(",", " ").split()) == 1 else identity
@@ -78,7 +78,7 @@ def leave_command(spec: ServiceSpec, rule: PathRule) -> str:
 
 
 def why_pinned(view: View, spec: ServiceSpec, pins: Sequence[PathRule], refusal: str) -> str:
-    """Say why a task waits for the node of its paths, and how it can run elsewhere."""
+    """Explain why a task waits for its pinned node, and how to run it elsewhere."""
     identity, hostname = next(iter(pins[0].nodes.items()))
     node = node_of_copy(view, identity, hostname)
     paths = ", ".join(rule.path for rule in pins)

@@ -19,11 +19,11 @@ from manager.orchestration.scheduler.nodeinfo import Load
 from shoal.model.objects import Node
 
 ENOUGH_NODES = 500
-"""After so many feasible nodes no further ones are looked at, until these are used up."""
+"""Stop searching after this many feasible nodes, until they are used up."""
 
 
 def relevant_filters(demand: Demand) -> tuple[Filter, ...]:
-    """Return the filters that can refuse a node to these tasks, in order."""
+    """Return the filters that apply to these tasks, in order."""
     wanted = demand.resources
     asked: dict[Filter, bool] = {
         ready: True,
@@ -35,13 +35,13 @@ def relevant_filters(demand: Demand) -> tuple[Filter, ...]:
         host_port: bool(demand.host_ports),
         max_replicas: bool(demand.max_replicas),
     }
-    return tuple(one for one in NODE_FILTERS if asked[one])
+    return tuple(node_filter for node_filter in NODE_FILTERS if asked[node_filter])
 
 
 def refusal(demand: Demand, node: Node, load: Load, filters: Sequence[Filter]) -> str | None:
     """Return why a node cannot run the tasks; None if it can."""
-    for one in filters:
-        sentence = one(demand, node, load)
+    for node_filter in filters:
+        sentence = node_filter(demand, node, load)
         if sentence is not None:
             return sentence
     return None

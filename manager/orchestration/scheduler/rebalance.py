@@ -1,10 +1,10 @@
 """Rebalancing: moves tasks of services with the label `shoal.rebalance` to emptier nodes. Pure.
 
 Keyed by service. It only marks a task (`Task.moves`). The service's mode then replaces that
-task, in the order that updates have, and the scheduler chooses the node. One task moves at a
-time, and only if the service is spread better afterwards, so that moving comes to an end.
-Nothing moves during an update, while a task of the service does not run, or before its tasks
-and the nodes have been unchanged for a while: a host that comes and goes attracts no tasks.
+task in the update order, and the scheduler chooses the node. One task moves at a time, and only
+if that improves the spread, so rebalancing converges. Nothing moves during an update, while a
+task of the service is not running, or until its tasks and the nodes have been stable for a
+while: a flapping node attracts no tasks.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -77,10 +77,10 @@ def _node_id(node: Node) -> str:
 def _candidates(
     view: View, task: Task, counts: Mapping[NodeID, int]
 ) -> Mapping[NodeID, datetime]:
-    """Return the nodes that could take one more task like this, and when each last changed.
+    """Return the nodes that can take another such task, with their last change times.
 
-    Nodes where such a task has failed are left out: the scheduler may avoid them, so that the
-    task would move in vain, again and again.
+    Nodes where such a task has failed are excluded: the scheduler may avoid them, which would
+    move the task repeatedly for nothing.
     """
     load = Load(view)
     demand = demand_of(task.service_spec, counts)
@@ -101,7 +101,7 @@ def _candidates(
 def _suitable_for_sidecars(
     view: View, tasks: Sequence[Task], candidates: Mapping[NodeID, datetime]
 ) -> Mapping[NodeID, datetime]:
-    """An owner moves only to where its sidecars can follow, and they never move alone."""
+    """Keep the nodes to which the sidecars can follow. Sidecars never move alone."""
     if is_sidecar(tasks[0].service_spec):
         return {}
     if not view.sidecars_of(tasks[0].service_spec.name):
@@ -124,11 +124,11 @@ def _node_to_relieve(
     candidates: Iterable[NodeID],
     readers: Sequence[LabelReader],
 ) -> Node | None:
-    """Return the node to take a task from; None if no move makes the spread better.
+    """Return the node to move a task from; None if no move improves the spread.
 
-    A move does if one part has at least two tasks more than another part that can take one. A
-    part is all nodes with the same value of a spread label, at the lowest level one node. Parts
-    with equal numbers are searched further within.
+    A move helps if one part has at least two more tasks than another part that can take one. A
+    part is all nodes with the same value of a spread label, or a single node at the lowest
+    level. Balanced parts are searched recursively.
     """
     if not readers:
         return None
