@@ -56,6 +56,7 @@ from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.linux.process_memory import STARTUP_SECONDS, StartupMemory
 from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.common.random_values import SystemIds, random_bytes
+from shoal.model.api import docker_routes
 from shoal.model.backup import HostState
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.spec.cluster import InitRequest
@@ -152,7 +153,7 @@ class Manager:
             return call.json(identity.node_id)
 
         router = Router()
-        router.add("POST", "/swarm/init", init)
+        router.bind(docker_routes.SWARM_INIT, init)
         async with EngineServer(router) as server:
             await server.serve_unix(Path(self._config.run) / "founding.sock", mode=0o600)
             await self._be_manager(await founded, kv, entered=True)

@@ -9,7 +9,8 @@ from aiohttp import web
 from agent.engine.engine import Engine
 from agent.engine.files.copy import ContainerFiles, Stat
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import docker_routes
 from shoal.model.errors import InvalidArgument
 
 _STAT = "X-Docker-Container-Path-Stat"
@@ -26,19 +27,12 @@ class ArchiveHandlers:
     def _copying(self) -> ContainerFiles:
         return self._engine.container_files
 
-    def add_routes(self, router: Router) -> None:
-        one = "/containers/{id}"
-        router.add("HEAD", f"{one}/archive", self.stat)
-        router.add("GET", f"{one}/archive", self.pack, stream=True)
-        router.add("PUT", f"{one}/archive", self.unpack)
-        router.add("GET", f"{one}/export", self.export, stream=True)
-        router.add("GET", f"{one}/changes", self.changes)
-        router.add("GET", f"{one}/files", self.list_directory)
-
+    @handles(docker_routes.CONTAINER_FILES)
     async def list_directory(self, call: Call) -> web.StreamResponse:
         container = self._engine.find(call.parts["id"])
         return call.json(await self._copying.list_directory(container, _path(call)))
 
+    @handles(docker_routes.ARCHIVE_STAT)
     async def stat(self, call: Call) -> web.StreamResponse:
         container = self._engine.find(call.parts["id"])
         found = await self._copying.stat_path(container, _path(call), call.parts["id"])
@@ -46,6 +40,7 @@ class ArchiveHandlers:
         response.headers[_STAT] = _encoded(found)
         return response
 
+    @handles(docker_routes.ARCHIVE_GET)
     async def pack(self, call: Call) -> web.StreamResponse:
         called, path = call.parts["id"], _path(call)
         container = self._engine.find(called)
@@ -54,12 +49,14 @@ class ArchiveHandlers:
             self._engine.lifecycle.publish(container, "archive-path")
             return await _send_archive(call, archive, {_STAT: _encoded(found)})
 
+    @handles(docker_routes.CONTAINER_EXPORT)
     async def export(self, call: Call) -> web.StreamResponse:
         container = self._engine.find(call.parts["id"])
         async with self._copying.export(container) as archive:
             self._engine.lifecycle.publish(container, "export")
             return await _send_archive(call, archive, {})
 
+    @handles(docker_routes.ARCHIVE_PUT)
     async def unpack(self, call: Call) -> web.StreamResponse:
         container = self._engine.find(call.parts["id"])
 
@@ -78,6 +75,7 @@ class ArchiveHandlers:
         self._engine.lifecycle.publish(container, "extract-to-dir")
         return call.empty(200)
 
+    @handles(docker_routes.CONTAINER_CHANGES)
     async def changes(self, call: Call) -> web.StreamResponse:
         container = self._engine.find(call.parts["id"])
         found = await self._copying.changes(container)

@@ -27,8 +27,9 @@ from agent.logs.query import LogQuery
 from shoal.common.clock import Clock
 from shoal.common.engine_http import frames
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.timestamps import parse_datetime
+from shoal.model.api import docker_routes
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, Unimplemented
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.logs.options import log_details
@@ -56,16 +57,7 @@ class StreamHandlers:
         self._engine = engine
         self._clock = clock
 
-    def add_routes(self, router: Router) -> None:
-        one = "/containers/{id}"
-        router.add("POST", f"{one}/attach", self.attach, stream=True)
-        router.add("GET", f"{one}/attach/ws", self.attach_websocket, stream=True)
-        router.add("GET", f"{one}/logs", self.logs, stream=True)
-        router.add("POST", f"{one}/exec", self.exec_create, json=True)
-        router.add("POST", "/exec/{id}/start", self.exec_start, stream=True, json=True)
-        router.add("POST", "/exec/{id}/resize", self.exec_resize)
-        router.add("GET", "/exec/{id}/json", self.exec_inspect)
-
+    @handles(docker_routes.CONTAINER_ATTACH)
     async def attach(self, call: Call) -> web.StreamResponse:
         container = self._attachable(call)
         options = _attach_options(call, container)
@@ -73,6 +65,7 @@ class StreamHandlers:
         await self._serve(call, connection, container, options)
         return connection.close()
 
+    @handles(docker_routes.CONTAINER_ATTACH_WEBSOCKET)
     async def attach_websocket(self, call: Call) -> web.StreamResponse:
         """Attach by websocket; stdout and stderr are one stream, which a browser can read."""
         container = self._attachable(call)
@@ -133,6 +126,7 @@ class StreamHandlers:
             async for data in lines:
                 await client.write(data)
 
+    @handles(docker_routes.CONTAINER_LOGS)
     async def logs(self, call: Call) -> web.StreamResponse:
         container = self._engine.find(call.parts["id"])
         now = self._clock.now()
@@ -190,12 +184,14 @@ class StreamHandlers:
             finally:
                 watching.cancel()
 
+    @handles(docker_routes.EXEC_CREATE)
     async def exec_create(self, call: Call) -> web.StreamResponse:
         container = self._engine.find(call.parts["id"])
         request = await call.body(ExecCreate)
         identity = await self._engine.execs.create(container, request, call.parts["id"])
         return call.json({"Id": identity}, 201)
 
+    @handles(docker_routes.EXEC_START)
     async def exec_start(self, call: Call) -> web.StreamResponse:
         one = self._engine.execs.get(call.parts["id"])
         request = await call.optional_body(ExecStart) or ExecStart()
@@ -235,11 +231,13 @@ class StreamHandlers:
             log.debug("exec closed its output but still runs", exec=one.id)
         return connection.close()
 
+    @handles(docker_routes.EXEC_RESIZE)
     async def exec_resize(self, call: Call) -> web.StreamResponse:
         size = terminal_size(call)
         await self._engine.execs.resize(self._engine.execs.get(call.parts["id"]), *size)
         return call.empty(200)
 
+    @handles(docker_routes.EXEC_INSPECT)
     async def exec_inspect(self, call: Call) -> web.StreamResponse:
         return call.json(self._engine.execs.get(call.parts["id"]).to_wire())
 

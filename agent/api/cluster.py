@@ -24,11 +24,12 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build_target
 from shoal.common.engine_http.hop import HOP
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import Router, handles
 from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient, no_answer
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import LOCKED_MESSAGE
 from shoal.common.host.swarm_ports import describe_ports
+from shoal.model.api import docker_routes
 from shoal.model.assignment import Assignments
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.spec.cluster import RemoteManager, RemoteManagers
@@ -73,7 +74,7 @@ class Cluster(Protocol):
     """What the API needs of the cluster that this host may be in."""
 
     async def serve(self, call: Call) -> web.StreamResponse:
-        """Answer a request about the cluster."""
+        """Forward a request about the cluster to this host's manager."""
         ...
 
     async def forward(self, call: Call, not_found: ClusterError) -> web.StreamResponse:
@@ -174,35 +175,40 @@ class ClusterGateway:
         """Refuse requests for a manager that is gone: they would delay this host's restart."""
         self._manager.stop_waiting()
 
-    async def serve(self, call: Call) -> web.StreamResponse:
-        match call.request.method, call.path:
-            case "POST", "/swarm/init":
-                status, body = await self._membership.init(await call.json_body())
-                return call.json_bytes(body, status)
-            case "POST", "/swarm/join":
-                await self._membership.join(await call.body(JoinRequest))
-                return call.empty(200)
-            case "POST", "/swarm/leave":
-                force = call.flag("force")
-                if not force and _is_locked(self._membership.swarm_section()):
-                    raise Unavailable(LOCKED_LEAVES)
-                if not force and (await self.info()).swarm.get("Managers") == 1:
-                    raise Unavailable(LAST_MANAGER)
-                await self._membership.leave(force=force)
-                return call.empty(200)
-            case "POST", "/swarm/managers":
-                managers = await call.body(RemoteManagers)
-                incarnation = (
-                    call.number("incarnation", 0) if HOP in call.request.headers else 0
-                )
-                await self._membership.set_managers(managers.remote_managers, incarnation)
-                return call.empty(204)
-            case "POST", "/swarm/unlock" if _is_locked(self._membership.swarm_section()):
-                return await reverse_proxy.forward(call, self._locked_manager)
-            case _:
-                return await self._forward_to_manager(call)
+    @handles(docker_routes.SWARM_INIT, stream=True)
+    async def init(self, call: Call) -> web.StreamResponse:
+        status, body = await self._membership.init(await call.json_body())
+        return call.json_bytes(body, status)
 
-    async def _forward_to_manager(self, call: Call) -> web.StreamResponse:
+    @handles(docker_routes.SWARM_JOIN, stream=True)
+    async def join(self, call: Call) -> web.StreamResponse:
+        await self._membership.join(await call.body(JoinRequest))
+        return call.empty(200)
+
+    @handles(docker_routes.SWARM_LEAVE, stream=True)
+    async def leave(self, call: Call) -> web.StreamResponse:
+        force = call.flag("force")
+        if not force and _is_locked(self._membership.swarm_section()):
+            raise Unavailable(LOCKED_LEAVES)
+        if not force and (await self.info()).swarm.get("Managers") == 1:
+            raise Unavailable(LAST_MANAGER)
+        await self._membership.leave(force=force)
+        return call.empty(200)
+
+    @handles(docker_routes.SWARM_SET_MANAGERS, stream=True)
+    async def set_managers(self, call: Call) -> web.StreamResponse:
+        managers = await call.body(RemoteManagers)
+        incarnation = call.number("incarnation", 0) if HOP in call.request.headers else 0
+        await self._membership.set_managers(managers.remote_managers, incarnation)
+        return call.empty(204)
+
+    @handles(docker_routes.SWARM_UNLOCK, stream=True)
+    async def unlock(self, call: Call) -> web.StreamResponse:
+        if _is_locked(self._membership.swarm_section()):
+            return await reverse_proxy.forward(call, self._locked_manager)
+        return await self.serve(call)
+
+    async def serve(self, call: Call) -> web.StreamResponse:
         call.is_forwarded = True
         self._check_is_manager()
         body = None if call.wants_upgrade else await call.raw_body()  # so it can be sent again
@@ -304,7 +310,8 @@ def _is_locked(section: Mapping[str, Any]) -> bool:
 
 
 def add_routes(router: Router, cluster: Cluster) -> None:
-    """Add all paths below the cluster's roots, with any method."""
+    """Bind the handlers of `cluster`, and forward all other paths below `ROOTS`."""
+    router.bind_all(cluster)
     for root in ROOTS:
         for method in ("GET", "POST", "PUT", "DELETE", "HEAD"):
             router.add(method, f"/{root}", cluster.serve, stream=True)

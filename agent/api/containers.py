@@ -14,10 +14,11 @@ from agent.engine.engine import Engine
 from agent.engine.trusted_images import TrustPolicy, check_images
 from agent.images.name_guard import NameGuard
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import PRUNE_FILTERS
 from shoal.common.engine_http.versions import Version
 from shoal.model.access.privileges import of_host_config
+from shoal.model.api import docker_routes
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, Unimplemented
 
@@ -32,26 +33,7 @@ class ContainerHandlers:
         self._engine = engine
         self._trust = trust
 
-    def add_routes(self, router: Router) -> None:
-        one = "/containers/{id}"
-        router.add("GET", "/containers/json", self.list_all)
-        router.add("POST", "/containers/create", self.create)
-        router.add("POST", "/containers/prune", self.prune)
-        router.add("GET", "/containers/{id*}/json", self.inspect)
-        router.add("GET", f"{one}/top", self.top)
-        router.add("GET", f"{one}/stats", self.stats, stream=True)
-        router.add("POST", f"{one}/start", self.start)
-        router.add("POST", f"{one}/stop", self.stop)
-        router.add("POST", f"{one}/restart", self.restart)
-        router.add("POST", f"{one}/kill", self.kill)
-        router.add("POST", f"{one}/pause", self.pause)
-        router.add("POST", f"{one}/unpause", self.unpause)
-        router.add("POST", f"{one}/rename", self.rename)
-        router.add("POST", f"{one}/resize", self.resize)
-        router.add("POST", f"{one}/update", self.update, json=True)
-        router.add("POST", f"{one}/wait", self.wait, stream=True)
-        router.add("DELETE", "/containers/{id*}", self.remove)  # names of links contain a slash
-
+    @handles(docker_routes.CONTAINER_LIST)
     async def list_all(self, call: Call) -> web.StreamResponse:
         rows = await self._engine.list_containers(
             call.filters(container_list.FILTERS),
@@ -61,6 +43,7 @@ class ContainerHandlers:
         )
         return await call.json_list(_encoded(row, call.version) for row in rows)
 
+    @handles(docker_routes.CONTAINER_CREATE)
     async def create(self, call: Call) -> web.StreamResponse:
         request = from_version(call.version, await call.body(ContainerCreate))
         if request == ContainerCreate(
@@ -74,42 +57,51 @@ class ContainerHandlers:
         identity, warnings = await self._engine.create(request, call.text("name"))
         return call.json({"Id": identity, "Warnings": warnings}, 201)
 
+    @handles(docker_routes.CONTAINER_INSPECT, docker_routes.CONTAINER_INSPECT_BY_PATH)
     async def inspect(self, call: Call) -> web.StreamResponse:
         shape = await self._engine.inspect(call.parts["id"], size=call.flag("size"))
         return call.json(to_version(call.version, shape))
 
+    @handles(docker_routes.CONTAINER_START)
     async def start(self, call: Call) -> web.StreamResponse:
         if call.text("checkpoint") or call.text("checkpoint-dir"):
             raise Unimplemented("checkpoints are not supported: start it without one")
         changed = await self._engine.start(call.parts["id"])
         return call.empty(204 if changed else 304)
 
+    @handles(docker_routes.CONTAINER_STOP)
     async def stop(self, call: Call) -> web.StreamResponse:
         changed = await self._engine.stop(call.parts["id"], _seconds(call), call.text("signal"))
         return call.empty(204 if changed else 304)
 
+    @handles(docker_routes.CONTAINER_RESTART)
     async def restart(self, call: Call) -> web.StreamResponse:
         container = self._engine.find(call.parts["id"])
         await self._engine.lifecycle.restart(container, _seconds(call), call.text("signal"))
         return call.empty()
 
+    @handles(docker_routes.CONTAINER_KILL)
     async def kill(self, call: Call) -> web.StreamResponse:
         container = self._engine.find(call.parts["id"])
         await self._engine.lifecycle.kill(container, call.text("signal"))
         return call.empty()
 
+    @handles(docker_routes.CONTAINER_PAUSE)
     async def pause(self, call: Call) -> web.StreamResponse:
         await self._engine.lifecycle.pause(self._engine.find(call.parts["id"]))
         return call.empty()
 
+    @handles(docker_routes.CONTAINER_UNPAUSE)
     async def unpause(self, call: Call) -> web.StreamResponse:
         await self._engine.lifecycle.unpause(self._engine.find(call.parts["id"]))
         return call.empty()
 
+    @handles(docker_routes.CONTAINER_RENAME)
     async def rename(self, call: Call) -> web.StreamResponse:
         await self._engine.rename(call.parts["id"], call.text("name"))
         return call.empty()
 
+    @handles(docker_routes.CONTAINER_RESIZE)
     async def resize(self, call: Call) -> web.StreamResponse:
         container = self._engine.find(call.parts["id"])
         height, width = terminal_size(call)
@@ -121,6 +113,7 @@ class ContainerHandlers:
         )
         return call.empty(200)
 
+    @handles(docker_routes.CONTAINER_UPDATE)
     async def update(self, call: Call) -> web.StreamResponse:
         request = await call.body(ContainerUpdate)
         if call.version < (1, 40):
@@ -128,6 +121,7 @@ class ContainerHandlers:
         warnings = await self._engine.update(call.parts["id"], request)
         return call.json({"Warnings": warnings or None})
 
+    @handles(docker_routes.CONTAINER_REMOVE, docker_routes.CONTAINER_REMOVE_BY_PATH)
     async def remove(self, call: Call) -> web.StreamResponse:
         if call.flag("link"):
             await self._engine.network_endpoints.unlink(call.parts["id"])
@@ -137,6 +131,7 @@ class ContainerHandlers:
         )
         return call.empty()
 
+    @handles(docker_routes.CONTAINER_WAIT)
     async def wait(self, call: Call) -> web.StreamResponse:
         condition = call.text("condition", "not-running")
         if condition not in _CONDITIONS:
@@ -152,11 +147,13 @@ class ContainerHandlers:
             await stream.write(msgspec.json.encode(body) + b"\n")
         return stream.response
 
+    @handles(docker_routes.CONTAINER_TOP)
     async def top(self, call: Call) -> web.StreamResponse:
         found = await self._engine.top(call.parts["id"], call.text("ps_args", "-ef"))
         self._engine.lifecycle.publish(self._engine.find(call.parts["id"]), "top")
         return call.json(found)
 
+    @handles(docker_routes.CONTAINER_STATS)
     async def stats(self, call: Call) -> web.StreamResponse:
         container = self._engine.find(call.parts["id"])
         follow = call.flag("stream", default=True)
@@ -168,6 +165,7 @@ class ContainerHandlers:
                 break
         return stream.response
 
+    @handles(docker_routes.CONTAINER_PRUNE)
     async def prune(self, call: Call) -> web.StreamResponse:
         deleted, freed = await self._engine.prune(call.filters(PRUNE_FILTERS))
         return call.json({"ContainersDeleted": deleted or None, "SpaceReclaimed": freed})

@@ -18,10 +18,11 @@ from agent.engine.events import Event, EventBus, matches
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.query import Filters
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import EVENT_FILTERS
 from shoal.common.engine_http.timestamps import parse_time_range, to_nanoseconds
 from shoal.common.engine_http.versions import Version
+from shoal.model.api import docker_routes
 from shoal.model.errors import Unavailable
 
 log = structlog.get_logger(__name__)
@@ -44,9 +45,7 @@ class EventHandlers:
         self._cluster = cluster
         self._clock = clock
 
-    def add_routes(self, router: Router) -> None:
-        router.add("GET", "/events", self.stream, stream=True)
-
+    @handles(docker_routes.EVENTS)
     async def stream(self, call: Call) -> web.StreamResponse:
         filters = call.filters(EVENT_FILTERS)
         now = self._clock.now()

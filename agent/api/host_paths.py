@@ -13,9 +13,10 @@ from agent.plugins.host import HostPlugins
 from agent.plugins.remote_mounts import RemoteMounts
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.linux.mountinfo import filesystem_at, mounts
-from shoal.model.api.host_paths import HOST_PATHS_PATH, MAX_PATHS, PathKind, PathState
+from shoal.model.api import shoal_routes
+from shoal.model.api.host_paths import MAX_PATHS, PathKind, PathState
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.volumes.local_volumes import is_network_filesystem
 
@@ -23,13 +24,15 @@ _SECONDS = 6.0
 """For a file system to answer; managers wait longer for the whole request."""
 
 
-def add_host_paths_route(router: Router, plugins: HostPlugins) -> None:
-    """Add it before the route that forwards all other paths below `/shoal/`."""
+class HostPathHandlers:
+    """Describes paths of this host."""
 
-    async def serve(call: Call) -> web.StreamResponse:
-        return call.json(await path_states(plugins, call.texts("path")))
+    def __init__(self, plugins: HostPlugins) -> None:
+        self._plugins = plugins
 
-    router.add("GET", HOST_PATHS_PATH, serve)
+    @handles(shoal_routes.HOST_PATHS)
+    async def states(self, call: Call) -> web.StreamResponse:
+        return call.json(await path_states(self._plugins, call.texts("path")))
 
 
 async def path_states(plugins: HostPlugins, paths: Sequence[str]) -> dict[str, PathState]:

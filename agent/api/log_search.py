@@ -16,6 +16,8 @@ from agent.logs.search.child import RunningSearch, start_search
 from agent.logs.search.messages import ContainerLog, SearchRequest
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.engine_http.call import Call, Stream
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.logs.search import CONTENT_TYPE, LogPage, LogSearch
 
@@ -34,6 +36,7 @@ class LogSearchHandler:
         self._searches = 0
         self._reading = asyncio.Semaphore(_READING_AT_ONCE)
 
+    @handles(shoal_routes.HOST_LOG_SEARCH)
     async def serve(self, call: Call) -> web.StreamResponse:
         search, stream = call.json_query("query", LogSearch), None
         async with AsyncExitStack() as stack:

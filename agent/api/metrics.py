@@ -12,6 +12,8 @@ from agent.metrics.exposition import content_type_for, exposition
 from agent.metrics.recorder import Counters
 from agent.metrics.samples import host_samples
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import docker_routes
 from shoal.model.api.metrics import Sample, sample
 from shoal.model.errors import ClusterError
 
@@ -31,6 +33,7 @@ class MetricsHandler:
         self._scraping = asyncio.Lock()
         self._fresh: dict[str, bytes] = {}
 
+    @handles(docker_routes.METRICS)
     async def serve(self, call: Call) -> web.StreamResponse:
         content_type = content_type_for(",".join(call.request.headers.getall("Accept", ())))
         async with self._scraping:

@@ -3,25 +3,30 @@
 from aiohttp import web
 
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Handler, Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import docker_routes
 from shoal.model.errors import Unimplemented
 
-_ROUTES = (
-    ("GET POST DELETE", "/containers/{id}/checkpoints", "checkpoints are not supported"),
-    ("PUT", "/volumes/{name}", "cluster volumes (CSI) are not supported"),
-    ("POST", "/plugins/{rest*}", "a plugin has enable, disable, upgrade, set and push"),
-)
+
+class NotImplementedHandlers:
+    """Answers 501 with the reason."""
+
+    @handles(
+        docker_routes.CHECKPOINT_LIST,
+        docker_routes.CHECKPOINT_CREATE,
+        docker_routes.CHECKPOINT_REMOVE,
+    )
+    async def checkpoints(self, call: Call) -> web.StreamResponse:
+        raise _error(call, "checkpoints are not supported")
+
+    @handles(docker_routes.VOLUME_UPDATE)
+    async def update_volume(self, call: Call) -> web.StreamResponse:
+        raise _error(call, "cluster volumes (CSI) are not supported")
+
+    @handles(docker_routes.PLUGIN_UNKNOWN_ACTION)
+    async def plugin_action(self, call: Call) -> web.StreamResponse:
+        raise _error(call, "a plugin has enable, disable, upgrade, set and push")
 
 
-def add_routes(router: Router) -> None:
-    """Add routes that answer 501."""
-    for methods, pattern, sentence in _ROUTES:
-        for method in methods.split():
-            router.add(method, pattern, _refusal(sentence))
-
-
-def _refusal(sentence: str) -> Handler:
-    async def refuse(call: Call) -> web.StreamResponse:
-        raise Unimplemented(f"{call.request.method} {call.path}: {sentence}")
-
-    return refuse
+def _error(call: Call, reason: str) -> Unimplemented:
+    return Unimplemented(f"{call.request.method} {call.path}: {reason}")

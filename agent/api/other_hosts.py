@@ -13,6 +13,7 @@ from typing_extensions import override
 from agent.api.cluster import Cluster
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
+from shoal.model.api.route import Route
 from shoal.model.errors import NotFound
 
 Find = Callable[[str], object]
@@ -34,20 +35,12 @@ class ContainerRouter(Router):
         self._cluster = cluster
 
     @override
-    def add(
-        self,
-        method: str,
-        pattern: str,
-        handler: Handler,
-        *,
-        stream: bool = False,
-        json: bool = False,
-    ) -> None:
-        if pattern.startswith(_CONTAINER):
+    def bind(self, route: Route, handler: Handler) -> None:
+        if route.pattern.startswith(_CONTAINER):
             handler = self._or_forward(self._find_container, handler)
-        elif pattern.startswith(_EXEC):
+        elif route.pattern.startswith(_EXEC):
             handler = self._or_forward(self._find_exec, handler)
-        super().add(method, pattern, handler, stream=stream, json=json)
+        super().bind(route, handler)
 
     def _or_forward(self, find: Find, handler: Handler) -> Handler:
         async def serve(call: Call) -> web.StreamResponse:

@@ -1,4 +1,4 @@
-"""Handles the commands of `docker plugin`, and the leader's orders; routes are in `plugins`."""
+"""Handles the commands of `docker plugin`, and the leader's requests to copy plugins."""
 
 from collections.abc import Callable, Coroutine
 from functools import partial
@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from agent.api.images.pull_and_push import parse_auth
 from agent.api.progress import ProgressStream
+from agent.engine.managed_plugins import ManagedPluginLoader
 from agent.images.downloads import OnProgress
 from agent.images.image import Progress
 from agent.images.progress import run_with_progress
@@ -20,7 +21,9 @@ from shoal.common.aio.pacing import in_thread_if_large
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
-from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.common.engine_http.router import handles
+from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.plugins import PluginCopy, Privilege
 
@@ -34,77 +37,112 @@ class _Lists(Struct, frozen=True):
     settings: tuple[str, ...] = ()
 
 
-async def privileges(plugins: ManagedPlugins, call: Call) -> web.StreamResponse:
-    _, config = await plugins.contents.look_up(call.text("remote"), _auth(call))
-    return call.json(privileges_of(config))
+class PluginHandlers:
+    """Handlers for managed plugins."""
 
+    def __init__(self, loader: ManagedPluginLoader) -> None:
+        self._loader = loader
 
-async def pull(plugins: ManagedPlugins, call: Call) -> web.StreamResponse:
-    name = local_name(call.text("name"), call.text("remote"))
-    plugins.check_new(name)
-    return await _download(plugins, call, name, partial(plugins.add, name, action="pull"))
+    @handles(docker_routes.PLUGIN_LIST)
+    async def list_all(self, call: Call) -> web.StreamResponse:
+        filters = call.filters({"capability", "enabled"})
+        enabled = filters.boolean("enabled")
+        return call.json(
+            [
+                each.to_wire()
+                for each in self._loader.loaded or ()
+                if enabled in (None, each.enabled)
+                and filters.exact("capability", *each.config.kinds)
+            ]
+        )
 
+    @handles(docker_routes.PLUGIN_INSPECT)
+    async def inspect(self, call: Call) -> web.StreamResponse:
+        if self._loader.loaded is None:  # `docker inspect` asks for every unknown name
+            raise NotFound(f'plugin "{call.parts["name"]}" not found')
+        return call.json(self._loader.loaded.find(call.parts["name"]).to_wire())
 
-async def upgrade(plugins: ManagedPlugins, call: Call) -> web.StreamResponse:
-    record = plugins.find(call.parts["name"])
-    plugins.check_upgrade(record.id)
-    return await _download(plugins, call, record.name, partial(plugins.upgrade, record.id))
+    @handles(docker_routes.PLUGIN_PRIVILEGES)
+    async def privileges(self, call: Call) -> web.StreamResponse:
+        _, config = await self._loader.load().contents.look_up(call.text("remote"), _auth(call))
+        return call.json(privileges_of(config))
 
+    @handles(docker_routes.PLUGIN_PULL)
+    async def pull(self, call: Call) -> web.StreamResponse:
+        plugins = self._loader.load()
+        name = local_name(call.text("name"), call.text("remote"))
+        plugins.check_new(name)
+        return await _download(plugins, call, name, partial(plugins.add, name, action="pull"))
 
-async def create(plugins: ManagedPlugins, call: Call) -> web.StreamResponse:
-    name = local_name(call.text("name"))
-    plugins.check_new(name)
-    async with plugins.contents.created(name, call.chunks(_CHUNK)) as content:
-        await plugins.add(name, content, "create")
-    return call.empty()
+    @handles(docker_routes.PLUGIN_UPGRADE)
+    async def upgrade(self, call: Call) -> web.StreamResponse:
+        plugins = self._loader.load()
+        record = plugins.find(call.parts["name"])
+        plugins.check_upgrade(record.id)
+        return await _download(plugins, call, record.name, partial(plugins.upgrade, record.id))
 
+    @handles(docker_routes.PLUGIN_CREATE)
+    async def create(self, call: Call) -> web.StreamResponse:
+        plugins = self._loader.load()
+        name = local_name(call.text("name"))
+        plugins.check_new(name)
+        async with plugins.contents.created(name, call.chunks(_CHUNK)) as content:
+            await plugins.add(name, content, "create")
+        return call.empty()
 
-async def enable(plugins: ManagedPlugins, call: Call) -> web.StreamResponse:
-    if (timeout := call.number("timeout", 0)) < 0:
-        raise InvalidArgument("timeout must be seconds, or 0 for none", field="timeout")
-    await plugins.enable(call.parts["name"], timeout)
-    return call.empty(200)
+    @handles(docker_routes.PLUGIN_ENABLE)
+    async def enable(self, call: Call) -> web.StreamResponse:
+        if (timeout := call.number("timeout", 0)) < 0:
+            raise InvalidArgument("timeout must be seconds, or 0 for none", field="timeout")
+        await self._loader.load().enable(call.parts["name"], timeout)
+        return call.empty(200)
 
+    @handles(docker_routes.PLUGIN_DISABLE)
+    async def disable(self, call: Call) -> web.StreamResponse:
+        await self._loader.load().disable(call.parts["name"], force=call.flag("force"))
+        return call.empty(200)
 
-async def disable(plugins: ManagedPlugins, call: Call) -> web.StreamResponse:
-    await plugins.disable(call.parts["name"], force=call.flag("force"))
-    return call.empty(200)
+    @handles(docker_routes.PLUGIN_SET)
+    async def configure(self, call: Call) -> web.StreamResponse:
+        await self._loader.load().configure(
+            call.parts["name"], (await _list(call, "settings")).settings
+        )
+        return call.empty()
 
+    @handles(docker_routes.PLUGIN_REMOVE)
+    async def remove(self, call: Call) -> web.StreamResponse:
+        plugins = self._loader.load()
+        record = plugins.find(call.parts["name"])
+        await plugins.remove(record.id, force=call.flag("force"))
+        return call.json(record.to_wire())
 
-async def configure(plugins: ManagedPlugins, call: Call) -> web.StreamResponse:
-    await plugins.configure(call.parts["name"], (await _list(call, "settings")).settings)
-    return call.empty()
+    @handles(docker_routes.PLUGIN_PUSH)
+    async def push(self, call: Call) -> web.StreamResponse:
+        plugins = self._loader.load()
+        record = plugins.find(call.parts["name"])
 
+        async def work(report: OnProgress) -> None:
+            pushed = await plugins.contents.push(record, _auth(call), report)
+            report(
+                Progress(status=f"{pushed.tag}: digest: {pushed.digest} size: {pushed.size}")
+            )
+            plugins.publish(record, "push")
 
-async def remove(plugins: ManagedPlugins, call: Call) -> web.StreamResponse:
-    record = plugins.find(call.parts["name"])
-    await plugins.remove(record.id, force=call.flag("force"))
-    return call.json(record.to_wire())
+        return await _with_progress(ProgressStream(call), work)
 
+    @handles(shoal_routes.PLUGIN_COPY_INSPECT)
+    async def describe_copy(self, call: Call) -> web.StreamResponse:
+        return call.json(copies.copy_of(self._loader.load().find(call.text("name"))))
 
-async def push(plugins: ManagedPlugins, call: Call) -> web.StreamResponse:
-    record = plugins.find(call.parts["name"])
+    @handles(shoal_routes.PLUGIN_COPY_INSTALL)
+    async def install_copy(self, call: Call) -> web.StreamResponse:
+        await copies.install(self._loader.load(), await call.body(PluginCopy))
+        return call.json({})
 
-    async def work(report: OnProgress) -> None:
-        pushed = await plugins.contents.push(record, _auth(call), report)
-        report(Progress(status=f"{pushed.tag}: digest: {pushed.digest} size: {pushed.size}"))
-        plugins.publish(record, "push")
-
-    return await _with_progress(ProgressStream(call), work)
-
-
-async def describe_copy(plugins: ManagedPlugins, call: Call) -> web.StreamResponse:
-    return call.json(copies.copy_of(plugins.find(call.text("name"))))
-
-
-async def install_copy(plugins: ManagedPlugins, call: Call) -> web.StreamResponse:
-    await copies.install(plugins, await call.body(PluginCopy))
-    return call.json({})
-
-
-async def remove_copy(plugins: ManagedPlugins, call: Call) -> web.StreamResponse:
-    await copies.remove(plugins, call.text("name"))
-    return call.json({})
+    @handles(shoal_routes.PLUGIN_COPY_REMOVE)
+    async def remove_copy(self, call: Call) -> web.StreamResponse:
+        await copies.remove(self._loader.load(), call.text("name"))
+        return call.json({})
 
 
 async def _download(

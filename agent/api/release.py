@@ -7,9 +7,10 @@ from aiohttp import web
 
 from shoal import __version__
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.host.release_files import load_member_format
-from shoal.model.releases import HOST_RELEASE_PATH, HostRelease
+from shoal.model.api import shoal_routes
+from shoal.model.releases import HostRelease
 
 
 class ReleaseHandlers:
@@ -19,9 +20,7 @@ class ReleaseHandlers:
         self._state = state
         self._manager_version = manager_version
 
-    def add_routes(self, router: Router) -> None:
-        router.add("GET", HOST_RELEASE_PATH, self.release)
-
+    @handles(shoal_routes.HOST_RELEASE)
     async def release(self, call: Call) -> web.StreamResponse:
         member = await asyncio.to_thread(load_member_format, self._state)
         if member is not None and member.version != __version__:

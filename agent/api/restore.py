@@ -11,8 +11,9 @@ from agent.cluster.join_and_leave import HostCluster
 from agent.cluster.journal import Journal
 from agent.volumes.local_driver import Volumes
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
-from shoal.model.backup import HOST_STATE_PATH, RESTORE_PATH, VERIFY_PATH, HostState
+from shoal.common.engine_http.router import Router, handles
+from shoal.model.api import shoal_routes
+from shoal.model.backup import HostState
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.objects import NodeDescription, NodeReport
 
@@ -28,15 +29,15 @@ class RestoreHandlers:
         self._manager_socket = manager_socket
 
     def add_routes(self, router: Router) -> None:
-        router.add("GET", HOST_STATE_PATH, self.host_state)
-        router.add("POST", RESTORE_PATH, self.restore)
-        router.add("POST", VERIFY_PATH, self.verify)
+        router.bind_all(self)
 
+    @handles(shoal_routes.HOST_STATE)
     async def host_state(self, call: Call) -> web.StreamResponse:
         if self._membership.removed:
             raise FailedPrecondition(self._membership.removed)
         return call.json(await self._state())
 
+    @handles(shoal_routes.BACKUP_RESTORE)
     async def restore(self, call: Call) -> web.StreamResponse:
         answer = await self._membership.restore_backup(
             await _snapshot(call),
@@ -46,6 +47,7 @@ class RestoreHandlers:
         )
         return call.json_bytes(answer)
 
+    @handles(shoal_routes.BACKUP_VERIFY)
     async def verify(self, call: Call) -> web.StreamResponse:
         if self._membership.is_manager:
             return await pipe(call, self._manager_socket)

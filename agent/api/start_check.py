@@ -17,27 +17,30 @@ from agent.network.published_ports.reservation import check_available
 from agent.plugins.host import HostPlugins
 from agent.runtime.oci import cdi
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
 from shoal.model.api.host_paths import PathKind
-from shoal.model.api.start_check import MAX_PORTS, START_CHECK_PATH, NodeNeeds
+from shoal.model.api.start_check import MAX_PORTS, NodeNeeds
 from shoal.model.errors import ClusterError, InvalidArgument
 
 
-def add_start_check_route(router: Router, plugins: HostPlugins) -> None:
-    """Add it before the route that forwards all other paths below `/shoal/`."""
+class StartCheckHandlers:
+    """Lists what would keep a task from starting on this host."""
 
-    async def serve(call: Call) -> web.StreamResponse:
+    def __init__(self, plugins: HostPlugins) -> None:
+        self._plugins = plugins
+
+    @handles(shoal_routes.START_CHECK)
+    async def check(self, call: Call) -> web.StreamResponse:
         needs = _parse(call.text("needs"))
         found = await asyncio.to_thread(lambda: list(_obstacles(needs, os.cpu_count() or 1)))
-        states = await path_states(plugins, needs.directories)
+        states = await path_states(self._plugins, needs.directories)
         found += (
             f"{path} does not exist, and a volume binds it: create it"
             for path, state in states.items()
             if state.kind is PathKind.MISSING
         )
         return call.json(found)
-
-    router.add("GET", START_CHECK_PATH, serve)
 
 
 def _parse(text: str) -> NodeNeeds:

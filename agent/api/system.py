@@ -29,11 +29,12 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http import versions
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.query import Filters
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.versions import Version
 from shoal.common.linux.disk_space import full_disk_warning
 from shoal.common.outbound.masked_urls import mask_credentials
 from shoal.common.outbound.proxies import proxy_variable
+from shoal.model.api import docker_routes
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import DEFAULT_DOMAIN
 from shoal.model.logs.options import DRIVERS
@@ -103,13 +104,7 @@ class SystemHandlers:
         self._host = host
         self._clock = clock
 
-    def add_routes(self, router: Router) -> None:
-        router.add("GET", "/_ping", self.ping)
-        router.add("HEAD", "/_ping", self.ping)
-        router.add("GET", "/version", self.version)
-        router.add("GET", "/info", self.info)
-        router.add("GET", "/system/df", self.disk_usage)
-
+    @handles(docker_routes.PING, docker_routes.PING_HEAD)
     async def ping(self, call: Call) -> web.StreamResponse:
         headers = {
             "Builder-Version": "2",
@@ -120,6 +115,7 @@ class SystemHandlers:
         body = b"" if call.request.method == "HEAD" else b"OK"
         return web.Response(body=body, headers=headers, content_type="text/plain")
 
+    @handles(docker_routes.VERSION)
     async def version(self, call: Call) -> web.StreamResponse:
         kernel, arch = platform.release(), _architecture()
         top = {
@@ -142,6 +138,7 @@ class SystemHandlers:
             {"Platform": {"Name": f"Shoal {__version__}"}, "Components": parts, **top}
         )
 
+    @handles(docker_routes.INFO)
     async def info(self, call: Call) -> web.StreamResponse:
         cluster = await self._cluster.info()
         warnings = [*filter(None, [full_disk_warning(self._host.root)]), *self._host.warnings]
@@ -192,6 +189,7 @@ class SystemHandlers:
             _CONSTANT_FIELDS | fields | _fields_for_version(call.version, commits, registries)
         )
 
+    @handles(docker_routes.DISK_USAGE)
     async def disk_usage(self, call: Call) -> web.StreamResponse:
         types = set(call.texts("type")) or _TYPES
         if unknown := types - _TYPES:

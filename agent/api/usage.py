@@ -16,11 +16,10 @@ from agent.network.peer_probe import PeerProbe
 from shoal import __version__
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import Router, handles
 from shoal.common.linux.disk_space import full_disk_warning
+from shoal.model.api import shoal_routes
 from shoal.model.api.host_usage import (
-    HEALTH_TRIAL_PATH,
-    USAGE_PATH,
     USAGE_SECONDS,
     HealthCheck,
     HostUsage,
@@ -60,15 +59,19 @@ def add_usage_route(
             await stream.json(await measure())
         return stream.response
 
-    router.add("GET", USAGE_PATH, serve, stream=True)
+    router.bind(shoal_routes.HOST_USAGE, serve)
     return activity
 
 
-def add_health_trial_route(router: Router, engine: Engine) -> None:
-    """Add it before the route that forwards all other paths below `/shoal/`."""
+class HealthTrialHandlers:
+    """Runs the health check of a container that has no result yet."""
 
-    async def try_health(call: Call) -> web.StreamResponse:
-        container = engine.find(call.parts["id"])
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+
+    @handles(shoal_routes.HEALTH_TRIAL)
+    async def try_health(self, call: Call) -> web.StreamResponse:
+        container = self._engine.find(call.parts["id"])
         trial, health = container.health_trial, container.health
         if trial is None or health is None or health.log:
             return call.empty(204)
@@ -79,8 +82,6 @@ def add_health_trial_route(router: Router, engine: Engine) -> None:
         if trial.result is None:
             return call.empty(204)
         return call.json(HealthCheck(trial.result.exit_code, trial.result.output))
-
-    router.add("GET", HEALTH_TRIAL_PATH + "/{id}", try_health, stream=True)
 
 
 def _measure(engine: Engine, images: ImageStore, audit: HostLog, directory: str) -> HostUsage:

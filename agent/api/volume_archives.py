@@ -19,15 +19,13 @@ from agent.volumes.local_driver import Volume, check_volume
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
-from shoal.common.engine_http.router import Handler, Router
+from shoal.common.engine_http.router import Handler, Router, handlers_of, handles
+from shoal.model.api import shoal_routes
 from shoal.model.api.volume_transfer import (
-    ARCHIVE_PATH,
-    USE_PATH,
-    VOLUME_PATH,
     VolumeUse,
     VolumeUser,
 )
-from shoal.model.apps.project_binds import SEED_PATH, SeedState
+from shoal.model.apps.project_binds import SeedState
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
 
 _SERVICE = "com.docker.swarm.service.name"
@@ -44,16 +42,8 @@ class VolumeArchiveHandlers:
         self._cluster = cluster
 
     def add_routes(self, router: Router) -> None:
-        for method, path, handler in (
-            ("GET", VOLUME_PATH, self.use),
-            ("DELETE", VOLUME_PATH, self.remove),
-            ("GET", ARCHIVE_PATH, self.read),
-            ("POST", ARCHIVE_PATH, self.replace),
-            ("POST", USE_PATH, self.unmark),
-            ("GET", SEED_PATH, self.seed_state),
-        ):
-            streams = method != "DELETE" and path != USE_PATH
-            router.add(method, path, partial(self._on_its_node, handler), stream=streams)
+        for route, handler in handlers_of(self):
+            router.bind(route, partial(self._on_its_node, handler))
 
     async def _on_its_node(self, handler: Handler, call: Call) -> web.StreamResponse:
         check_volume(call.text("name"), "", {})
@@ -61,9 +51,11 @@ class VolumeArchiveHandlers:
             return await self._cluster.forward(call, Unavailable(WORKER))
         return await handler(call)
 
+    @handles(shoal_routes.VOLUME_STATUS)
     async def use(self, call: Call) -> web.StreamResponse:
         return call.json(await self._use(call.text("name")))
 
+    @handles(shoal_routes.VOLUME_SEED_STATE)
     async def seed_state(self, call: Call) -> web.StreamResponse:
         try:
             volume = self._plain(call.text("name"))
@@ -75,6 +67,7 @@ class VolumeArchiveHandlers:
             return call.json(await self._engine.seeder.recorded_state(volume))
         return call.json(await self._engine.seeder.state(volume))
 
+    @handles(shoal_routes.VOLUME_BACKUP)
     async def read(self, call: Call) -> web.StreamResponse:
         volume = self._plain(call.text("name"))
         reader = f"a copy ({id(call):x})"
@@ -92,6 +85,7 @@ class VolumeArchiveHandlers:
             self._volumes.release(reader)
         return stream.response
 
+    @handles(shoal_routes.VOLUME_RESTORE)
     async def replace(self, call: Call) -> web.StreamResponse:
         """The old files stay until all new ones are on disk. A new volume gets the labels."""
         name = call.text("name")
@@ -114,10 +108,12 @@ class VolumeArchiveHandlers:
         self._engine.events.publish("volume", "create", name, {"driver": "local"})
         return call.empty()
 
+    @handles(shoal_routes.VOLUME_USE)
     async def unmark(self, call: Call) -> web.StreamResponse:
         await asyncio.to_thread(self._volumes.unmark, self._plain(call.text("name")).name)
         return call.empty()
 
+    @handles(shoal_routes.VOLUME_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
         """Remove a volume even if a service claims it, with the containers of ended tasks."""
         name, users_of = call.text("name"), self._engine.users_of

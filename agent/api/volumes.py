@@ -13,8 +13,9 @@ from agent.volumes.local_driver import Volume
 from shoal.common.aio.pacing import paced
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import PruneFilters
+from shoal.model.api import docker_routes
 from shoal.model.container import EngineJSON
 from shoal.model.errors import Conflict, NotFound, Unimplemented
 from shoal.model.plugins import short_name
@@ -40,13 +41,7 @@ class VolumeHandlers:
         self._clock = clock
         self._volumes = engine.volumes
 
-    def add_routes(self, router: Router) -> None:
-        router.add("GET", "/volumes", self.list_all)
-        router.add("POST", "/volumes/create", self.create)
-        router.add("POST", "/volumes/prune", self.prune)
-        router.add("GET", "/volumes/{name*}", self.inspect)
-        router.add("DELETE", "/volumes/{name*}", self.remove)
-
+    @handles(docker_routes.VOLUME_LIST)
     async def list_all(self, call: Call) -> web.StreamResponse:
         filters = call.filters({"dangling", "driver", "label", "name"})
         dangling, users = filters.boolean("dangling"), self._engine.volume_users()
@@ -69,6 +64,7 @@ class VolumeHandlers:
         ]
         return call.json({"Volumes": matching, "Warnings": warnings or None})
 
+    @handles(docker_routes.VOLUME_CREATE)
     async def create(self, call: Call) -> web.StreamResponse:
         request = await call.body(VolumeCreate)
         if request.cluster_volume_spec is not None:
@@ -87,6 +83,7 @@ class VolumeHandlers:
         self._engine.events.publish("volume", "create", volume.name, {"driver": "local"})
         return call.json(volume.to_wire(), 201)
 
+    @handles(docker_routes.VOLUME_INSPECT, docker_routes.VOLUME_INSPECT_BY_PATH)
     async def inspect(self, call: Call) -> web.StreamResponse:
         if volume := await self._engine.plugins.volumes.find(call.parts["name"]):
             return call.json(await self._engine.plugins.volumes.inspect(volume))
@@ -98,6 +95,7 @@ class VolumeHandlers:
         status = {"Outdated": f"service {mark.service} moved to {mark.moved_to}"}
         return volume.to_wire() | {"Status": status}
 
+    @handles(docker_routes.VOLUME_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
         name, plugins = call.parts["name"], self._engine.plugins.volumes
         await self._wait_for_release(name)
@@ -121,6 +119,7 @@ class VolumeHandlers:
                 return
             await asyncio.sleep(_RELEASE_POLL_SECONDS)
 
+    @handles(docker_routes.VOLUME_PRUNE)
     async def prune(self, call: Call) -> web.StreamResponse:
         filters = call.filters({"all", "label", "label!"})
         pruning = PruneFilters(filters, self._clock.now())

@@ -1,47 +1,17 @@
-"""Which requests are actions on this host, and what the audit log says of them.
+"""Describes requests for the host's audit log.
 
-Every request that may write is one, unless it is listed here, so a new route needs no line.
-Of queries and bodies only the listed fields are read: all others may be secret.
+Only the listed fields of queries and bodies are read: all others may hold secrets.
 """
 
 from collections.abc import Iterator
-from functools import cache
 
 import msgspec
 
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
+from shoal.model.api.route import Route
 from shoal.model.errors import InvalidArgument
 
-_NAMED = {
-    "GET /containers/{id}/archive": ("container", "cp-out"),
-    "PUT /containers/{id}/archive": ("container", "cp-in"),
-    "GET /containers/{id}/export": ("container", "export"),
-    "GET /containers/{id}/attach/ws": ("container", "attach"),
-    "GET /images/get": ("image", "save"),
-    "GET /images/{name*}/get": ("image", "save"),
-    "POST /images/create": ("image", "pull"),
-    "POST /commit": ("container", "commit"),
-    "POST /build": ("image", "build"),
-    "POST /grpc": ("build", "connect"),
-    "POST /shoal/v1/files": ("files", "upload"),
-    "POST /shoal/v1/restore": ("backup", "restore"),
-    "GET /shoal/v1/volume/archive": ("volume", "backup"),
-    "POST /shoal/v1/volume/archive": ("volume", "restore"),
-    "GET /containers/{id}/files": ("container", "list-files"),
-    "POST /auth": ("registry", "login"),
-}
-_PARTS_OF_OTHER_ACTIONS = frozenset(
-    {
-        "POST /containers/{id}/wait",
-        "POST /containers/{id}/resize",
-        "POST /exec/{id}/start",
-        "POST /exec/{id}/resize",
-        "POST /session",
-        "POST /shoal/plugins/copies",
-        "DELETE /shoal/plugins/copies",
-    }
-)
 _NAME_PARAMETERS = ("name", "names", "fromImage", "container", "t")
 _DETAIL_PARAMETERS = ("path", "repo", "tag", "signal")
 
@@ -67,20 +37,19 @@ class _PublicFields(msgspec.Struct, frozen=True, rename="pascal"):
     host_config: _HostConfig = _HostConfig()
 
 
-@cache
-def action_of(method: str, pattern: str) -> tuple[str, str] | None:
+def action_of(route: Route) -> tuple[str, str] | None:
     """Return the kind of object and the verb for a route; None if it is not recorded.
 
     The verb is empty if the route stands for several.
     """
-    route = f"{method} {pattern}"
-    if route in _NAMED:
-        return _NAMED[route]
-    if method in ("GET", "HEAD") or route in _PARTS_OF_OTHER_ACTIONS:
+    if route.audit:
+        kind, action = route.audit.split()
+        return kind, action
+    if route.audit is None or route.method in ("GET", "HEAD"):
         return None
-    first, *rest = pattern.removeprefix("/shoal/v1").strip("/").split("/")
+    first, *rest = route.pattern.removeprefix("/shoal/v1").strip("/").split("/")
     verb = "-".join(word for word in rest if "{" not in word)
-    return first.removesuffix("s"), "remove" if method == "DELETE" else verb
+    return first.removesuffix("s"), "remove" if route.method == "DELETE" else verb
 
 
 def name_and_detail(call: Call) -> tuple[str, str]:

@@ -18,7 +18,8 @@ from shoal.common.engine_http.audit_query import parse_selection
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.error_statuses import status_of
-from shoal.common.engine_http.router import Route
+from shoal.common.engine_http.router import BoundRoute, handles
+from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.audit import SHOAL, Entries, Entry
 from shoal.model.errors import ClusterError
 
@@ -37,11 +38,12 @@ class Recorder:
         self._find_name = find_name
         self._clock = clock
 
+    @handles(shoal_routes.HOST_AUDIT_LOG)
     async def list_entries(self, call: Call) -> web.StreamResponse:
         entries = await self._log.read(parse_selection(call, self._clock.now()))
         return call.json(Entries(entries=tuple(entries)))
 
-    async def run(self, route: Route, call: Call) -> web.StreamResponse:
+    async def run(self, route: BoundRoute, call: Call) -> web.StreamResponse:
         """Run the route's handler."""
         entry = self._begin(route, call)
         if entry is None:
@@ -83,9 +85,9 @@ class Recorder:
             finally:
                 record()
 
-    def _begin(self, route: Route, call: Call) -> Entry | None:
+    def _begin(self, route: BoundRoute, call: Call) -> Entry | None:
         """Return what is known before the request runs; later its container may be gone."""
-        found, caller = action_of(route.method, route.pattern), current_caller()
+        found, caller = action_of(route), current_caller()
         if found is None or (caller == SHOAL and found[0] in ("shoal", "swarm")):
             return None
         kind, action = found
@@ -100,8 +102,10 @@ class Recorder:
             host=self._hostname,
         )
 
-    def _created_name(self, route: Route, response: web.StreamResponse) -> str:
-        if route.pattern != "/containers/create" or not isinstance(response, web.Response):
+    def _created_name(self, route: BoundRoute, response: web.StreamResponse) -> str:
+        if route.pattern != docker_routes.CONTAINER_CREATE.pattern or not isinstance(
+            response, web.Response
+        ):
             return ""
         return self._container(msgspec.json.decode(response.text or "{}").get("Id", ""))
 

@@ -7,6 +7,7 @@ import structlog
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.tcp_hosts import parse_metrics_address
+from shoal.model.api import docker_routes
 
 _log = structlog.get_logger(__name__)
 
@@ -17,8 +18,8 @@ async def serve_metrics(address: str, api: Router) -> None:
     """Serve until cancelled. A missing address or a taken port must not stop the agent."""
     host, router, last_reason = parse_metrics_address(address), Router(), ""
     for route in api:
-        if route.pattern == "/metrics":
-            router.add(route.method, route.pattern, route.handler, stream=route.stream)
+        if route.pattern == docker_routes.METRICS.pattern:
+            router.bind(route, route.handler)
     async with EngineServer(router) as server:
         while True:
             try:

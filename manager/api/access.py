@@ -11,9 +11,10 @@ from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.model.access import api
-from shoal.model.access.image_names import NAME_CHECK_PATH, NameChanges
+from shoal.model.access.image_names import NameChanges
+from shoal.model.api import shoal_routes
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.image_reference import parse_reference
 
@@ -25,19 +26,7 @@ class AccessHandlers:
         self._backend = backend
         self._access = backend.access
 
-    def add_to(self, router: Router) -> None:
-        router.add("GET", api.ACCESS_PATH, self.status)
-        router.add("POST", api.USERS_PATH, self.add_user)
-        router.add("POST", api.USERS_PATH + "/{name}", self.update_user)
-        router.add("DELETE", api.USERS_PATH + "/{name}", self.remove_user)
-        router.add("POST", api.OIDC_PATH, self.configure_oidc)
-        router.add("DELETE", api.OIDC_PATH, self.remove_oidc)
-        router.add("POST", api.DASHBOARD_PATH, self.invite)
-        router.add("DELETE", api.DASHBOARD_PATH, self.switch_off)
-        router.add("POST", api.TUNNEL_PATH, self.tunnel, stream=True)
-        router.add("POST", NAME_CHECK_PATH, self.check_names)
-        router.add("GET", NAME_CHECK_PATH, self.check_use)
-
+    @handles(shoal_routes.IMAGE_USE_CHECK)
     async def check_use(self, call: Call) -> web.StreamResponse:
         """Refuse a deployer's image. From memory: containers are created without a quorum."""
         image = parse_reference(call.text("image"))
@@ -45,6 +34,7 @@ class AccessHandlers:
             raise deployer_images.refusal(image, call.text("use"))
         return call.empty()
 
+    @handles(shoal_routes.IMAGE_NAMES_CHECK)
     async def check_names(self, call: Call) -> web.StreamResponse:
         changes = await call.body(NameChanges)
         if self._access.admit_names is None:
@@ -53,23 +43,28 @@ class AccessHandlers:
         await self._access.admit_names(changes)
         return call.empty()
 
+    @handles(shoal_routes.ACCESS_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
         return call.json(self._access.status())
 
+    @handles(shoal_routes.USER_ADD)
     async def add_user(self, call: Call) -> web.StreamResponse:
         added = await self._access.users.add(await call.body(api.UserRequest))
         return call.json(await self._access.with_port_open(added), 201)
 
+    @handles(shoal_routes.USER_UPDATE)
     async def update_user(self, call: Call) -> web.StreamResponse:
         request = await call.body(api.UserRequest)
         changed = await self._access.users.update(call.parts["name"], request)
         return call.json(await self._access.with_port_open(changed))
 
+    @handles(shoal_routes.USER_REMOVE)
     async def remove_user(self, call: Call) -> web.StreamResponse:
         await self._access.users.remove(call.parts["name"])
         return call.empty()
 
+    @handles(shoal_routes.OIDC_CONFIGURE)
     async def configure_oidc(self, call: Call) -> web.StreamResponse:
         await import_in_thread("manager.access.oidc")
         from manager.access.oidc import Oidc
@@ -77,6 +72,7 @@ class AccessHandlers:
         await Oidc(self._access).configure(await call.body(api.OidcSettings))
         return call.empty()
 
+    @handles(shoal_routes.OIDC_REMOVE)
     async def remove_oidc(self, call: Call) -> web.StreamResponse:
         await import_in_thread("manager.access.oidc")
         from manager.access.oidc import Oidc
@@ -84,14 +80,17 @@ class AccessHandlers:
         await Oidc(self._access).remove()
         return call.empty()
 
+    @handles(shoal_routes.DASHBOARD_ENABLE)
     async def invite(self, call: Call) -> web.StreamResponse:
         request = await call.optional_body(api.DashboardRequest) or api.DashboardRequest()
         return call.json(await self._access.invite(request, current_caller()))
 
+    @handles(shoal_routes.DASHBOARD_DISABLE)
     async def switch_off(self, call: Call) -> web.StreamResponse:
         await self._access.switch_off()
         return call.empty()
 
+    @handles(shoal_routes.DASHBOARD_TUNNEL)
     async def tunnel(self, call: Call) -> web.StreamResponse:
         listener = self._access.listener
         if listener.port is None:

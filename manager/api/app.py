@@ -4,6 +4,8 @@ Serve them with `shoal.common.engine_http.server.EngineServer`, which adds API v
 error responses, on a socket that only processes of this host can open.
 """
 
+from functools import partial
+
 from manager.api.access import AccessHandlers
 from manager.api.apps import AppHandlers
 from manager.api.audit import AuditHandlers
@@ -13,7 +15,9 @@ from manager.api.certificates import CertificateHandlers
 from manager.api.containers import ContainerHandlers
 from manager.api.events import EventHandlers
 from manager.api.ingress import IngressHandlers
-from manager.api.live.routes import LiveRoutes
+from manager.api.live.alerts import AlertHandlers
+from manager.api.live.hosts import HostHandlers
+from manager.api.live.state import StateHandlers
 from manager.api.logs import LogHandlers
 from manager.api.networks import NetworkHandlers
 from manager.api.nodes import NodeHandlers
@@ -25,6 +29,7 @@ from manager.api.swarm import SwarmHandlers
 from manager.api.tasks import TaskHandlers
 from manager.api.upgrade import UpgradeHandlers
 from manager.api.volume_transfers import VolumeTransferHandlers
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.router import Router
 
 
@@ -34,7 +39,7 @@ def cluster_api(backend: Backend) -> Router:
     Call it once per manager: the events that `/events` can replay are recorded from here on.
     """
     router = Router()
-    for handlers in (
+    router.bind_all(
         LogHandlers(backend),
         ObservabilityHandlers(backend),
         ServiceHandlers(backend),
@@ -47,14 +52,30 @@ def cluster_api(backend: Backend) -> Router:
         PayloadHandlers(backend),
         NetworkHandlers(backend),
         AppHandlers(backend),
-        LiveRoutes(backend),
+        AlertHandlers(backend),
+        StateHandlers(backend),
+        HostHandlers(backend),
         BackupHandlers(backend),
         VolumeTransferHandlers(backend),
         CertificateHandlers(backend),
         IngressHandlers(backend),
         AuditHandlers(backend),
         EventHandlers(backend),
-        ContainerHandlers(backend),
-    ):
-        handlers.add_to(router)
+    )
+    router.bind_lazily("editor", partial(load_editor, backend))
+    ContainerHandlers(backend).add_to(router)
     return router
+
+
+async def load_editor(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers that edit services and apps."""
+    await import_in_thread(
+        "manager.api.live.service_changes",
+        "manager.api.live.sources",
+        "manager.api.live.verdicts",
+    )
+    from manager.api.live.service_changes import ChangeHandlers
+    from manager.api.live.sources import SourceHandlers
+    from manager.api.live.verdicts import VerdictHandlers
+
+    return ChangeHandlers(backend), SourceHandlers(backend), VerdictHandlers(backend)

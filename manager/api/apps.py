@@ -16,11 +16,10 @@ from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
 from shoal.model.api.apps import (
     API_VERSION,
-    APPS_PATH,
-    VERSIONS_PATH,
     ApiVersions,
     DeployEvent,
     DeployRequest,
@@ -54,23 +53,11 @@ class AppHandlers:
             backend.operations, backend.clock, partial(agent_http.get, backend.agents)
         )
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", VERSIONS_PATH, self.versions)
-        router.add("GET", APPS_PATH, self.list, stream=True)
-        router.add("GET", APPS_PATH + "/{app}", self.inspect, stream=True)
-        router.add("GET", APPS_PATH + "/{app}/history", self.history, stream=True)
-        router.add("POST", APPS_PATH + "/{app}/binds", self.binds, stream=True)
-        router.add("POST", APPS_PATH + "/{app}/plan", self.plan, stream=True)
-        router.add("POST", APPS_PATH + "/{app}/deploy", self.deploy, stream=True)
-        router.add("POST", APPS_PATH + "/{app}/rollback", self.rollback, stream=True)
-        router.add("POST", APPS_PATH + "/{app}/versions/{number}/fail", self.mark_failed)
-        router.add("GET", APPS_PATH + "/{app}/removal", self.plan_removal, stream=True)
-        router.add("DELETE", APPS_PATH + "/{app}", self.remove)
-
+    @handles(shoal_routes.API_VERSIONS)
     async def versions(self, call: Call) -> web.StreamResponse:
         return call.json(ApiVersions(versions=(API_VERSION,), release=__version__))
 
+    @handles(shoal_routes.APP_LIST)
     async def list(self, call: Call) -> web.StreamResponse:
         operations = await self._backend.read(call)
         view = operations.memory
@@ -81,6 +68,7 @@ class AppHandlers:
             [app_status(view, app, operations.me) async for app in paced(sorted(apps))]
         )
 
+    @handles(shoal_routes.APP_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
         operations = await self._backend.read(call)
         status = app_status(operations.memory, call.parts["app"], operations.me)
@@ -88,18 +76,22 @@ class AppHandlers:
             raise missing_app(operations.memory, status.name)
         return call.json(status)
 
+    @handles(shoal_routes.APP_HISTORY)
     async def history(self, call: Call) -> web.StreamResponse:
         return call.json(history((await self._backend.read(call)).memory, call.parts["app"]))
 
+    @handles(shoal_routes.APP_BINDS)
     async def binds(self, call: Call) -> web.StreamResponse:
         deployer, request = await self._deployer(), await call.body(DeployRequest)
         return call.json(await deployer.bind_roots(call.parts["app"], request))
 
+    @handles(shoal_routes.APP_PLAN)
     async def plan(self, call: Call) -> web.StreamResponse:
         deployer = await self._deployer()
         target = await deployer.project(call.parts["app"], await call.body(DeployRequest))
         return call.json(await deployer.dry_run(target))
 
+    @handles(shoal_routes.APP_DEPLOY)
     async def deploy(self, call: Call) -> web.StreamResponse:
         deployer = await self._deployer()
         request = await call.body(DeployRequest)
@@ -118,6 +110,7 @@ class AppHandlers:
             notices += (f"the dashboard will not show the files as they are written: {error}",)
         return await roll_out(call, rollout, notices)
 
+    @handles(shoal_routes.APP_ROLLBACK)
     async def rollback(self, call: Call) -> web.StreamResponse:
         deployer = await self._deployer()
         request = await call.body(RollbackRequest)
@@ -127,14 +120,17 @@ class AppHandlers:
             return rollout
         return await roll_out(call, rollout, target.app.notices)
 
+    @handles(shoal_routes.APP_MARK_FAILED)
     async def mark_failed(self, call: Call) -> web.StreamResponse:
         deployer = await self._deployer()
         await deployer.mark_failed(call.parts["app"], call.parts["number"])
         return call.empty(204)
 
+    @handles(shoal_routes.APP_PLAN_REMOVAL)
     async def plan_removal(self, call: Call) -> web.StreamResponse:
         return call.json(await self._remover(call).plan())
 
+    @handles(shoal_routes.APP_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
         return call.json(await self._remover(call).remove())
 

@@ -12,8 +12,9 @@ from manager.api.backend import Backend
 from manager.store import keys
 from shoal.common.engine_http.audit_query import parse_selection
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
-from shoal.model.audit import AUDIT_PATH, HOST_AUDIT_PATH, TIMELINE_PATH, Entries, Entry
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.audit import HOST_AUDIT_PATH, Entries, Entry
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
@@ -34,11 +35,7 @@ class AuditHandlers:
         self._backend = backend
         self._log = backend.operations.audit
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", AUDIT_PATH, self.audit, stream=True)
-        router.add("GET", TIMELINE_PATH, self.timeline, stream=True)
-
+    @handles(shoal_routes.AUDIT_LOG)
     async def audit(self, call: Call) -> web.StreamResponse:
         selection = parse_selection(call, self._backend.clock.now())
         warnings = await self._catch_up(call)
@@ -62,6 +59,7 @@ class AuditHandlers:
                 group.create_task(add(node))
         return call.json(Entries(entries=tuple(entries), warnings=tuple(sorted(warnings))))
 
+    @handles(shoal_routes.TIMELINE)
     async def timeline(self, call: Call) -> web.StreamResponse:
         selection = parse_selection(call, self._backend.clock.now())
         warnings = await self._catch_up(call)

@@ -9,13 +9,10 @@ from manager.backup import schedule
 from manager.backup.backups import Backups
 from manager.backup.status import backup_status, begun_backup, replacing
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
 from shoal.model.backup import (
-    BACKUP_PATH,
     MANUAL,
-    RUN_PATH,
-    SCHEDULE_PATH,
-    VERIFY_PATH,
     Credentials,
     LastBackup,
     ScheduleRequest,
@@ -32,25 +29,18 @@ class BackupHandlers:
         self._memory = backend.operations.memory
         self._now = backend.clock.now
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", BACKUP_PATH, self.status)
-        router.add("POST", BACKUP_PATH, self.take, stream=True)
-        router.add("POST", VERIFY_PATH, self.verify, stream=True)
-        router.add("POST", SCHEDULE_PATH, self.set_schedule)
-        router.add("DELETE", SCHEDULE_PATH, self.remove_schedule)
-        router.add("POST", RUN_PATH, self.run_now)
-
     @property
     def _backups(self) -> Backups:
         if self._backend.backups is None:
             raise Unimplemented("this manager has no store to back up")
         return self._backend.backups
 
+    @handles(shoal_routes.BACKUP_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
         return call.json(backup_status(self._memory, self._now()))
 
+    @handles(shoal_routes.BACKUP_CREATE)
     async def take(self, call: Call) -> web.StreamResponse:
         credentials = await call.body(Credentials)
         schedule.check_passphrase(credentials)
@@ -68,10 +58,12 @@ class BackupHandlers:
             await stream.write(chunk)
         return stream.response
 
+    @handles(shoal_routes.BACKUP_VERIFY, stream=True)
     async def verify(self, call: Call) -> web.StreamResponse:
         await self._backend.operations.writer.record("backup", "verify", "")
         return call.json(await self._backups.verify(call.chunks(1 << 16), self._memory))
 
+    @handles(shoal_routes.BACKUP_SCHEDULE)
     async def set_schedule(self, call: Call) -> web.StreamResponse:
         request, sealer = await call.body(ScheduleRequest), self._backend.operations.sealer
         await self._write(
@@ -79,10 +71,12 @@ class BackupHandlers:
         )
         return await self.status(call)
 
+    @handles(shoal_routes.BACKUP_UNSCHEDULE)
     async def remove_schedule(self, call: Call) -> web.StreamResponse:
         await self._write(lambda: schedule.remove_schedule(self._memory))
         return call.empty()
 
+    @handles(shoal_routes.BACKUP_RUN)
     async def run_now(self, call: Call) -> web.StreamResponse:
         await self._write(lambda: schedule.run_now(self._memory, self._now()))
         return await self.status(call)

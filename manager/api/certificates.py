@@ -4,10 +4,9 @@ from aiohttp import web
 
 from manager.api.backend import Backend
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
 from shoal.model.ingress.certificates import (
-    CA_ROUTE,
-    CERTIFICATES_ROUTE,
     IngressRoot,
     OwnCertificate,
 )
@@ -20,28 +19,25 @@ class CertificateHandlers:
         self._backend = backend
         self._certificates = backend.operations.certificates
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", CA_ROUTE, self.root)
-        router.add("GET", CERTIFICATES_ROUTE, self.list_certificates)
-        router.add("POST", CERTIFICATES_ROUTE, self.add)
-        router.add("DELETE", CERTIFICATES_ROUTE + "/{name}", self.remove)
-        router.add("POST", CERTIFICATES_ROUTE + "/{name}/retry", self.retry)
-
+    @handles(shoal_routes.INGRESS_CA)
     async def root(self, call: Call) -> web.StreamResponse:
         return call.json(IngressRoot(certificate=await self._certificates.root()))
 
+    @handles(shoal_routes.CERTIFICATE_LIST)
     async def list_certificates(self, call: Call) -> web.StreamResponse:
         return call.json((await self._backend.read(call)).certificates.statuses())
 
+    @handles(shoal_routes.CERTIFICATE_ADD)
     async def add(self, call: Call) -> web.StreamResponse:
         given = await call.body(OwnCertificate)
         return call.json(await self._certificates.add(given.pem), 201)
 
+    @handles(shoal_routes.CERTIFICATE_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
         await self._certificates.remove(call.parts["name"])
         return call.empty(204)
 
+    @handles(shoal_routes.CERTIFICATE_RETRY)
     async def retry(self, call: Call) -> web.StreamResponse:
         await self._certificates.retry(call.parts["name"])
         return call.empty(204)

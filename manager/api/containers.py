@@ -20,7 +20,8 @@ from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.hop import HOP
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import Router, handles
+from shoal.model.api import docker_routes
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.states import NodeState
@@ -47,20 +48,18 @@ class ContainerHandlers:
         self._backend = backend
 
     def add_to(self, router: Router) -> None:
-        """Add the routes."""
+        """Forward every path below a container or an exec, also those of newer agents."""
+        router.bind_all(self)
         for method in _METHODS:
             router.add(method, "/containers/{id}", self.container, stream=True)
             router.add(method, "/containers/{id}/{rest*}", self.container, stream=True)
             router.add(method, "/exec/{id}/{rest*}", self.exec_instance, stream=True)
-        for verb in ("connect", "disconnect"):
-            router.add(
-                "POST", f"/networks/{{id}}/{verb}", self.connect_or_disconnect, stream=True
-            )
 
     async def container(self, call: Call) -> web.StreamResponse:
         _refuse_forwarded(call, "container", call.parts["id"])
         return await self.forward(call, await self._node_of(call.parts["id"]))
 
+    @handles(docker_routes.NETWORK_CONNECT, docker_routes.NETWORK_DISCONNECT, stream=True)
     async def connect_or_disconnect(self, call: Call) -> web.StreamResponse:
         await call.keep_json()
         request = await call.body(_NetworkRequest)

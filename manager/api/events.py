@@ -18,9 +18,10 @@ from manager.api.wire.events import TASK, EventMessage, event_message
 from shoal.common.aio.broadcast import Broadcast, Relist
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.query import Filters
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import EVENT_FILTERS
 from shoal.common.engine_http.timestamps import parse_time_range, to_nanoseconds
+from shoal.model.api import docker_routes
 from shoal.model.changes import Event
 
 HISTORY_LENGTH = 256
@@ -57,10 +58,6 @@ class EventHandlers:
         self._loaded = backend.operations.memory.revision > 0
         backend.operations.memory.listen(self._on_events)
 
-    def add_to(self, router: Router) -> None:
-        """Add the route."""
-        router.add("GET", "/events", self.stream, stream=True)
-
     def _on_events(self, events: Sequence[Event]) -> None:
         if not self._loaded:  # the first load of the store: these objects are not new
             self._loaded = True
@@ -75,6 +72,7 @@ class EventHandlers:
                 (self._recent_task_events if is_task else self._recent_events).append(recorded)
                 self._broadcast.publish(recorded)
 
+    @handles(docker_routes.EVENTS)
     async def stream(self, call: Call) -> web.StreamResponse:
         filters = call.filters(EVENT_FILTERS)
         now = self._backend.clock.now()

@@ -5,8 +5,9 @@ from aiohttp import web
 from manager.api.backend import Backend
 from manager.ingress.status import ingress_status
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
-from shoal.model.ingress.api import INGRESS_PATH, IngressSpec
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.ingress.api import IngressSpec
 
 
 class IngressHandlers:
@@ -15,15 +16,11 @@ class IngressHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", INGRESS_PATH, self.status)
-        router.add("POST", INGRESS_PATH, self.turn_on)
-        router.add("DELETE", INGRESS_PATH, self.turn_off)
-
+    @handles(shoal_routes.INGRESS_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
         return call.json(ingress_status((await self._backend.read(call)).memory))
 
+    @handles(shoal_routes.INGRESS_ENABLE)
     async def turn_on(self, call: Call) -> web.StreamResponse:
         spec = await call.body(IngressSpec)
         if call.flag("keep"):
@@ -31,6 +28,7 @@ class IngressHandlers:
         await self._backend.operations.ingress.turn_on(spec)
         return await self.status(call)
 
+    @handles(shoal_routes.INGRESS_DISABLE)
     async def turn_off(self, call: Call) -> web.StreamResponse:
         await (await self._backend.read(call)).ingress.turn_off()
         return await self.status(call)

@@ -30,7 +30,8 @@ from shoal.common.engine_http.log_lines import (
     merge_details,
     split_timestamp,
 )
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import docker_routes
 from shoal.model.changes import Event
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.formats.numbers import parse_integer
@@ -63,11 +64,7 @@ class LogHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", "/services/{id}/logs", self.service, stream=True)
-        router.add("GET", "/tasks/{id}/logs", self.task, stream=True)
-
+    @handles(docker_routes.SERVICE_LOGS)
     async def service(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
         service = find_service(view, call.parts["id"])
@@ -76,6 +73,7 @@ class LogHandlers:
         tasks = view.tasks_of_service(service.id)
         return await self._stream(call, options, tasks, service.id)
 
+    @handles(docker_routes.TASK_LOGS)
     async def task(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
         task = find_task(view, call.parts["id"])

@@ -15,13 +15,14 @@ from manager.view import View
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.query import Filters
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import (
     NETWORK_FILTERS,
     NETWORK_TYPES,
     PRUNE_FILTERS,
     PruneFilters,
 )
+from shoal.model.api import docker_routes
 from shoal.model.errors import NotFound
 from shoal.model.objects import Network
 from shoal.model.spec.network import PREDEFINED_IDS, NetworkSpec
@@ -34,14 +35,7 @@ class NetworkHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", "/networks", self.list)
-        router.add("POST", "/networks/create", self.create)
-        router.add("POST", "/networks/prune", self.prune)
-        router.add("GET", "/networks/{id}", self.inspect)
-        router.add("DELETE", "/networks/{id}", self.remove)
-
+    @handles(docker_routes.NETWORK_LIST)
     async def list(self, call: Call) -> web.StreamResponse:
         filters = call.filters(NETWORK_FILTERS)
         filters.one_of("type", NETWORK_TYPES)
@@ -54,6 +48,7 @@ class NetworkHandlers:
             ]
         )
 
+    @handles(docker_routes.NETWORK_CREATE)
     async def create(self, call: Call) -> web.StreamResponse:
         spec = await call.body(NetworkSpec)
         operations = self._backend.operations
@@ -61,6 +56,7 @@ class NetworkHandlers:
         warnings = (*network_warnings(spec), *route_warnings(operations.memory, spec))
         return call.json({"Id": network_id, "Warning": "; ".join(warnings)}, 201)
 
+    @handles(docker_routes.NETWORK_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
         name_or_id, scope = call.parts["id"], call.text("scope")
@@ -77,10 +73,12 @@ class NetworkHandlers:
             shown["Services"] = services_json(view, network)
         return call.json(shown)
 
+    @handles(docker_routes.NETWORK_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
         await self._backend.operations.networks.remove(call.parts["id"])
         return call.empty()
 
+    @handles(docker_routes.NETWORK_PRUNE)
     async def prune(self, call: Call) -> web.StreamResponse:
         pruning = PruneFilters(call.filters(PRUNE_FILTERS), self._backend.clock.now())
         operations = await self._backend.read(call)

@@ -17,7 +17,8 @@ from manager.control.lookup import find_node
 from manager.control.networks import route_conflicts_of
 from manager.view import View
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import docker_routes
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID
 from shoal.model.objects import Cluster, Network, Node
@@ -51,13 +52,7 @@ class NodeHandlers:
         self._nodes_and_networks: tuple[Iterable[Node], Iterable[Network]] = ((), ())
         self._route_conflicts = RouteConflicts({})
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", "/nodes", self.list, stream=True)
-        router.add("GET", "/nodes/{id}", self.inspect, stream=True)
-        router.add("POST", "/nodes/{id}/update", self.update)
-        router.add("DELETE", "/nodes/{id}", self.remove)
-
+    @handles(docker_routes.NODE_LIST)
     async def list(self, call: Call) -> web.StreamResponse:
         filters = call.filters(NODE_FILTERS)
         view = (await self._backend.read(call)).memory
@@ -65,6 +60,7 @@ class NodeHandlers:
         listed = ((node, context) for node in list_nodes(view, filters))
         return await call.json_list(self._listed.encoded(listed))
 
+    @handles(docker_routes.NODE_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
         return call.json(
@@ -87,6 +83,7 @@ class NodeHandlers:
             )
         return view.cluster(), self._backend.leader(), self._route_conflicts
 
+    @handles(docker_routes.NODE_UPDATE)
     async def update(self, call: Call) -> web.StreamResponse:
         body = await call.body(NodeUpdate)
         spec = NodeSpec(
@@ -104,6 +101,7 @@ class NodeHandlers:
         await nodes.update(call.parts["id"], spec, version)
         return call.json({"Warnings": warnings}) if warnings else call.empty(200)
 
+    @handles(docker_routes.NODE_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
         nodes = self._backend.operations.nodes
         await nodes.remove(call.parts["id"], force=call.flag("force"))

@@ -19,9 +19,10 @@ from manager.ingress.proxy_service import active_settings
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.outbound.http_client import failure_reason
-from shoal.model.api.probes import PROBE_PATH, Probe, ProbeOutcome
+from shoal.model.api import shoal_routes
+from shoal.model.api.probes import Probe, ProbeOutcome
 from shoal.model.defaults import ingress_ports
 from shoal.model.ingress.routes import routes_of, urls_of
 from shoal.model.objects import Service
@@ -60,9 +61,7 @@ class ProbeHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
 
-    def add_to(self, router: Router) -> None:
-        router.add("POST", PROBE_PATH, self.service, stream=True)
-
+    @handles(shoal_routes.SERVICE_PROBE)
     async def service(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
         service = find_service(view, call.parts["id"])

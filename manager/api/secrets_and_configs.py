@@ -15,7 +15,8 @@ from manager.control.list_filters import (
 )
 from manager.control.lookup import find_config, find_secret
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import docker_routes
 from shoal.model.objects import Config, Secret
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 
@@ -29,65 +30,62 @@ class PayloadHandlers:
         self._secrets = JSONCache(memory, _secret_in_list)
         self._configs = JSONCache(memory, _config_in_list)
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", "/secrets", self.list_secrets, stream=True)
-        router.add("POST", "/secrets/create", self.create_secret)
-        router.add("GET", "/secrets/{id}", self.inspect_secret, stream=True)
-        router.add("DELETE", "/secrets/{id}", self.remove_secret)
-        router.add("POST", "/secrets/{id}/update", self.update_secret)
-        router.add("GET", "/configs", self.list_configs, stream=True)
-        router.add("POST", "/configs/create", self.create_config)
-        router.add("GET", "/configs/{id}", self.inspect_config, stream=True)
-        router.add("DELETE", "/configs/{id}", self.remove_config)
-        router.add("POST", "/configs/{id}/update", self.update_config)
-
+    @handles(docker_routes.SECRET_LIST)
     async def list_secrets(self, call: Call) -> web.StreamResponse:
         filters = call.filters(SECRET_FILTERS)
         view = (await self._backend.read(call)).memory
         listed = ((one, None) for one in list_secrets(view, filters))
         return await call.json_list(self._secrets.encoded(listed))
 
+    @handles(docker_routes.SECRET_INSPECT)
     async def inspect_secret(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
         return call.json(secret_json(find_secret(view, call.parts["id"])))
 
+    @handles(docker_routes.SECRET_CREATE)
     async def create_secret(self, call: Call) -> web.StreamResponse:
         spec = await call.body(PayloadSpec)
         new_id = await self._backend.operations.payloads.create_secret(spec)
         return call.json({"ID": new_id}, 201)
 
+    @handles(docker_routes.SECRET_UPDATE)
     async def update_secret(self, call: Call) -> web.StreamResponse:
         spec = await call.body(PayloadSpec)
         payloads = self._backend.operations.payloads
         await payloads.update_secret(call.parts["id"], spec, version_of(call))
         return call.empty(200)
 
+    @handles(docker_routes.SECRET_REMOVE)
     async def remove_secret(self, call: Call) -> web.StreamResponse:
         await self._backend.operations.payloads.remove_secret(call.parts["id"])
         return call.empty(204)
 
+    @handles(docker_routes.CONFIG_LIST)
     async def list_configs(self, call: Call) -> web.StreamResponse:
         filters = call.filters(CONFIG_FILTERS)
         view = (await self._backend.read(call)).memory
         listed = ((one, None) for one in list_configs(view, filters))
         return await call.json_list(self._configs.encoded(listed))
 
+    @handles(docker_routes.CONFIG_INSPECT)
     async def inspect_config(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
         return call.json(config_json(find_config(view, call.parts["id"])))
 
+    @handles(docker_routes.CONFIG_CREATE)
     async def create_config(self, call: Call) -> web.StreamResponse:
         spec = await call.body(PayloadSpec)
         new_id = await self._backend.operations.payloads.create_config(spec)
         return call.json({"ID": new_id}, 201)
 
+    @handles(docker_routes.CONFIG_UPDATE)
     async def update_config(self, call: Call) -> web.StreamResponse:
         spec = await call.body(PayloadSpec)
         payloads = self._backend.operations.payloads
         await payloads.update_config(call.parts["id"], spec, version_of(call))
         return call.empty(200)
 
+    @handles(docker_routes.CONFIG_REMOVE)
     async def remove_config(self, call: Call) -> web.StreamResponse:
         await self._backend.operations.payloads.remove_config(call.parts["id"])
         return call.empty(204)

@@ -18,8 +18,9 @@ from manager.control.lookup import find_service
 from manager.control.services import ServiceUpdate
 from manager.control.spec_defaults import as_swarm_reads
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.versions import Version
+from shoal.model.api import docker_routes
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.objects import Service
@@ -40,14 +41,7 @@ class ServiceHandlers:
         self._plain = JSONCache(memory, _service_with_context)
         self._counted = JSONCache(memory, _service_with_context)
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", "/services", self.list, stream=True)
-        router.add("POST", "/services/create", self.create)
-        router.add("GET", "/services/{id}", self.inspect, stream=True)
-        router.add("POST", "/services/{id}/update", self.update)
-        router.add("DELETE", "/services/{id}", self.remove)
-
+    @handles(docker_routes.SERVICE_LIST)
     async def list(self, call: Call) -> web.StreamResponse:
         filters = call.filters(SERVICE_FILTERS)
         view = (await self._backend.read(call)).memory
@@ -60,6 +54,7 @@ class ServiceHandlers:
             self._plain.encoded((one, (call.version, None)) for one in listed)
         )
 
+    @handles(docker_routes.SERVICE_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
         service = find_service(view, call.parts["id"])
@@ -67,6 +62,7 @@ class ServiceHandlers:
             service_json(service, call.version, defaults=call.flag("insertDefaults"))
         )
 
+    @handles(docker_routes.SERVICE_CREATE)
     async def create(self, call: Call) -> web.StreamResponse:
         spec = as_swarm_reads(await call.body(ServiceSpec))
         auth = call.request.headers.get(_AUTH, "")
@@ -77,6 +73,7 @@ class ServiceHandlers:
             {"ID": service_id, "Warnings": [*_warnings(spec), *ignored] or None}, 201
         )
 
+    @handles(docker_routes.SERVICE_UPDATE)
     async def update(self, call: Call) -> web.StreamResponse:
         spec = as_swarm_reads(await call.body(ServiceSpec))
         request = ServiceUpdate(
@@ -103,6 +100,7 @@ class ServiceHandlers:
         found = await changed_volumes(backend.operations.memory, [spec], ask, only_new=True)
         return [mismatch.sentence for mismatch in found]
 
+    @handles(docker_routes.SERVICE_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
         await self._versions.before_removal(call.parts["id"])
         await self._backend.operations.services.remove(call.parts["id"])

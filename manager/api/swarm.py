@@ -14,7 +14,8 @@ from manager.backup.status import overdue
 from manager.control.cluster import RotateFlags, cluster_tls
 from manager.control.networks import route_conflicts_of
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.errors import Unavailable
 from shoal.model.spec.cluster import ClusterSpec, UnlockRequest
 from shoal.model.validate.cluster import raft_warnings
@@ -31,17 +32,7 @@ class SwarmHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", "/swarm", self.inspect)
-        router.add("POST", "/swarm/init", self.refuse)
-        router.add("POST", "/swarm/join", self.refuse)
-        router.add("POST", "/swarm/leave", self.leave)
-        router.add("POST", "/swarm/update", self.update)
-        router.add("GET", "/swarm/unlockkey", self.unlock_key)
-        router.add("POST", "/swarm/unlock", self.unlock)
-        router.add("GET", "/internal/info", self.info)
-
+    @handles(docker_routes.SWARM_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
         settings = (await self._backend.read(call)).settings
         cluster, secrets = settings.cluster(), settings.secrets()
@@ -50,13 +41,16 @@ class SwarmHandlers:
             swarm_json(cluster, tls_info, secrets.worker_token, secrets.manager_token)
         )
 
+    @handles(docker_routes.SWARM_INIT, docker_routes.SWARM_JOIN)
     async def refuse(self, call: Call) -> web.StreamResponse:
         raise Unavailable(ALREADY_IN_SWARM)
 
+    @handles(docker_routes.SWARM_LEAVE)
     async def leave(self, call: Call) -> web.StreamResponse:
         await self._backend.membership.leave(force=call.flag("force"))
         return call.empty(200)
 
+    @handles(docker_routes.SWARM_UPDATE)
     async def update(self, call: Call) -> web.StreamResponse:
         spec = await call.body(ClusterSpec)
         rotate = RotateFlags(
@@ -68,17 +62,20 @@ class SwarmHandlers:
         await settings.update(spec, version_of(call), rotate)
         return call.empty(200)
 
+    @handles(docker_routes.SWARM_UNLOCK_KEY)
     async def unlock_key(self, call: Call) -> web.StreamResponse:
         settings = (await self._backend.read(call)).settings
         if key := settings.unlock_key():
             await self._backend.operations.writer.record("swarm", "unlock-key", "")
         return call.json(UnlockRequest(unlock_key=key))
 
+    @handles(docker_routes.SWARM_UNLOCK)
     async def unlock(self, call: Call) -> web.StreamResponse:
         await call.body(UnlockRequest)
         self._backend.operations.settings.unlock()
         return call.empty(200)
 
+    @handles(shoal_routes.MANAGER_INFO)
     async def info(self, call: Call) -> web.StreamResponse:
         """Return the Swarm section and warnings; `Swarm.Error` tells of a lost quorum."""
         operations = self._backend.operations

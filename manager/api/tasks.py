@@ -12,7 +12,8 @@ from manager.control.list_filters import TASK_FILTERS, list_tasks
 from manager.control.lookup import find_task
 from manager.view import View
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import docker_routes
 from shoal.model.objects import Network, Service, Task
 from shoal.model.states import NodeState
 
@@ -27,17 +28,14 @@ class TaskHandlers:
         self._backend = backend
         self._listed = JSONCache(backend.operations.memory, self._task_with_context)
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", "/tasks", self.list, stream=True)
-        router.add("GET", "/tasks/{id}", self.inspect, stream=True)
-
+    @handles(docker_routes.TASK_LIST)
     async def list(self, call: Call) -> web.StreamResponse:
         filters = call.filters(TASK_FILTERS)
         view = (await self._backend.read(call)).memory
         tasks = _with_context(view, list_tasks(view, filters))
         return await call.json_list(self._listed.encoded(tasks))
 
+    @handles(docker_routes.TASK_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
         return call.json(task_json(view, find_task(view, call.parts["id"]), taken_ports(view)))

@@ -16,8 +16,9 @@ from manager.store.memory import Memory
 from manager.store.sole_writer import may_write
 from shoal import __version__
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.model import releases
+from shoal.model.api import shoal_routes
 from shoal.model.changes import Create, Group, Update
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 from shoal.model.ids import NodeID
@@ -40,14 +41,11 @@ class UpgradeHandlers:
         self._backend = backend
         self._connections = asyncio.Semaphore(_AT_ONCE)
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", releases.UPGRADE_PATH, self.status)
-        router.add("POST", releases.FINISH_PATH, self.finish)
-
+    @handles(shoal_routes.UPGRADE_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
         return call.json(await self._status((await self._backend.read(call)).memory))
 
+    @handles(shoal_routes.UPGRADE_FINISH)
     async def finish(self, call: Call) -> web.StreamResponse:
         operations = await self._backend.read(call)
         memory = operations.memory

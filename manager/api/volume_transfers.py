@@ -13,15 +13,11 @@ from manager.backup.restore_target import restore_target
 from manager.control.lookup import find_node
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import Request, build_target
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
 from shoal.model.api.volume_transfer import (
     ARCHIVE_PATH,
     HOLD_TIME,
-    HOLDS_PATH,
-    PLACES_PATH,
-    RESTORE_TARGET_PATH,
-    USE_PATH,
-    VOLUME_PATH,
     HoldRequest,
     HoldStatus,
 )
@@ -37,34 +33,30 @@ class VolumeTransferHandlers:
         self._memory = backend.operations.memory
         self._write = backend.operations.writer.write
 
-    def add_to(self, router: Router) -> None:
-        """Add the routes."""
-        router.add("GET", VOLUME_PATH, self.forward, stream=True)
-        router.add("DELETE", VOLUME_PATH, self.forward, stream=True)
-        router.add("GET", ARCHIVE_PATH, self.forward, stream=True)
-        router.add("POST", ARCHIVE_PATH, self.forward, stream=True)
-        router.add("POST", USE_PATH, self.forward, stream=True)
-        router.add("GET", PLACES_PATH, self.places)
-        router.add("GET", RESTORE_TARGET_PATH, self.restore_target)
-        router.add("POST", HOLDS_PATH, self.hold)
-        router.add("DELETE", HOLDS_PATH + "/{id}", self.release)
-        router.add("POST", HOLDS_PATH + "/{id}/renew", self.renew)
-        router.add("POST", HOLDS_PATH + "/{id}/copy", self.copy, stream=True)
-        router.add("POST", HOLDS_PATH + "/{id}/finish", self.finish)
-
+    @handles(
+        shoal_routes.VOLUME_STATUS,
+        shoal_routes.VOLUME_BACKUP,
+        shoal_routes.VOLUME_RESTORE,
+        shoal_routes.VOLUME_USE,
+        shoal_routes.VOLUME_REMOVE,
+        stream=True,
+    )
     async def forward(self, call: Call) -> web.StreamResponse:
         node = find_node(self._memory, call.text("node"))
         return await ContainerHandlers(self._backend).forward(call, node.id)
 
+    @handles(shoal_routes.VOLUME_PLACES)
     async def places(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
         return call.json(list(volume_moves.places_of(self._memory, call.text("name"))))
 
+    @handles(shoal_routes.VOLUME_RESTORE_TARGET)
     async def restore_target(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
         me = self._backend.operations.me
         return call.json(restore_target(self._memory, call.text("name"), me))
 
+    @handles(shoal_routes.HOLD_CREATE)
     async def hold(self, call: Call) -> web.StreamResponse:
         """Create a hold; with `check` only say whether it would be refused."""
         request, name = await call.body(HoldRequest), self._backend.operations.ids.new()
@@ -77,6 +69,7 @@ class VolumeTransferHandlers:
 
         return call.json(await self._write(decide), 201)
 
+    @handles(shoal_routes.HOLD_RENEW)
     async def renew(self, call: Call) -> web.StreamResponse:
         def decide() -> tuple[Group, HoldStatus]:
             hold = volume_moves.find_hold(self._memory, call.parts["id"])
@@ -87,6 +80,7 @@ class VolumeTransferHandlers:
 
         return call.json(await self._write(decide))
 
+    @handles(shoal_routes.HOLD_RELEASE)
     async def release(self, call: Call) -> web.StreamResponse:
         def decide() -> tuple[Group, None]:
             hold = volume_moves.find_hold(self._memory, call.parts["id"])
@@ -95,6 +89,7 @@ class VolumeTransferHandlers:
         await self._write(decide)
         return call.empty()
 
+    @handles(shoal_routes.HOLD_FINISH)
     async def finish(self, call: Call) -> web.StreamResponse:
         def decide() -> tuple[Group, None]:
             hold = volume_moves.stopped_hold(self._memory, call.parts["id"])
@@ -103,6 +98,7 @@ class VolumeTransferHandlers:
         await self._write(decide)
         return call.empty()
 
+    @handles(shoal_routes.HOLD_COPY)
     async def copy(self, call: Call) -> web.StreamResponse:
         """Copy the volume `name` to the hold's target, which gets the rest of the query."""
         await self._backend.read(call)

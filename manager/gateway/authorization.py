@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import NamedTuple
-from urllib.parse import unquote
 
 import msgspec
 from msgspec.structs import replace
@@ -20,11 +19,11 @@ from shoal.common.engine_http.client import Response
 from shoal.common.engine_http.client_request import Request
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.masking import MaskedStream, masked, masked_volume_options
-from shoal.common.engine_http.router import compile_pattern
 from shoal.common.engine_http.unix_client import UnixClient
 from shoal.model.access.api import Role
 from shoal.model.access.records import AccessSettings, EndedSession, OidcProvider, User
-from shoal.model.access.roles import TABLE, Row
+from shoal.model.api.route import Route
+from shoal.model.api.route_table import find_route
 from shoal.model.errors import PermissionDenied, Unauthenticated, Unavailable
 
 _EXPIRY_CHECK_SECONDS = 60.0
@@ -37,8 +36,6 @@ _PASSED_FOR_ALL = (
     *("accept", "content-type", "user-agent", "sec-websocket-"),
     *("x-registry-", "x-docker-", "x-shoal-read"),
 )
-# As in `Router`, a pattern without variables wins.
-_ROWS = [(compile_pattern(r.pattern), r) for r in sorted(TABLE, key=lambda r: "{" in r.pattern)]
 
 
 class Client(NamedTuple):
@@ -48,15 +45,6 @@ class Client(NamedTuple):
     via: str
     address: str
     disconnect: Callable[[], None]
-
-
-def find_row(method: str, path: str) -> tuple[Row, str]:
-    """Return the row for an encoded path without a version, and the path's id or name."""
-    for pattern, row in _ROWS:
-        if row.method == method and (match := pattern.fullmatch(path)):
-            parts = match.groupdict()
-            return row, unquote(parts.get("id") or parts.get("name", ""))
-    return Row(method, path, Role.ADMIN), ""
 
 
 class Gateway:
@@ -74,18 +62,19 @@ class Gateway:
     async def send(self, client: Client, request: Request) -> AsyncIterator[Response]:
         principal = client.authenticate()
         path = versions.split_path(request.target.partition("?")[0])[1]
-        row, name = find_row(request.method, path)
-        if request.method not in ("GET", "HEAD") or row.hijacks:
+        route, parts = find_route(request.method, path)
+        if request.method not in ("GET", "HEAD") or route.hijacks:
             # A manager that is cut off would not know that somebody was removed.
             await self._operations.barrier.wait()
             principal = client.authenticate()
         role = principal.role
-        if not role.includes(row.role):
+        if not role.includes(route.role):
             raise PermissionDenied(
-                f"{request.method} {path} needs the role {row.role}, not {role}"
+                f"{request.method} {path} needs the role {route.role}, not {role}"
             )
         if role is not Role.ADMIN:
-            request = await self._limited(row, request, name)
+            name = parts.get("id") or parts.get("name", "")
+            request = await self._limited(route, request, name)
         if request.upgrade:
             request = replace(request, body=await read_body(request))
         headers = [one for one in request.headers if one[0].lower() not in _NEVER_PASSED]
@@ -95,7 +84,7 @@ class Gateway:
         self._under_way.append((client, role))
         try:
             async with self._upstream.send(replace(request, headers=tuple(headers))) as answer:
-                _restrict_to_role(role, row, answer)
+                _restrict_to_role(role, route, answer)
                 yield answer
         finally:
             self._under_way.remove((client, role))
@@ -116,7 +105,7 @@ class Gateway:
                     if not _still_has(client, role):
                         client.disconnect()
 
-    async def _limited(self, row: Row, request: Request, name: str) -> Request:
+    async def _limited(self, route: Route, request: Request, name: str) -> Request:
         if "=" in URL(request.target, encoded=True).query.get("ps_args", ""):
             raise PermissionDenied("ps_args: only admins give columns other names")
         request = replace(
@@ -125,12 +114,14 @@ class Gateway:
                 h for h in request.headers if h[0].lower().startswith(_PASSED_FOR_ALL)
             ),
             body=b"" if request.method in ("GET", "HEAD") else request.body,
-            upgrade=request.upgrade if row.hijacks else "",
+            upgrade=request.upgrade if route.hijacks else "",
         )
-        if row.hijacks:
+        if route.hijacks:
             data = await asyncio.to_thread(_checked_json, await read_body(request))
             request = replace(request, body=data)
-        return await self._limits.checked(row.check, request, name) if row.check else request
+        if route.check is None:
+            return request
+        return await self._limits.checked(route.check, request, name)
 
 
 def _checked_json(data: bytes) -> bytes:
@@ -145,15 +136,13 @@ def _still_has(client: Client, role: Role) -> bool:
         return False
 
 
-def _restrict_to_role(role: Role, row: Row, answer: Response) -> None:
-    if role is not Role.ADMIN and not row.hijacks:
+def _restrict_to_role(role: Role, route: Route, answer: Response) -> None:
+    if role is not Role.ADMIN and not route.hijacks:
         answer.hijacked = None
-    if not role.includes(row.unmasked_for):
+    if not role.includes(route.unmasked_for):
         stream = MaskedStream(masked)
-    elif role is row.unmasked_for is Role.DEPLOYER and row.role is Role.VIEWER:
-        stream = MaskedStream(
-            masked_volume_options
-        )  # services, tasks and containers have mounts
+    elif role is route.unmasked_for is Role.DEPLOYER and route.role is Role.VIEWER:
+        stream = MaskedStream(masked_volume_options)  # for mounts in specs and containers
     else:
         return
     answer.headers = {k: v for k, v in answer.headers.items() if k != "content-length"}

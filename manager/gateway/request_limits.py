@@ -1,4 +1,4 @@
-"""Refuses what a deployer may not ask of a host: the `Check`s of the role table.
+"""Refuses what a deployer may not ask of a host: the `Check`s of the routes.
 
 A request goes on as it was understood here: its body is encoded again, and containers are named
 by their full ids, since a name may be another container's a moment later.
@@ -23,7 +23,7 @@ from shoal.common.engine_http.client_request import Request, build_target
 from shoal.model.access import privileges
 from shoal.model.access.image_names import NameChanges
 from shoal.model.access.privileges import refuse
-from shoal.model.access.roles import Check
+from shoal.model.api.route import Check
 from shoal.model.container import ContainerCreate, EndpointSettings, EngineJSON, HostConfig
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.image_reference import parse_reference

@@ -18,6 +18,7 @@ from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import is_locked
+from shoal.model.api import docker_routes
 from shoal.model.spec.cluster import UnlockRequest
 
 _log = structlog.get_logger(__name__)
@@ -36,7 +37,7 @@ async def wait_for_unlock(config: HostConfig, files: ManagerFiles) -> None:
         return call.empty(200)
 
     router = Router()
-    router.add("POST", "/swarm/unlock", unlock)
+    router.bind(docker_routes.SWARM_UNLOCK, unlock)
     async with EngineServer(router) as server:
         await server.serve_unix(Path(config.run) / "locked.sock", mode=0o600)
         _log.warning("locked: waiting for the unlock key")

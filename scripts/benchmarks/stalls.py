@@ -23,7 +23,7 @@ from scripts.benchmarks.stall_client import PASSWORD, V1, Client, variables_of
 from shoal.cli.sandbox.boot import PROGRAM_VARIABLE
 from shoal.common.clock import SystemClock
 from shoal.common.linux.process_memory import STARTUP_SECONDS
-from shoal.model.access.roles import TABLE
+from shoal.model.api.route_table import ROUTES
 from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import registry_on
 from tests.e2e.plugins.test_managed import directory as plugin_directory
@@ -172,11 +172,17 @@ def _registry(client: Client) -> Iterator[str]:
 
 
 def _reads(client: Client) -> Iterator[str]:
-    """Ask every route of the role table that lists, or is about a service, an app or a node."""
-    for row in TABLE:
-        path = row.pattern.replace("/services/{id}", "/services/many").replace("{number}", "1")
+    """Ask every route that lists, or is about a service, an app or a node."""
+    for route in ROUTES:
+        path = route.pattern.replace("/services/{id}", "/services/many").replace(
+            "{number}", "1"
+        )
         path = path.replace("/nodes/{id}", "/nodes/m1").replace("{app}", "shop")
-        if row.method == "GET" and "{" not in path and not path.endswith(("/state", "/events")):
+        if (
+            route.method == "GET"
+            and "{" not in path
+            and not path.endswith(("/state", "/events"))
+        ):
             yield client.get(f"{path}?status=1&stdout=1")
     for kind in ("images", "volumes", "networks", "secrets", "configs"):
         yield client.get(f"{V1}/inventory/{kind}")

@@ -1,76 +1,102 @@
-"""Every route of the API: what it takes, and a good example of it.
+"""What the bad-input tests send to each route.
 
-`tests/unit/.../test_bad_input.py` holds the tables against the routers, so that a new route
-declares here what it must refuse.
+Query parameters, filters and the body's type are read from the handler's source, so a new route
+needs no line here. An `Example` adds what that cannot know, such as a valid body.
 """
 
+import re
+from collections.abc import Iterator, Mapping
 from typing import Any
+from urllib.parse import quote
 
 import msgspec
 
-from agent.api.attach_exec_logs import ExecStart
-from agent.api.networks.connect import ConnectRequest, DisconnectRequest
-from agent.api.volumes import VolumeCreate
 from agent.cluster.join_and_leave import JoinRequest
-from agent.engine.container_update import ContainerUpdate
-from agent.engine.execs import ExecCreate
-from shoal.model import backup
-from shoal.model.access import api as access
-from shoal.model.access.image_names import NameChanges
-from shoal.model.api import volume_transfer as volumes
-from shoal.model.api.alerts import ChannelSpec, SettingsSpec, SilenceSpec
-from shoal.model.api.apps import DeployRequest, RollbackRequest
-from shoal.model.api.hosts import AvailabilityChange
-from shoal.model.api.services import SecretChange, ServiceChange, Source
-from shoal.model.container import ContainerConfig, ContainerCreate
-from shoal.model.ingress.api import IngressSpec
-from shoal.model.ingress.certificates import CA_ROUTE, CERTIFICATES_ROUTE, OwnCertificate
-from shoal.model.spec.cluster import ClusterSpec, InitRequest, UnlockRequest
+from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.route import Route
+from shoal.model.api.route_table import ROUTES
+from shoal.model.spec.cluster import InitRequest
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.node import NodeSpec
-from shoal.model.spec.secrets_and_configs import PayloadSpec
-from shoal.model.spec.service import ServiceSpec
+from tests.badinput.routers import AGENT_HANDLERS, MANAGER_HANDLERS
+from tests.badinput.values import BAD_FILTERS, BAD_TEXTS
+from tests.upgrade.routes import inputs_of
 
 Model = type[msgspec.Struct]
 
 
-class Entry(msgspec.Struct, frozen=True, kw_only=True):
-    """One route.
+class Example(msgspec.Struct, frozen=True, kw_only=True):
+    """A request for a route.
 
     Attributes:
-        path: where to ask; what it names is there, but for `nosuch`.
-        query: names of parameters whose values are read.
-        filters: it takes `filters`.
-        model: of its body; `body` is a good one.
+        target: the value of the path's first variable; all others are `nosuch`.
+        given: valid parameters, so that the handler gets as far as the invalid one.
+        query: parameters that the handler reads under a computed name.
+        skip: parameters, or "body", whose values would reach another host or never end.
     """
 
-    route: str
-    path: str = ""
+    target: str = "nosuch"
+    given: Mapping[str, str] = {}
     query: tuple[str, ...] = ()
-    filters: bool = False
+    skip: tuple[str, ...] = ()
     model: Model | None = None
-    body: Any = None
+    body: Any = {}
 
 
-def _get(pattern: str, path: str = "", **more: Any) -> Entry:
-    return Entry(route=f"GET {pattern}", path=path or pattern, **more)
+class Entry(msgspec.Struct, frozen=True, kw_only=True):
+    """A route, and the inputs that its handler reads."""
+
+    route: Route
+    example: Example
+    query: frozenset[str]
+    filters: bool
+    model: Model | None
+
+    @property
+    def path(self) -> str:
+        return self._target(self.example.target, {})
+
+    def bad_paths(self) -> Iterator[str]:
+        """Yield paths with their query, each with one bad variable, parameter or filter."""
+        target = self.example.target
+        for text in BAD_TEXTS:
+            if "{" in self.route.pattern and "target" not in self.example.skip:
+                yield self._target(quote(text, safe="").replace(".", "%2E"), {})
+            yield from (self._target(target, {name: text}) for name in sorted(self.query))
+        if self.filters:
+            yield from (self._target(target, {"filters": text}) for text in BAD_FILTERS)
+
+    def _target(self, first: str, query: Mapping[str, str]) -> str:
+        names = re.findall(r"\{(\w+)", self.route.pattern)
+        variables = (
+            dict.fromkeys(names, "nosuch") | {"number": "1"} | dict.fromkeys(names[:1], first)
+        )
+        pairs = (
+            f"{name}={quote(text)}" for name, text in {**self.example.given, **query}.items()
+        )
+        return f"{self.route.path(**variables)}?{'&'.join(pairs)}".removesuffix("?")
 
 
-def _post(pattern: str, path: str = "", **more: Any) -> Entry:
-    return Entry(route=f"POST {pattern}", path=path or pattern, **more)
+def _entries(
+    handlers: Mapping[str, object], examples: Mapping[Route, Example]
+) -> Iterator[Entry]:
+    for route in ROUTES:
+        if str(route) in handlers:
+            example, inputs = (
+                examples.get(route, Example()),
+                list(inputs_of(handlers[str(route)])),
+            )
+            names = {name for how, name in inputs if how not in ("flag", "filters", "body")}
+            model = example.model or next((kind for how, kind in inputs if how == "body"), None)
+            yield Entry(
+                route=route,
+                example=example,
+                query=frozenset({*names, *example.query} - {"filters", *example.skip}),
+                filters=any(how == "filters" for how, _ in inputs),
+                model=None if "body" in example.skip else model,
+            )
 
 
-def _delete(pattern: str, path: str, **more: Any) -> Entry:
-    return Entry(route=f"DELETE {pattern}", path=path, **more)
-
-
-_VOLUME_FILES = (
-    _get(volumes.VOLUME_PATH, query=("name",)),
-    _delete(volumes.VOLUME_PATH, volumes.VOLUME_PATH + "?name=nosuch"),
-    _get(volumes.ARCHIVE_PATH, volumes.ARCHIVE_PATH + "?name=nosuch"),
-    _post(volumes.ARCHIVE_PATH),
-    _post(volumes.USE_PATH, volumes.USE_PATH + "?name=nosuch"),
-)
 SERVICE: dict[str, Any] = {
     "Name": "web",
     "Labels": {"a": "b"},
@@ -136,351 +162,119 @@ CONTAINER: dict[str, Any] = {
     "NetworkingConfig": {"EndpointsConfig": {"bridge": {}}},
 }
 
-CLUSTER = (
-    _get("/shoal/versions"),
-    _get("/shoal/v1/apps", query=("all",)),
-    _post("/shoal/v1/apps/{app}/versions/{number}/fail", "/shoal/v1/apps/a/versions/1/fail"),
-    _post("/shoal/v1/services/{id}/probe", "/shoal/v1/services/nosuch/probe"),
-    _get("/shoal/v1/apps/{app}", "/shoal/v1/apps/nosuch"),
-    _get("/shoal/v1/apps/{app}/removal", "/shoal/v1/apps/nosuch/removal"),
-    _delete("/shoal/v1/apps/{app}", "/shoal/v1/apps/nosuch"),
-    _get("/shoal/v1/apps/{app}/history", "/shoal/v1/apps/nosuch/history"),
-    *(
-        _post(
-            f"/shoal/v1/apps/{{app}}/{verb}",
-            f"/shoal/v1/apps/nosuch/{verb}",
-            model=model,
-            body=body,
-        )
-        for verb, model, body in (
-            ("binds", DeployRequest, {"Document": {}}),
-            ("plan", DeployRequest, {"Document": {}}),
-            ("deploy", DeployRequest, {"Document": {}}),
-            ("rollback", RollbackRequest, {"Version": 1}),
-        )
-    ),
-    _get("/swarm"),
-    _post("/swarm/init", model=InitRequest, body={"Spec": {"Name": "default"}}),
-    _post("/swarm/join", model=JoinRequest, body={"RemoteAddrs": ["192.0.2.1:2377"]}),
-    _post("/swarm/leave"),
-    _post("/swarm/update", query=("version",), model=ClusterSpec, body={"Name": "default"}),
-    _get("/swarm/unlockkey"),
-    _get("/shoal/v1/alerts"),
-    # These bodies are refused, so that the shared cluster sends nothing and stays as it is.
-    _post("/shoal/v1/alerts/channels", model=ChannelSpec, body={"Kind": "mail", "URL": "a"}),
-    _post("/shoal/v1/alerts/silences", model=SilenceSpec, body={"Match": "nosuch"}),
-    _post("/shoal/v1/alerts/settings", model=SettingsSpec, body={"Delay": "a", "Link": "a"}),
-    _post("/shoal/v1/alerts/channels/{name}/test", "/shoal/v1/alerts/channels/nosuch/test"),
-    _delete("/shoal/v1/alerts/channels/{name}", "/shoal/v1/alerts/channels/nosuch"),
-    _delete("/shoal/v1/alerts/silences", "/shoal/v1/alerts/silences?match=nosuch"),
-    _get("/shoal/v1/audit", query=("limit", "since", "until")),
-    _get("/shoal/v1/timeline", query=("limit", "since", "until")),
-    *_VOLUME_FILES,
-    _get(volumes.PLACES_PATH, query=("name",)),
-    _get(volumes.RESTORE_TARGET_PATH, query=("name",)),
-    _post(volumes.HOLDS_PATH, model=volumes.HoldRequest, body={"Volumes": []}),
-    _delete(volumes.HOLDS_PATH + "/{id}", volumes.HOLDS_PATH + "/nosuch"),
-    *(
-        _post(f"{volumes.HOLDS_PATH}/{{id}}/{verb}", f"{volumes.HOLDS_PATH}/nosuch/{verb}")
-        for verb in ("renew", "copy", "finish")
-    ),
-    _get(backup.BACKUP_PATH),
-    _post(backup.BACKUP_PATH, body={}),
-    _post(backup.VERIFY_PATH),
-    _post(backup.RUN_PATH),
-    _post(
-        backup.SCHEDULE_PATH,
-        model=backup.ScheduleRequest,
-        body={"Spec": {"Cron": "never", "Destination": {}, "Keep": 0}, "Credentials": {}},
-    ),
-    _delete(backup.SCHEDULE_PATH, backup.SCHEDULE_PATH),
-    _get("/shoal/v1/upgrade"),
-    _post("/shoal/v1/upgrade/finish"),
-    _get("/shoal/v1/ingress"),
-    # No node has the label, so that nothing is started or pulled.
-    _post(
-        "/shoal/v1/ingress", model=IngressSpec, body={"NodeLabel": "a=b", "Traefik": "/nosuch"}
-    ),
-    _delete("/shoal/v1/ingress", "/shoal/v1/ingress"),
-    _post("/swarm/unlock", model=UnlockRequest, body={"UnlockKey": "x"}),
-    _get(access.ACCESS_PATH),
-    # The examples are refused in the end, so that no port opens and no provider is asked.
-    _post(access.USERS_PATH, model=access.UserRequest, body={"role": "viewer"}),
-    _post(access.USERS_PATH + "/{name}", access.USERS_PATH + "/nosuch"),
-    _delete(access.USERS_PATH + "/{name}", access.USERS_PATH + "/nosuch"),
-    _post(access.OIDC_PATH, model=access.OidcSpec, body={"issuer": "none"}),
-    _delete(access.OIDC_PATH, access.OIDC_PATH),
-    _post(access.DASHBOARD_PATH, body={"user": "nosuch"}),
-    _delete(access.DASHBOARD_PATH, access.DASHBOARD_PATH),
-    _post(access.TUNNEL_PATH),
-    _get("/shoal/v1/services/{id}/source", "/shoal/v1/services/nosuch/source"),
-    _get(
-        "/shoal/v1/services/{id}/risks", "/shoal/v1/services/nosuch/risks", query=("replicas",)
-    ),
-    _get("/shoal/v1/services/{id}/versions", "/shoal/v1/services/nosuch/versions"),
-    _get(
-        "/shoal/v1/services/{id}/versions/{number}/preview",
-        "/shoal/v1/services/nosuch/versions/1/preview",
-    ),
-    _get("/shoal/v1/apps/{app}/source", "/shoal/v1/apps/nosuch/source"),
-    *(
-        _post(
-            f"/shoal/v1/apps/{{app}}/{verb}",
-            f"/shoal/v1/apps/nosuch/{verb}",
-            model=Source,
-            body={"Text": "a"},
-        )
-        for verb in ("preview", "edit")
-    ),
-    _get(
-        "/shoal/v1/apps/{app}/versions/{number}/preview",
-        "/shoal/v1/apps/nosuch/versions/1/preview",
-    ),
-    _get("/shoal/v1/nodes/{id}/forecast", "/shoal/v1/nodes/nosuch/forecast", query=("event",)),
-    _post(
-        "/shoal/v1/nodes/{id}/availability",
-        "/shoal/v1/nodes/nosuch/availability",
-        model=AvailabilityChange,
-        body={"Availability": "active"},
-    ),
-    _post("/shoal/v1/nodes/{id}/remove", "/shoal/v1/nodes/nosuch/remove"),
-    _post("/shoal/v1/nodes/{id}/prune", "/shoal/v1/nodes/nosuch/prune"),
-    _delete("/shoal/v1/nodes/{id}/{kind}/{name*}", "/shoal/v1/nodes/nosuch/volumes/nosuch"),
-    _get("/shoal/v1/inventory/{kind}", "/shoal/v1/inventory/secrets"),
-    _post("/shoal/v1/services/{id}/verify", "/shoal/v1/services/nosuch/verify"),
-    _post("/shoal/v1/apps/{app}/verify", "/shoal/v1/apps/nosuch/verify"),
-    _get("/shoal/v1/problems"),
-    _get("/shoal/v1/state", "/shoal/v1/state?follow=0"),
-    *(
-        _post(
-            f"/shoal/v1/services/{{id}}/{verb}",
-            f"/shoal/v1/services/nosuch/{verb}",
-            model=model,
-            body=body,
-        )
-        for verb, model, body in (
-            *((verb, None, None) for verb in ("pause", "resume", "rollback", "restart")),
-            *((verb, Source, {"Text": "a"}) for verb in ("preview", "source")),
-            ("change", ServiceChange, {"Replicas": 1}),
-            ("secret", SecretChange, {"Name": "a", "Value": "b"}),
-        )
-    ),
-    _get("/nodes", filters=True),
-    _get("/nodes/{id}", "/nodes/nosuch"),
-    _delete("/nodes/{id}", "/nodes/nosuch"),
-    _post(
-        "/nodes/{id}/update",
-        "/nodes/nosuch/update?version=1",
-        query=("version",),
-        model=NodeSpec,
-        body={"Role": "worker", "Availability": "active"},
-    ),
-    _get("/services", filters=True),
-    _post("/services/create", model=ServiceSpec, body=SERVICE),
-    _get("/services/{id}", "/services/nosuch"),
-    _delete("/services/{id}", "/services/nosuch"),
-    _post(
-        "/services/{id}/update",
-        "/services/nosuch/update?version=1",
-        query=("version", "rollback", "registryAuthFrom"),
-        model=ServiceSpec,
-        body=SERVICE,
-    ),
-    _get("/services/{id}/logs", "/services/nosuch/logs?stdout=1", query=("tail", "since")),
-    _get("/tasks", filters=True),
-    _get("/tasks/{id}", "/tasks/nosuch"),
-    _get("/tasks/{id}/logs", "/tasks/nosuch/logs?stdout=1", query=("tail", "since")),
-    *(
-        entry
-        for kind in ("secrets", "configs")
-        for entry in (
-            _get(f"/{kind}", filters=True),
-            _post(f"/{kind}/create", model=PayloadSpec, body=PAYLOAD),
-            _get(f"/{kind}/{{id}}", f"/{kind}/nosuch"),
-            _delete(f"/{kind}/{{id}}", f"/{kind}/nosuch"),
-            _post(
-                f"/{kind}/{{id}}/update",
-                f"/{kind}/nosuch/update?version=1",
-                query=("version",),
-                model=PayloadSpec,
-                body=PAYLOAD,
-            ),
-        )
-    ),
-    _get("/networks", filters=True),
-    _post("/networks/create", model=NetworkSpec, body=NETWORK),
-    _post("/networks/prune", filters=True),
-    _get("/networks/{id}", "/networks/nosuch"),
-    _delete("/networks/{id}", "/networks/nosuch"),
-    _get(CA_ROUTE),
-    _get(CERTIFICATES_ROUTE),
-    _post(CERTIFICATES_ROUTE, model=OwnCertificate, body={"Pem": "none"}),
-    _delete(CERTIFICATES_ROUTE + "/{name}", CERTIFICATES_ROUTE + "/nosuch"),
-    _post(CERTIFICATES_ROUTE + "/{name}/retry", CERTIFICATES_ROUTE + "/nosuch/retry"),
-    _get("/events", "/events?until=1", query=("since",), filters=True),
-    _get("/internal/info"),
-    _get("/internal/metrics"),
-    _get("/internal/image-names", "/internal/image-names?image=a", query=("image", "use")),
-    _post(
-        "/internal/image-names", model=NameChanges, body={"given": ["a:1"], "pulled": ["a:2"]}
-    ),
-    _get(
-        "/shoal/v1/logs",
-        "/shoal/v1/logs?service=nosuch",
-        query=("app", "task", "node", "search", "level", "after", "before", "limit"),
-    ),
-    _get("/shoal/v1/charts", "/shoal/v1/charts?node=nosuch", query=("service", "minutes")),
-)
-"""What a manager serves; what it passes on to other hosts is theirs."""
 
-_ONE = "/containers/{id}"
-_VICTIM = "/containers/victim"
-HOST = (
-    *(Entry(route=f"{method} /_ping", path="/_ping") for method in ("GET", "HEAD")),
-    _get("/version"),
-    _get("/info"),
-    _get("/shoal/usage"),
-    _get("/shoal/health-trial/{id}", "/shoal/health-trial/nosuch"),
-    _get("/shoal/host-paths", "/shoal/host-paths?path=/nosuch", query=("path",)),
-    _get("/shoal/start-check", "/shoal/start-check?needs={}", query=("needs",)),
-    _post("/shoal/v1/files", query=("name",)),
-    _get("/shoal/v1/volume/seed", query=("name", "recorded")),
-    _get("/system/df", query=("type",)),
-    _post("/auth", body={}),
-    _get("/events", "/events?until=1", query=("since",), filters=True),
-    _get("/containers/json", query=("limit",), filters=True),
-    _post(
-        "/containers/create", query=("name", "platform"), model=ContainerCreate, body=CONTAINER
+_VERSION = {"version": "1"}
+_DOCUMENT = Example(body={"Document": {}})
+_SOURCE = Example(body={"Text": "a"})
+_EVENTS = Example(given={"until": "1"}, skip=("until",))
+_VOLUME = Example(given={"name": "nosuch"}, query=("name",))
+_VOLUME_ROUTES = {
+    shoal_routes.VOLUME_STATUS: _VOLUME,
+    shoal_routes.VOLUME_REMOVE: _VOLUME,
+    shoal_routes.VOLUME_BACKUP: _VOLUME,
+    shoal_routes.VOLUME_USE: _VOLUME,
+}
+
+_OF_MANAGER = _VOLUME_ROUTES | {
+    docker_routes.EVENTS: _EVENTS,
+    docker_routes.SWARM_INIT: Example(model=InitRequest, body={"Spec": {"Name": "default"}}),
+    docker_routes.SWARM_JOIN: Example(
+        model=JoinRequest, body={"RemoteAddrs": ["192.0.2.1:2377"]}
     ),
-    _post("/containers/prune", filters=True),
-    _get("/containers/{id*}/json", f"{_VICTIM}/json"),
-    _get(f"{_ONE}/top", f"{_VICTIM}/top", query=("ps_args",)),
-    _get(f"{_ONE}/stats", f"{_VICTIM}/stats?stream=0&one-shot=1"),
-    _get(f"{_ONE}/logs", f"{_VICTIM}/logs?stdout=1", query=("since", "until", "tail")),
-    _get(f"{_ONE}/changes", f"{_VICTIM}/changes"),
-    _get(f"{_ONE}/export", "/containers/nosuch/export"),
-    _get(f"{_ONE}/files", f"{_VICTIM}/files", query=("path",)),
-    _get("/metrics"),
-    _get("/shoal/v1/host/logs", query=("query",)),
-    _get("/shoal/v1/host/charts", query=("query",)),
-    *(
-        Entry(route=f"{method} {_ONE}/archive", path=f"{_VICTIM}/archive", query=("path",))
-        for method in ("GET", "HEAD", "PUT")
+    docker_routes.SWARM_UPDATE: Example(body={"Name": "default"}),
+    docker_routes.SWARM_UNLOCK: Example(body={"UnlockKey": "x"}),
+    docker_routes.NODE_UPDATE: Example(
+        given=_VERSION, model=NodeSpec, body={"Role": "worker", "Availability": "active"}
     ),
-    _post(f"{_ONE}/start", f"{_VICTIM}/start"),
-    _post(f"{_ONE}/stop", "/containers/nosuch/stop", query=("t", "signal")),
-    _post(f"{_ONE}/restart", "/containers/nosuch/restart", query=("t", "signal")),
-    _post(f"{_ONE}/kill", f"{_VICTIM}/kill", query=("signal",)),
-    _post(f"{_ONE}/pause", "/containers/nosuch/pause"),
-    _post(f"{_ONE}/unpause", f"{_VICTIM}/unpause"),
-    _post(f"{_ONE}/rename", "/containers/nosuch/rename", query=("name",)),
-    _post(f"{_ONE}/resize", f"{_VICTIM}/resize", query=("h", "w")),
-    _post(
-        f"{_ONE}/update", f"{_VICTIM}/update", model=ContainerUpdate, body={"Memory": 1 << 27}
+    docker_routes.SERVICE_CREATE: Example(body=SERVICE),
+    docker_routes.SERVICE_UPDATE: Example(given=_VERSION, body=SERVICE),
+    docker_routes.SERVICE_LOGS: Example(given={"stdout": "1"}),
+    docker_routes.TASK_LOGS: Example(given={"stdout": "1"}),
+    docker_routes.SECRET_CREATE: Example(body=PAYLOAD),
+    docker_routes.SECRET_UPDATE: Example(given=_VERSION, body=PAYLOAD),
+    docker_routes.CONFIG_CREATE: Example(body=PAYLOAD),
+    docker_routes.CONFIG_UPDATE: Example(given=_VERSION, body=PAYLOAD),
+    docker_routes.NETWORK_CREATE: Example(body=NETWORK),
+    shoal_routes.APP_LIST: Example(query=("all",)),
+    shoal_routes.APP_BINDS: _DOCUMENT,
+    shoal_routes.APP_PLAN: _DOCUMENT,
+    shoal_routes.APP_DEPLOY: _DOCUMENT,
+    shoal_routes.APP_ROLLBACK: Example(body={"Version": 1}),
+    shoal_routes.APP_PREVIEW: _SOURCE,
+    shoal_routes.APP_EDIT: _SOURCE,
+    shoal_routes.SERVICE_PREVIEW: _SOURCE,
+    shoal_routes.SERVICE_SAVE_SOURCE: _SOURCE,
+    shoal_routes.SERVICE_CHANGE: Example(body={"Replicas": 1}),
+    shoal_routes.SERVICE_SET_SECRET: Example(body={"Name": "a", "Value": "b"}),
+    shoal_routes.NODE_SET_AVAILABILITY: Example(body={"Availability": "active"}),
+    shoal_routes.LOG_SEARCH: Example(given={"service": "nosuch"}),
+    shoal_routes.CHARTS: Example(given={"node": "nosuch"}),
+    shoal_routes.HOLD_CREATE: Example(body={"Volumes": []}),
+    shoal_routes.IMAGE_USE_CHECK: Example(given={"image": "a"}),
+    shoal_routes.IMAGE_NAMES_CHECK: Example(body={"given": ["a:1"], "pulled": ["a:2"]}),
+    # No node has the label, so nothing is started or pulled.
+    shoal_routes.INGRESS_ENABLE: Example(body={"NodeLabel": "a=b", "Traefik": "/nosuch"}),
+    # These bodies are rejected in the end, so the cluster sends nothing and opens no port.
+    shoal_routes.CERTIFICATE_ADD: Example(body={"Pem": "none"}),
+    shoal_routes.CHANNEL_SET: Example(body={"Kind": "mail", "URL": "a"}),
+    shoal_routes.SILENCE_ADD: Example(body={"Match": "nosuch"}),
+    shoal_routes.ALERT_SETTINGS: Example(body={"Delay": "a", "Link": "a"}),
+    shoal_routes.BACKUP_SCHEDULE: Example(
+        body={"Spec": {"Cron": "never", "Destination": {}, "Keep": 0}, "Credentials": {}}
     ),
-    _post(f"{_ONE}/wait", "/containers/nosuch/wait", query=("condition",)),
-    _post(f"{_ONE}/attach", f"{_VICTIM}/attach", query=("detachKeys",)),
-    _get(f"{_ONE}/attach/ws", f"{_VICTIM}/attach/ws", query=("detachKeys",)),
-    _post(f"{_ONE}/exec", f"{_VICTIM}/exec", model=ExecCreate, body={"Cmd": ["true"]}),
-    _delete("/containers/{id*}", "/containers/nosuch"),
-    _get("/exec/{id}/json", "/exec/nosuch/json"),
-    _post("/exec/{id}/start", "/exec/nosuch/start", model=ExecStart, body={}),
-    _post("/exec/{id}/resize", "/exec/nosuch/resize", query=("h", "w")),
-    _post(
-        "/commit",
-        "/commit?container=nosuch",
-        query=("repo", "tag", "changes", "container"),
-        model=ContainerConfig,
-        body={},
+    shoal_routes.USER_ADD: Example(body={"role": "viewer"}),
+    shoal_routes.OIDC_CONFIGURE: Example(body={"issuer": "none"}),
+    shoal_routes.DASHBOARD_ENABLE: Example(body={"user": "nosuch"}),
+}
+
+_VICTIM = Example(target="victim")
+_CONNECTION = Example(target="bridge", body={"Container": "nosuch"})
+_NO_REMOTE = Example(skip=("remote",))
+_OF_AGENT = _VOLUME_ROUTES | {
+    docker_routes.EVENTS: _EVENTS,
+    docker_routes.CONTAINER_CREATE: Example(body=CONTAINER),
+    docker_routes.CONTAINER_TOP: _VICTIM,
+    docker_routes.CONTAINER_LOGS: Example(target="victim", given={"stdout": "1"}),
+    docker_routes.CONTAINER_START: _VICTIM,
+    docker_routes.CONTAINER_KILL: _VICTIM,
+    docker_routes.CONTAINER_RESIZE: Example(target="victim", query=("h", "w")),
+    docker_routes.CONTAINER_UPDATE: Example(target="victim", body={"Memory": 1 << 27}),
+    docker_routes.CONTAINER_ATTACH: _VICTIM,
+    docker_routes.CONTAINER_ATTACH_WEBSOCKET: _VICTIM,
+    docker_routes.CONTAINER_COMMIT: Example(given={"container": "nosuch"}),
+    docker_routes.CONTAINER_FILES: _VICTIM,
+    docker_routes.ARCHIVE_STAT: _VICTIM,
+    docker_routes.ARCHIVE_GET: _VICTIM,
+    docker_routes.ARCHIVE_PUT: _VICTIM,
+    docker_routes.EXEC_CREATE: Example(target="victim", body={"Cmd": ["true"]}),
+    docker_routes.EXEC_RESIZE: Example(query=("h", "w")),
+    docker_routes.IMAGE_TAG: Example(target="busybox"),
+    docker_routes.IMAGE_PULL: Example(given={"fromImage": "Invalid"}, skip=("fromImage",)),
+    docker_routes.IMAGE_SEARCH: Example(skip=("term",)),
+    docker_routes.REGISTRY_LOGIN: Example(skip=("body",)),
+    docker_routes.DISTRIBUTION_INSPECT: Example(skip=("target",)),
+    docker_routes.BUILD: Example(
+        query=("buildargs", "labels", "ulimits", "cachefrom"), skip=("remote", "session")
     ),
-    _get("/images/json", filters=True),
-    _get("/images/search", "/images/search?term=", query=("limit",), filters=True),
-    _get("/images/get", query=("names",)),
-    _get("/images/{name*}/get", "/images/nosuch/get"),
-    _get("/images/{name*}/json", "/images/nosuch/json"),
-    _get("/images/{name*}/history", "/images/nosuch/history"),
-    _post("/images/load"),
-    _post(
-        "/images/create",
-        "/images/create?fromImage=nosuch",
-        query=("fromImage", "tag", "platform", "fromSrc"),
-    ),
-    _post("/images/prune", filters=True),
-    _post("/images/{name*}/push", "/images/nosuch/push", query=("tag", "platform")),
-    _post("/images/{name*}/tag", "/images/busybox/tag", query=("repo", "tag")),
-    _delete("/images/{name*}", "/images/nosuch", query=("platforms",)),
-    _get("/distribution/{name*}/json", "/distribution/nosuch/json"),
-    _get("/volumes", filters=True),
-    _post("/volumes/create", model=VolumeCreate, body={"Name": "bad", "Driver": "local"}),
-    _post("/volumes/prune", filters=True),
-    _get("/volumes/{name*}", "/volumes/nosuch"),
-    _delete("/volumes/{name*}", "/volumes/nosuch"),
-    _get("/networks", filters=True),
-    _get("/networks/", filters=True),
-    _post("/networks/create", model=NetworkSpec, body=BRIDGE),
-    _post("/networks/prune", filters=True),
-    _get("/networks/{id}", "/networks/bridge", query=("scope",)),
-    _delete("/networks/{id}", "/networks/nosuch"),
-    _post(
-        "/networks/{id}/connect",
-        "/networks/bridge/connect",
-        model=ConnectRequest,
-        body={"Container": "nosuch"},
-    ),
-    _post(
-        "/networks/{id}/disconnect",
-        "/networks/bridge/disconnect",
-        model=DisconnectRequest,
-        body={"Container": "nosuch"},
-    ),
-    _get("/plugins", filters=True),
-    _get("/plugins/privileges"),
-    _post("/plugins/pull", query=("name",)),
-    _post("/plugins/create", "/plugins/create?name=bad", query=("name",)),
-    _post("/plugins/{name*}/enable", "/plugins/nosuch/enable", query=("timeout",)),
-    *(
-        _post(f"/plugins/{{name*}}/{verb}", f"/plugins/nosuch/{verb}")
-        for verb in ("disable", "upgrade", "set", "push")
-    ),
-    _delete("/plugins/{name*}", "/plugins/nosuch"),
-    _get("/shoal/plugins/copies", query=("name",)),
-    _post("/shoal/plugins/copies"),
-    _delete("/shoal/plugins/copies", "/shoal/plugins/copies?name=nosuch", query=("name",)),
-    _get("/plugins/{name*}/json", "/plugins/nosuch/json"),
-    _post(
-        "/build",
-        query=("buildargs", "labels", "ulimits", "cachefrom", "memory", "platform", "t"),
-    ),
-    _post("/build/cancel", "/build/cancel?id=nosuch"),
-    _get("/shoal/images/allow", "/shoal/images/allow?node=a&image=nosuch", query=("image",)),
-    *_VOLUME_FILES,
-    _get("/shoal/release"),
-    _get("/shoal/images/steps", "/shoal/images/steps"),
-    _get("/shoal/images/steps/{digest}/allow", "/shoal/images/steps/nosuch/allow"),
-    _get("/shoal/images/relay", "/shoal/images/relay?node=a", query=("node", "holder")),
-    _get("/shoal/images/layers", "/shoal/images/layers?digests=", query=("digests",)),
-    _post("/shoal/images/copy", "/shoal/images/copy?image=nosuch", query=("image",)),
-    *(
-        Entry(route=f"{method} /v2/{{name*}}/{kind}/{{digest}}", path=f"/v2/a/{kind}/nosuch")
-        for method in ("GET", "HEAD")
-        for kind in ("manifests", "blobs")
-    ),
-    _post("/grpc"),
-    _post("/session"),
-    _post(
-        "/build/prune",
-        "/build/prune?keep-storage=1",
+    docker_routes.BUILD_PRUNE: Example(
+        given={"keep-storage": "1"},
         query=("reserved-space", "max-used-space", "min-free-space"),
-        filters=True,
     ),
-)
-"""What a host's agent serves itself."""
+    docker_routes.VOLUME_CREATE: Example(body={"Name": "bad", "Driver": "local"}),
+    docker_routes.NETWORK_CREATE: Example(model=NetworkSpec, body=BRIDGE),
+    docker_routes.NETWORK_INSPECT: Example(target="bridge"),
+    docker_routes.NETWORK_CONNECT: _CONNECTION,
+    docker_routes.NETWORK_DISCONNECT: _CONNECTION,
+    docker_routes.PLUGIN_PRIVILEGES: _NO_REMOTE,
+    docker_routes.PLUGIN_PULL: _NO_REMOTE,
+    docker_routes.SWARM_JOIN: Example(skip=("body",)),
+    shoal_routes.PLUGIN_COPY_INSTALL: Example(skip=("body",)),
+    shoal_routes.VOLUME_SEED_STATE: Example(query=("recorded",)),
+    shoal_routes.IMAGE_ALLOW: Example(given={"node": "a", "image": "nosuch"}),
+    shoal_routes.IMAGE_ALLOW_RELAY: Example(given={"node": "a"}, query=("holder",)),
+}
 
-UNBUILT = frozenset(
-    {
-        *(f"{method} /containers/{{id}}/checkpoints" for method in ("GET", "POST", "DELETE")),
-        "PUT /volumes/{name}",
-        "POST /plugins/{rest*}",
-    }
-)
-"""Routes that answer 501 with a sentence, whatever is asked."""
+CLUSTER = tuple(_entries(MANAGER_HANDLERS, _OF_MANAGER))
+"""The routes that a manager handles."""
+HOST = tuple(_entries(AGENT_HANDLERS, _OF_AGENT))
+"""The routes that an agent handles."""

@@ -6,14 +6,13 @@ import random
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from urllib.parse import quote
 
 import pytest
 
 from tests.badinput.asking import Answer, KeptConnection, ask, connected, raw
 from tests.badinput.routes import CLUSTER, CONTAINER, HOST, SERVICE, Entry
 from tests.badinput.spoiling import spoil
-from tests.badinput.values import BAD_FILTERS, BAD_TEXTS, refusal_fault
+from tests.badinput.values import refusal_fault
 from tests.e2e.cluster import Cluster
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
@@ -103,7 +102,7 @@ def clean_up(sock: Path, path: str, answer: Answer) -> None:
 
 def sample(entry: Entry) -> list[tuple[str, bytes]]:
     assert entry.model is not None
-    every = list(spoil(entry.model, entry.body))
+    every = list(spoil(entry.model, entry.example.body))
     return [
         (one.path, one.body) for one in random.Random(2).sample(every, min(SHARE, len(every)))
     ]
@@ -113,7 +112,7 @@ def post_sample(sock: Path, entry: Entry) -> None:
     with closing(KeptConnection(sock)) as connection:
         for place, body in sample(entry):
             answer = connection.post(entry.path, body)
-            judge(answer, (entry.route, place, body[:200]))
+            judge(answer, (str(entry.route), place, body[:200]))
             clean_up(sock, entry.path, answer)
 
 
@@ -123,15 +122,11 @@ def test_bodies(sock: Path) -> None:
             post_sample(sock, entry)
 
 
-def test_queries_and_filters(sock: Path) -> None:
+def test_path_variables_queries_and_filters(sock: Path) -> None:
     for entry in HOST:
-        method, _, _ = entry.route.partition(" ")
-        joint = "&" if "?" in entry.path else "?"
-        asked = [f"{name}={quote(text)}" for name in entry.query for text in BAD_TEXTS]
-        asked += [f"filters={quote(text)}" for text in BAD_FILTERS if entry.filters]
-        for query in asked:
-            answer = ask(sock, method, f"{entry.path}{joint}{query}")
-            judge(answer, (entry.route, query[:200]), head=method == "HEAD")
+        method = entry.route.method
+        for path in entry.bad_paths():
+            judge(ask(sock, method, path), (method, path[:200]), head=method == "HEAD")
 
 
 @pytest.mark.parametrize("what", RAW)
@@ -177,7 +172,7 @@ def test_a_cluster_is_as_before(cluster: Cluster) -> None:
     path = Path(cluster.hosts["m2"]["docker_host"].removeprefix("unix://"))
     before = cluster.docker("m2", "service", "ls", "-q"), cluster.daemons("m2")
     # What these accept would stay for other tests; the manager's unit tests send it.
-    lasting = ("/swarm/", "/networks/", "/internal", "/shoal/v1/ingress")
+    lasting = ("/swarm/", "/networks/", "/internal", "/shoal/v1/ingress", "/shoal/v1/dashboard")
     for entry in CLUSTER:
         if entry.model is not None and not entry.path.startswith(lasting):
             post_sample(path, entry)

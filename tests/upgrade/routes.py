@@ -5,6 +5,7 @@ read from its source, and from that of the functions that it names and that take
 """
 
 import ast
+import asyncio
 import importlib
 import inspect
 import json
@@ -12,18 +13,20 @@ import re
 import sys
 import textwrap
 import typing
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from functools import partial
 from typing import Any
 
 import msgspec
 from msgspec import inspect as types
 
-import shoal
 from agent.api import app as of_host
 from manager.api import app as of_cluster
 
-_QUERY = ("text", "texts", "flag", "number")
+_QUERY = ("text", "texts", "flag", "number", "json_query")
 _BODY = ("body", "optional_body", "decode", "decode_paced")
+Input = tuple[str, Any]
+"""A method of `Call` or "body", with the parameter, filter key or body type that it reads."""
 _PLAIN = (ast.Attribute, ast.Constant, ast.Name, ast.Set, ast.expr_context)
 
 
@@ -33,14 +36,32 @@ def routes() -> dict[str, dict[str, None]]:
     for make in (of_host.build, of_cluster.cluster_api):
         hints = typing.get_type_hints(make)
         del hints["return"]
-        for route in make(*map(_stand_in, hints.values())):
+        for route, handler in with_handlers(make(*map(_stand_in, hints.values()))):
             path = re.sub(r"\{\w+", "{", route.pattern)
             read = found.setdefault(f"{route.method} {path}", {})
-            read |= dict.fromkeys(_read(route.handler))
+            read |= dict.fromkeys(_names(inputs_of(handler)))
             found.setdefault(
                 f"{route.method} {path.replace('{*', '{')}", read
             )  # one segment too
     return found
+
+
+def with_handlers(router: Any) -> Iterator[tuple[Any, object]]:
+    """Yield each route with its handler, after importing the features that load late."""
+    for route in router:
+        if feature := getattr(route, "feature", None):
+            loaded = asyncio.run(router.load(feature))
+            yield route, {str(key): loaded[key] for key in loaded}[str(route)]
+        else:
+            yield route, route.handler
+
+
+def _names(inputs: Iterable[Input]) -> Iterator[str]:
+    for method, value in inputs:
+        if method == "body":
+            yield from _fields(types.type_info(value), "")
+        else:
+            yield f"?filters={value}" if method == "filters" else f"?{value}"
 
 
 class _StandIn:
@@ -58,16 +79,26 @@ class _StandIn:
 
 def _stand_in(kind: Any) -> Any:
     if getattr(kind, "__name__", "") == "Builds":  # which loads its handlers at the first build
-        module = "agent.api.build" + ("" if shoal.__version__ == "0.2.0" else ".handlers")
+        module = "agent.api.build" + (".handlers" if hasattr(kind, "load") else "")
         handlers = importlib.import_module(module).BuildHandlers(_stand_in(None))
         handlers.cache_mounts = handlers.grpc = handlers.session = _StandIn()
+        handlers.load = partial(_load_builder, handlers)
         return handlers
     parts = typing.get_args(kind)
     return tuple(_StandIn() for _ in parts) if parts else _StandIn()
 
 
-def _read(handler: object, above: Collection[object] = ()) -> Iterator[str]:
+async def _load_builder(classic: object) -> tuple[object, ...]:
+    from agent.api.build.buildkit import BuildKitHandlers
+
+    return classic, BuildKitHandlers(_stand_in(None))
+
+
+def inputs_of(handler: object, above: Collection[object] = ()) -> Iterator[Input]:
     """What a function reads of the call, and what those do that it names and that take one."""
+    if isinstance(handler, partial):
+        for part in (handler.func, *handler.args):
+            yield from inputs_of(part, above)
     function = handler.__func__ if inspect.ismethod(handler) else handler
     if not inspect.isfunction(function) or function in above:
         return
@@ -79,20 +110,20 @@ def _read(handler: object, above: Collection[object] = ()) -> Iterator[str]:
         if isinstance(node, ast.Call):
             yield from _said(node, known)
         elif isinstance(node, ast.Name | ast.Attribute):
-            yield from _read(_value(node, known), (*above, function))
+            yield from inputs_of(_value(node, known), (*above, function))
 
 
-def _said(node: ast.Call, known: dict[str, Any]) -> Iterator[str]:
+def _said(node: ast.Call, known: dict[str, Any]) -> Iterator[Input]:
     """What one expression reads, if it is a question to the call."""
     if not isinstance(node.func, ast.Attribute) or not node.args:
         return
     name, wanted = node.func.attr, _value(node.args[-1], known)
     if name in _QUERY and isinstance(asked := _value(node.args[0], known), str):
-        yield f"?{asked}"
+        yield name, asked
     elif name == "filters" and isinstance(wanted, Collection):
-        yield from (f"?filters={one}" for one in wanted)
+        yield from ((name, key) for key in wanted)
     elif name in _BODY and isinstance(wanted, type) and issubclass(wanted, msgspec.Struct):
-        yield from _fields(types.type_info(wanted), "")
+        yield "body", wanted
 
 
 def _value(node: ast.expr, known: dict[str, Any]) -> Any:

@@ -15,9 +15,10 @@ from agent.engine.events import EventBus
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.query import Filters
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import PruneFilters
 from shoal.common.engine_http.timestamps import from_nanoseconds, parse_nanoseconds
+from shoal.model.api import docker_routes
 from shoal.model.errors import InvalidArgument
 
 _TEXTS = ("id", "parent", "type", "description")
@@ -34,9 +35,7 @@ class BuildCacheHandlers:
         self._events = events
         self._clock = clock
 
-    def add_routes(self, router: Router) -> None:
-        router.add("POST", "/build/prune", self.prune)
-
+    @handles(docker_routes.BUILD_PRUNE)
     async def prune(self, call: Call) -> web.StreamResponse:
         """Remove unused caches. `all` is about kinds of caches that we do not have."""
         filters, now = call.filters(_FILTERS), self._clock.now()

@@ -24,7 +24,9 @@ from agent.build.buildkit.request_session import RequestSession
 from agent.build.buildkit.server import BuildKitServer
 from agent.images.image import Progress
 from shoal.common.engine_http.call import Call, Stream
+from shoal.common.engine_http.router import handles
 from shoal.common.random_values import new_hex_id
+from shoal.model.api import docker_routes
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument
 
 T = TypeVar("T")
@@ -125,6 +127,7 @@ class BuildHandlers:
         self._uploads = ContextUploads()
         self._running: dict[str, asyncio.Task[Any]] = {}  # by the id that the client chose
 
+    @handles(docker_routes.BUILD)
     async def build(self, call: Call) -> web.StreamResponse:
         if call.text("version") == BUILDKIT:
             return await self._build_with_buildkit(call)
@@ -165,6 +168,7 @@ class BuildHandlers:
             await progress.image_exported(image_id)
         return await progress.succeeded(image_id)
 
+    @handles(docker_routes.BUILD_CANCEL)
     async def cancel(self, call: Call) -> web.StreamResponse:
         """Cancel the build with the client's id; no error if it has already ended."""
         identity = call.text("id")

@@ -11,8 +11,9 @@ from agent.images.new_image import Draft, ImageMaker
 from agent.images.project_files import store_files
 from shoal.common.engine_http import body
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
-from shoal.model.apps.project_binds import FILES_PATH, UploadedFiles
+from shoal.common.engine_http.router import handles
+from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.apps.project_binds import UploadedFiles
 from shoal.model.container import ContainerConfig
 from shoal.model.dockerfile.changes import apply_changes
 from shoal.model.errors import ClusterError, InvalidArgument
@@ -29,15 +30,13 @@ class NewImageHandlers:
         self._maker = maker
         self._committing = Committer(engine, maker)
 
-    def add_routes(self, router: Router) -> None:
-        router.add("POST", "/commit", self.commit, json=True)
-        router.add("POST", FILES_PATH, self.upload_files)
-
+    @handles(shoal_routes.FILES_UPLOAD)
     async def upload_files(self, call: Call) -> web.StreamResponse:
         archive = call.request.content.iter_chunked(_CHUNK)
         image = await store_files(self._maker, call.text("name"), archive)
         return call.json(UploadedFiles(image=image), 201)
 
+    @handles(docker_routes.CONTAINER_COMMIT)
     async def commit(self, call: Call) -> web.StreamResponse:
         data = await call.json_body()
         has_config = data.strip() not in (b"", b"null")

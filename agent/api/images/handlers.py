@@ -23,9 +23,10 @@ from agent.images.repository_check import find_in_repository
 from agent.images.store import ImageStore
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import PRUNE_FILTERS, PruneFilters
 from shoal.common.engine_http.versions import Version
+from shoal.model.api import docker_routes
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound
 from shoal.model.formats.image_reference import parse_reference, with_tag
 
@@ -43,17 +44,7 @@ class ImageHandlers:
         self._removal = ImageRemoval(store, engine.events)
         self._pruning = asyncio.Lock()
 
-    def add_routes(self, router: Router) -> None:
-        router.add("GET", "/images/json", self.list_all)
-        router.add("GET", "/images/get", self.save, stream=True)
-        router.add("GET", "/images/{name*}/get", self.save, stream=True)
-        router.add("POST", "/images/load", self.load)
-        router.add("POST", "/images/prune", self.prune)
-        router.add("GET", "/images/{name*}/json", self.inspect)
-        router.add("GET", "/images/{name*}/history", self.history)
-        router.add("POST", "/images/{name*}/tag", self.tag)
-        router.add("DELETE", "/images/{name*}", self.remove)
-
+    @handles(docker_routes.IMAGE_LIST)
     async def list_all(self, call: Call) -> web.StreamResponse:
         filters = call.filters(listing.FILTERS)
         if call.version < (1, 41) and (pattern := call.text("filter")):
@@ -70,6 +61,7 @@ class ImageHandlers:
         shared = call.flag("shared-size")
         return call.json(listing.rows(images, call.version, shared=shared))
 
+    @handles(docker_routes.IMAGE_SAVE_SEVERAL, docker_routes.IMAGE_SAVE)
     async def save(self, call: Call) -> web.StreamResponse:
         names = [call.parts["name"]] if "name" in call.parts else call.texts("names")
         if not names:
@@ -89,6 +81,7 @@ class ImageHandlers:
                 self._publish("save", self._store.find(image_id))
         return stream.response
 
+    @handles(docker_routes.IMAGE_LOAD)
     async def load(self, call: Call) -> web.StreamResponse:
         only = _platform(call)
 
@@ -110,6 +103,7 @@ class ImageHandlers:
             self._publish("load", image)
         return stream.response
 
+    @handles(docker_routes.IMAGE_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
         image = self._find_image(call, since=(1, 49))
         # It asks for the newest version, but recreates containers by a field that 1.45 lacks.
@@ -119,6 +113,7 @@ class ImageHandlers:
         version = min(call.version, (1, 44)) if is_compose_1 else call.version
         return call.json(_inspected(image, version))
 
+    @handles(docker_routes.IMAGE_HISTORY)
     async def history(self, call: Call) -> web.StreamResponse:
         rows = [
             {
@@ -144,6 +139,7 @@ class ImageHandlers:
             check_platform(image, name, read_platform(platform))
         return image
 
+    @handles(docker_routes.IMAGE_TAG)
     async def tag(self, call: Call) -> web.StreamResponse:
         repo, tag = call.text("repo"), call.text("tag")
         if not repo:
@@ -154,6 +150,7 @@ class ImageHandlers:
         self._publish("tag", source, parse_reference(name).tagged().familiar)
         return call.empty(201)
 
+    @handles(docker_routes.IMAGE_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
         name = call.parts["name"]
         if not name.strip():
@@ -168,6 +165,7 @@ class ImageHandlers:
         )
         return call.json([{action: name} for action, name in removed])
 
+    @handles(docker_routes.IMAGE_PRUNE)
     async def prune(self, call: Call) -> web.StreamResponse:
         filters = call.filters(_PRUNE_FILTERS)
         chosen = PruneFilters(filters, self._clock.now())

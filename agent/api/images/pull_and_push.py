@@ -18,7 +18,8 @@ from agent.images.registry.login import login
 from agent.images.sharing import describe_in_cluster
 from agent.images.store import ImageStore
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Handler, Router
+from shoal.common.engine_http.router import Handler, handles
+from shoal.model.api import docker_routes
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.image_reference import parse_reference, with_tag
 from shoal.model.formats.json_names import fold_keys
@@ -42,13 +43,7 @@ class RegistryHandlers:
         self._import_image = import_image
         self._pusher = Pusher(store)
 
-    def add_routes(self, router: Router) -> None:
-        router.add("POST", "/auth", self.login)
-        router.add("GET", "/images/search", self.search)
-        router.add("POST", "/images/create", self.create, stream=True)
-        router.add("POST", "/images/{name*}/push", self.push, stream=True)
-        router.add("GET", "/distribution/{name*}/json", self.distribution)
-
+    @handles(docker_routes.REGISTRY_LOGIN)
     async def login(self, call: Call) -> web.StreamResponse:
         """Let the registry check the credentials; they are not stored here."""
         credentials = await call.body(Login)
@@ -61,6 +56,7 @@ class RegistryHandlers:
         )
         return call.json({"Status": "Login Succeeded", "IdentityToken": token})
 
+    @handles(docker_routes.IMAGE_SEARCH)
     async def search(self, call: Call) -> web.StreamResponse:
         filters = call.filters({"is-automated", "is-official", "stars"})
         term = call.text("term")
@@ -81,6 +77,7 @@ class RegistryHandlers:
             ]
         )
 
+    @handles(docker_routes.IMAGE_PULL)
     async def create(self, call: Call) -> web.StreamResponse:
         return await (self._pull if call.text("fromImage") else self._import_image)(call)
 
@@ -107,6 +104,7 @@ class RegistryHandlers:
         self._events.publish_image("pull", *shown, images[-1].config.labels)
         return (await progress.start_stream()).response
 
+    @handles(docker_routes.DISTRIBUTION_INSPECT)
     async def distribution(self, call: Call) -> web.StreamResponse:
         """Describe an image by the digest that `docker service create` then asks for.
 
@@ -130,6 +128,7 @@ class RegistryHandlers:
         ]
         return call.json({"Descriptor": descriptor, "Platforms": platforms})
 
+    @handles(docker_routes.IMAGE_PUSH)
     async def push(self, call: Call) -> web.StreamResponse:
         reference = parse_reference(with_tag(call.parts["name"], call.text("tag")))
         auth = parse_auth(call.request.headers.get("X-Registry-Auth", ""))

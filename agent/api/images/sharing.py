@@ -22,11 +22,11 @@ from agent.images.sharing import is_part_of, offered_digest, origin_of, required
 from agent.images.store import ImageStore
 from agent.images.trust.attachments import encode_artifact, signed_digest
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.linux.process_memory import bulk_transfer
 from shoal.common.pki.certificates import Peer
 from shoal.common.pki.tls import peer_of_transport
-from shoal.model.built_steps import STEPS_PATH
+from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
 from shoal.model.formats.image_reference import parse_reference
 
@@ -46,17 +46,7 @@ class ImageSharingHandlers:
         self._steps = OwnSteps(images)
         self._under_way = images.puller.under_way
 
-    def add_routes(self, router: Router) -> None:
-        for method in ("GET", "HEAD"):
-            router.add(method, "/v2/{name*}/manifests/{digest}", self.manifest, stream=True)
-            router.add(method, "/v2/{name*}/blobs/{digest}", self.blob, stream=True)
-        router.add("GET", ALLOW_PATH, self.allow)
-        router.add("GET", RELAY_PATH, self.allow_relay)
-        router.add("GET", LAYERS_PATH, self.layers)
-        router.add("POST", COPY_PATH, self.copy)
-        router.add("GET", STEPS_PATH, self.steps)
-        router.add("GET", f"{STEPS_PATH}/{{digest}}/allow", self.allow_step)
-
+    @handles(shoal_routes.IMAGE_ALLOW)
     async def allow(self, call: Call) -> web.StreamResponse:
         """Tell a manager the digest to ask for, and the time for its ticket.
 
@@ -84,6 +74,7 @@ class ImageSharingHandlers:
             "MadeHere": origin is not Origin.REGISTRY,
         }
 
+    @handles(shoal_routes.IMAGE_ALLOW_RELAY)
     async def allow_relay(self, call: Call) -> web.StreamResponse:
         """Tell a manager that this host relays; a node without a `ticket` gets grants."""
         if not call.flag("ticket"):
@@ -91,6 +82,7 @@ class ImageSharingHandlers:
                 self._access.granted_relays.add(call.text("node"), holder)
         return call.json({"TakesTickets": True})
 
+    @handles(shoal_routes.IMAGE_LAYERS)
     async def layers(self, call: Call) -> web.StreamResponse:
         """Tell a manager since when this host pulls each of these layers; 0 if it has it."""
         found = {}
@@ -101,15 +93,18 @@ class ImageSharingHandlers:
                 found[digest] = since
         return call.json({"Since": found, "Now": self._access.clock.now().isoformat()})
 
+    @handles(shoal_routes.BUILD_STEP_LIST)
     async def steps(self, call: Call) -> web.StreamResponse:
         """List the build cache, for a build on another manager."""
         return call.json(await asyncio.to_thread(self._steps.newest))
 
+    @handles(shoal_routes.BUILD_STEP_ALLOW)
     async def allow_step(self, call: Call) -> web.StreamResponse:
         """Confirm that the image of a step is here. Managers need no ticket for it."""
         offered_digest(self._images, f"image@{call.parts['digest']}")
         return call.empty(204)
 
+    @handles(shoal_routes.IMAGE_COPY)
     async def copy(self, call: Call) -> web.StreamResponse:
         """Get an image from another host, because managers want it to be on two."""
         name = call.text("image")
@@ -117,6 +112,7 @@ class ImageSharingHandlers:
         await self._images.other_hosts.copy(name)
         return call.empty(204)
 
+    @handles(docker_routes.MANIFEST_GET, docker_routes.MANIFEST_HEAD)
     async def manifest(self, call: Call) -> web.StreamResponse:
         """Send a manifest, or the signatures that this host keeps for it."""
         if HOLDER_HEADER in call.request.headers:
@@ -140,6 +136,7 @@ class ImageSharingHandlers:
             headers={_DIGEST: digest},
         )
 
+    @handles(docker_routes.BLOB_GET, docker_routes.BLOB_HEAD)
     async def blob(self, call: Call) -> web.StreamResponse:
         """Send a layer or a configuration, or the part of it that the `Range` header names."""
         if HOLDER_HEADER in call.request.headers:

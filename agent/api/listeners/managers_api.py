@@ -14,6 +14,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.pki.tls import peer_of_transport, server_context
+from shoal.model.api.route_table import find_route
 from shoal.model.errors import PermissionDenied
 
 
@@ -63,14 +64,11 @@ class ManagersApi:
         agent, current = self._membership.agent, self._membership.identity
         if agent is None or current is None:
             raise PermissionDenied("this host is in no cluster")
-        if peer.cluster_id == current.get().cluster_id and _reads_image(call):
+        route, _ = find_route(call.request.method, call.path)
+        if peer.cluster_id == current.get().cluster_id and route.workers:
             return
         managers = {each.node_id for each in agent.state().managers}
         if peer.cluster_id != current.get().cluster_id or peer.role is not Role.MANAGER:
             raise PermissionDenied(f"node {peer.node_id} is no manager of this cluster")
         if peer.node_id not in managers:
             raise PermissionDenied(f"node {peer.node_id} is not a manager any more")
-
-
-def _reads_image(call: Call) -> bool:
-    return call.request.method in ("GET", "HEAD") and call.path.startswith("/v2/")

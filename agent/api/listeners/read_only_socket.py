@@ -8,7 +8,6 @@ It has no handlers of its own. It forwards each request to `docker.sock` and mas
 so nothing can bypass the masking, whether this host, a manager or another host answers.
 """
 
-import re
 from pathlib import Path
 
 import structlog
@@ -21,25 +20,9 @@ from shoal.common.engine_http.masking import MaskedStream
 from shoal.common.engine_http.reverse_proxy import request_target
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.unix_client import LOCAL_API, UnixClient
+from shoal.model.api.route import VIEWER, Route
+from shoal.model.api.route_table import find_route
 from shoal.model.errors import PermissionDenied, Unavailable
-
-_NAME = r"[^/%]+"
-_IMAGE = r"[^%]+"
-_ALLOWED = re.compile(
-    "|".join(
-        (
-            "/_ping|/version|/info|/events|/system/df|/metrics",
-            "/containers/json",
-            f"/containers/{_NAME}/(?:json|logs|stats|top|changes)",
-            f"/exec/{_NAME}/json",
-            f"/images/json|/images/{_IMAGE}/(?:json|history)",
-            f"/(?:networks|volumes|services|tasks|nodes|secrets)(?:/{_NAME})?",
-            f"/(?:services|tasks)/{_NAME}/logs",
-        )
-    )
-)
-_NOT_JSON = re.compile(f"/_ping|/metrics|/(?:containers|services|tasks)/{_NAME}/logs")
-"""Answers that are not JSON. Logs are not masked: programs must not write secrets to them."""
 
 _CONNECTION_HEADERS = frozenset(
     {"connection", "content-length", "transfer-encoding", "keep-alive"}
@@ -79,7 +62,7 @@ async def _forward_answer(call: Call, answer: Response) -> web.StreamResponse:
     headers = {k.title(): v for k, v in answer.headers.items() if k not in _CONNECTION_HEADERS}
     response = web.StreamResponse(status=answer.status, headers=headers)
     is_json = "json" in answer.headers.get("content-type", "")
-    is_plain = not is_json and _NOT_JSON.fullmatch(call.path) is not None
+    is_plain = not is_json and _read_route(call).unmasked_for is VIEWER
     if is_plain and "content-length" in answer.headers:
         response.content_length = int(answer.headers["content-length"])
     call.response_started = True
@@ -105,9 +88,15 @@ def check_allowed(call: Call) -> None:
     Raises:
         PermissionDenied: the request changes something, or could reveal secrets.
     """
-    if call.request.method not in ("GET", "HEAD") or _ALLOWED.fullmatch(call.path) is None:
+    is_read = call.request.method in ("GET", "HEAD")
+    if not is_read or "%" in call.path or not _read_route(call).read_only_socket:
         raise PermissionDenied(
             f"{call.request.method} {call.path}: this socket is read-only; use docker.sock"
         )
     if "=" in call.text("ps_args"):  # renamed columns would not be masked
         raise PermissionDenied("ps_args: the read-only socket gives columns no other names")
+
+
+def _read_route(call: Call) -> Route:
+    """Return the `GET` route of the path, whose rules also hold for `HEAD`."""
+    return find_route("GET", call.path)[0]

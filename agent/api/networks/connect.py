@@ -9,7 +9,8 @@ from aiohttp import web
 from agent.api.cluster import Cluster
 from agent.engine.engine import Engine
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
+from shoal.model.api import docker_routes
 from shoal.model.container import EndpointSettings, EngineJSON
 from shoal.model.errors import InvalidArgument, NotFound
 
@@ -35,10 +36,7 @@ class NetworkConnectHandlers:
         self._engine = engine
         self._cluster = cluster
 
-    def add_routes(self, router: Router) -> None:
-        router.add("POST", "/networks/{id}/connect", self.connect)
-        router.add("POST", "/networks/{id}/disconnect", self.disconnect)
-
+    @handles(docker_routes.NETWORK_CONNECT)
     async def connect(self, call: Call) -> web.StreamResponse:
         await call.keep_json()
         request = await call.body(ConnectRequest)
@@ -51,6 +49,7 @@ class NetworkConnectHandlers:
         )
         return call.empty(200)
 
+    @handles(docker_routes.NETWORK_DISCONNECT)
     async def disconnect(self, call: Call) -> web.StreamResponse:
         await call.keep_json()
         request = await call.body(DisconnectRequest)

@@ -12,12 +12,13 @@ from agent.api.networks.cluster_networks import ClusterNetworks
 from agent.api.networks.local_networks import Json, LocalNetworks
 from shoal.common.engine_http.body import decode_paced
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.router import Router
+from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import (
     NETWORK_FILTERS,
     NETWORK_TYPES,
     PRUNE_FILTERS,
 )
+from shoal.model.api import docker_routes
 from shoal.model.errors import (
     AlreadyExists,
     InvalidArgument,
@@ -36,20 +37,14 @@ class NetworkHandlers:
         self._local = local
         self._cluster = cluster
 
-    def add_routes(self, router: Router) -> None:
-        router.add("GET", "/networks", self.list_all)
-        router.add("GET", "/networks/", self.list_all)  # some clients add a slash
-        router.add("POST", "/networks/create", self.create)
-        router.add("POST", "/networks/prune", self.prune)
-        router.add("GET", "/networks/{id}", self.inspect)
-        router.add("DELETE", "/networks/{id}", self.remove)
-
+    @handles(docker_routes.NETWORK_LIST, docker_routes.NETWORK_LIST_WITH_SLASH)
     async def list_all(self, call: Call) -> web.StreamResponse:
         filters = call.filters(NETWORK_FILTERS)
         filters.one_of("type", NETWORK_TYPES)
         of_cluster = await self._cluster.list_matching(filters, call.text("filters"))
         return call.json(of_cluster + await self._local.list_matching(filters))
 
+    @handles(docker_routes.NETWORK_CREATE)
     async def create(self, call: Call) -> web.StreamResponse:
         body = await call.json_body()
         spec = await decode_paced(body, NetworkSpec)
@@ -63,10 +58,12 @@ class NetworkHandlers:
             raise AlreadyExists(f"network with name {spec.name} already exists")
         return call.json(await self._local.create(spec), 201)
 
+    @handles(docker_routes.NETWORK_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
         text, scope = call.parts["id"], call.text("scope")
         return call.json(await self._find(text, scope, verbose=call.flag("verbose")))
 
+    @handles(docker_routes.NETWORK_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
         found = await self._find(call.parts["id"], "", verbose=False)
         if found["Scope"] == "local":
@@ -76,6 +73,7 @@ class NetworkHandlers:
             await self._cluster.remove(found["Id"])
         return call.empty()
 
+    @handles(docker_routes.NETWORK_PRUNE)
     async def prune(self, call: Call) -> web.StreamResponse:
         filters = call.filters(PRUNE_FILTERS)
         # The cluster's first: if that fails, nothing was removed.

@@ -7,6 +7,8 @@ from manager.api.backend import Backend
 from manager.monitoring.alerts.configuration import Configuration
 from manager.monitoring.alerts.status import alerts_status
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
 from shoal.model.api.alerts import ChannelSpec, SettingsSpec, SilenceSpec
 
 
@@ -17,33 +19,40 @@ class AlertHandlers:
         self._backend = backend
         self._configuration = Configuration(backend.operations, backend.clock)
 
+    @handles(shoal_routes.ALERT_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
         backend = self._backend
         is_current = await backend.catch_up(call)
         status = alerts_status(backend.operations.memory, backend.clock.now())
         return call.json(replace(status, current=is_current))
 
+    @handles(shoal_routes.CHANNEL_SET)
     async def set_channel(self, call: Call) -> web.StreamResponse:
         await self._configuration.set_channel(await call.body(ChannelSpec))
         return await self.status(call)
 
+    @handles(shoal_routes.CHANNEL_REMOVE)
     async def remove_channel(self, call: Call) -> web.StreamResponse:
         await self._configuration.remove_channel(call.parts["name"])
         return await self.status(call)
 
+    @handles(shoal_routes.CHANNEL_TEST)
     async def test(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
         await self._configuration.test(call.parts["name"])
         return call.empty()
 
+    @handles(shoal_routes.ALERT_SETTINGS)
     async def change_settings(self, call: Call) -> web.StreamResponse:
         await self._configuration.change_settings(await call.body(SettingsSpec))
         return await self.status(call)
 
+    @handles(shoal_routes.SILENCE_ADD)
     async def silence(self, call: Call) -> web.StreamResponse:
         await self._configuration.silence(await call.body(SilenceSpec))
         return await self.status(call)
 
+    @handles(shoal_routes.SILENCE_REMOVE)
     async def end_silence(self, call: Call) -> web.StreamResponse:
         await self._configuration.end_silence(call.text("match"))
         return await self.status(call)

@@ -16,6 +16,8 @@ from manager.monitoring.problems.quorum import is_lost
 from manager.orchestration.orchestrator.slots import name_of
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
 from shoal.model.api.hosts import AvailabilityChange, Inventory, Pruned
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound, Unavailable
 from shoal.model.objects import Node
@@ -42,6 +44,7 @@ class HostHandlers:
     async def _node(self, call: Call) -> Node:
         return find_node((await self._backend.read(call)).memory, call.parts["id"])
 
+    @handles(shoal_routes.NODE_FORECAST)
     async def forecast(self, call: Call) -> web.StreamResponse:
         if (forecast := _FORECASTS.get(event := call.text("event"))) is None:
             raise InvalidArgument(f"event: give drain or loss, not {event!r}", field="event")
@@ -50,12 +53,14 @@ class HostHandlers:
         now, ids = self._backend.clock.now(), self._backend.operations.ids
         return call.json(await asyncio.to_thread(forecast, today, node, now, ids))
 
+    @handles(shoal_routes.NODE_SET_AVAILABILITY)
     async def availability(self, call: Call) -> web.StreamResponse:
         wanted, node = await call.body(AvailabilityChange), await self._node(call)
         spec = replace(node.spec, availability=wanted.availability)
         await self._nodes.update(node.id, spec, node.version)
         return call.empty(204)
 
+    @handles(shoal_routes.NODE_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
         node = await self._node(call)
         if node.is_connected and not node.left:
@@ -66,6 +71,7 @@ class HostHandlers:
         await self._nodes.remove(node.id, force=True)
         return call.empty(204)
 
+    @handles(shoal_routes.NODE_PRUNE)
     async def prune(self, call: Call) -> web.StreamResponse:
         node, freed = await self._node(call), 0
         for target in _PRUNES:
@@ -75,6 +81,7 @@ class HostHandlers:
             freed += msgspec.json.decode(body, type=Pruned).space_reclaimed
         return call.json(Pruned(space_reclaimed=freed))
 
+    @handles(shoal_routes.NODE_REMOVE_ITEM)
     async def remove_item(self, call: Call) -> web.StreamResponse:
         if (kind := call.parts["kind"]) not in _LISTS:
             raise NotFound(f"hosts have no {kind}, only {', '.join(_LISTS)}")
@@ -92,6 +99,7 @@ class HostHandlers:
         _, body = await self._ask(node, "GET", f"/images/{quote(image, safe='')}/json")
         return list(msgspec.json.decode(body).get("RepoTags") or ())
 
+    @handles(shoal_routes.INVENTORY)
     async def inventory(self, call: Call) -> web.StreamResponse:
         if (kind := call.parts["kind"]) not in inventory.KINDS:
             raise NotFound(

@@ -10,6 +10,8 @@ from manager.apps.recorder import VersionRecorder
 from manager.apps.service_risks import service_risks
 from manager.control.lookup import find_service
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
 from shoal.model.api.services import SecretChange, ServiceChange
 from shoal.model.changes import Group, Update
 from shoal.model.errors import InvalidArgument
@@ -26,22 +28,28 @@ class ChangeHandlers:
         self._clock = backend.clock
         self._changes = SingleChanges(backend.operations, backend.clock)
 
+    @handles(shoal_routes.SERVICE_PAUSE)
     async def pause(self, call: Call) -> web.StreamResponse:
         return await self._write(call, self._changes.pause, "paused")
 
+    @handles(shoal_routes.SERVICE_RESUME)
     async def resume(self, call: Call) -> web.StreamResponse:
         return await self._write(call, self._changes.resume, "resumed")
 
+    @handles(shoal_routes.SERVICE_ROLLBACK)
     async def rollback(self, call: Call) -> web.StreamResponse:
         return await self._write(call, self._changes.rollback, "rolled back")
 
+    @handles(shoal_routes.SERVICE_RESTART)
     async def restart(self, call: Call) -> web.StreamResponse:
         return await self._write(call, self._changes.restart, "restarted")
 
+    @handles(shoal_routes.SERVICE_CHANGE)
     async def change(self, call: Call) -> web.StreamResponse:
         change = partial(self._changes.change, await call.body(ServiceChange))
         return await self._write(call, change, "updated")
 
+    @handles(shoal_routes.SERVICE_RISKS)
     async def risks(self, call: Call) -> web.StreamResponse:
         if (replicas := parse_integer(text := call.text("replicas"))) is None:
             raise InvalidArgument(f"replicas: give a number, not {text!r}", field="replicas")
@@ -50,6 +58,7 @@ class ChangeHandlers:
         scaled = self._changes.change(ServiceChange(replicas=replicas), service)
         return call.json(service_risks(self._operations.memory, service, scaled.spec))
 
+    @handles(shoal_routes.SERVICE_SET_SECRET)
     async def secret(self, call: Call) -> web.StreamResponse:
         wanted = await call.body(SecretChange)
         await self._operations.barrier.wait()

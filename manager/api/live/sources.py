@@ -29,6 +29,8 @@ from manager.control.lookup import find_service
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
 from shoal.model.api.apps import APPS_PATH, DeployRequest, RollbackRequest
 from shoal.model.api.problems import Request
 from shoal.model.api.services import SERVICES_PATH, Preview, Source
@@ -55,6 +57,7 @@ class SourceHandlers:
         self._verdicts = VerdictHandlers(backend)
         self._deployer = Deployer(backend.operations, backend.clock, self._ask_agent)
 
+    @handles(shoal_routes.SERVICE_SOURCE)
     async def service(self, call: Call) -> web.StreamResponse:
         (service,), version = await self._services(call), call.text("version")
         if version not in ("", "previous"):
@@ -65,6 +68,7 @@ class SourceHandlers:
             raise NotFound(f"service {service.spec.name} does not have a previous spec")
         return await self._earlier_source(call, [service.previous_spec])
 
+    @handles(shoal_routes.APP_SOURCE)
     async def app(self, call: Call) -> web.StreamResponse:
         if number := call.text("version"):
             return await self._earlier_source(call, _specs(await self._version(call, number)))
@@ -93,6 +97,7 @@ class SourceHandlers:
             notices=notices,
         )
 
+    @handles(shoal_routes.SERVICE_PREVIEW, shoal_routes.APP_PREVIEW)
     async def preview(self, call: Call) -> web.StreamResponse:
         source = await call.body(Source)
         editor, edit = await self._edited(call, source)
@@ -128,6 +133,7 @@ class SourceHandlers:
         )
         return call.json(replace(shown, difference=edit.difference, notices=notices))
 
+    @handles(shoal_routes.APP_EDIT)
     async def edit(self, call: Call) -> web.StreamResponse:
         editor, edit = await self._edited(call, await call.body(Source))
         timeout = timeout_of(call)
@@ -138,6 +144,7 @@ class SourceHandlers:
         verify = partial(self._verdicts.send_verified, names=names, timeout=timeout)
         return await roll_out(call, rollout, edit.target.app.notices, verify if names else None)
 
+    @handles(shoal_routes.SERVICE_SAVE_SOURCE)
     async def keep_text(self, call: Call) -> web.StreamResponse:
         editor, edit = await self._edited(call, await call.body(Source))
         if editor.app:
@@ -146,10 +153,12 @@ class SourceHandlers:
             await self._files.keep(service_owner(editor.services[0].id), edit.to_keep)
         return call.empty(204)
 
+    @handles(shoal_routes.SERVICE_VERSIONS)
     async def versions(self, call: Call) -> web.StreamResponse:
         (service,) = await self._services(call)
         return call.json(spec_versions(self._view, service))
 
+    @handles(shoal_routes.SERVICE_PREVIEW_VERSION)
     async def preview_version(self, call: Call) -> web.StreamResponse:
         (service,) = await self._services(call)
         (spec,) = named(
@@ -157,6 +166,7 @@ class SourceHandlers:
         )
         return call.json(await self._preview_spec(service, spec))
 
+    @handles(shoal_routes.APP_PREVIEW_VERSION)
     async def preview_rollback(self, call: Call) -> web.StreamResponse:
         target = await self._version(call, call.parts["number"])
         running = self._view.services_of_app(target.app.name)

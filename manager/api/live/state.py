@@ -18,6 +18,8 @@ from manager.api.live.revisions import following_revisions
 from manager.monitoring.problem_watch import ProblemWatch
 from shoal.common.aio.broadcast import Broadcast, Relist
 from shoal.common.engine_http.call import Call, Stream
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
 from shoal.model.api.live_state import KEEP_ALIVE_SECONDS, Revisions, StateChange
 from shoal.model.objects import Object
 
@@ -36,9 +38,11 @@ class StateHandlers:
         self._backend = backend
         self._feed: _Feed | None = None
 
+    @handles(shoal_routes.PROBLEMS)
     async def problems(self, call: Call) -> web.StreamResponse:
         return call.json(await _new_watch(self._backend).current())
 
+    @handles(shoal_routes.LIVE_STATE)
     async def state(self, call: Call) -> web.StreamResponse:
         stream = await call.stream("application/json")
         feed = self._feed = self._feed or _Feed(self._backend)

@@ -21,6 +21,8 @@ from manager.control.lookup import find_service
 from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.deploy_checks.verification import unanswered_services, verify
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
 from shoal.model.api.apps import (
     KEEP_ALIVE_SECONDS,
     AppStatus,
@@ -61,6 +63,7 @@ class VerdictHandlers:
             backend, Deployer(backend.operations, backend.clock, ask_agent)
         )
 
+    @handles(shoal_routes.APP_VERIFY)
     async def verify_app(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
         status, timeout = await self._cluster.app_status(call.parts["app"]), timeout_of(call)
@@ -72,6 +75,7 @@ class VerdictHandlers:
         await self.send_verified(stream.json, verdict, (), timeout)
         return stream.response
 
+    @handles(shoal_routes.SERVICE_VERIFY)
     async def verify_service(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
         service, timeout = find_service(self._view, call.parts["id"]), timeout_of(call)

@@ -16,7 +16,8 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.pki.identity import Identity
-from shoal.model.backup import RESTORE_PATH, VERIFY_PATH, HostState
+from shoal.model.api import shoal_routes
+from shoal.model.backup import HostState
 from shoal.model.errors import NotFound
 from shoal.model.objects import Node
 
@@ -59,8 +60,8 @@ async def restore_and_serve(
         return call.json(await verify(restorer.config, call.chunks(_CHUNK_BYTES), Memory()))
 
     router = Router()
-    router.add("POST", RESTORE_PATH, restore)
-    router.add("POST", VERIFY_PATH, verify_only)
+    router.bind(shoal_routes.BACKUP_RESTORE, restore)
+    router.bind(shoal_routes.BACKUP_VERIFY, verify_only)
     async with EngineServer(router) as server:
         await server.serve_unix(Path(restorer.config.run) / "founding.sock", mode=0o600)
         await be_manager(await restored)

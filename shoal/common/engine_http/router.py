@@ -1,74 +1,96 @@
-"""Find the handler for a request by method and path pattern.
+"""Binds handlers to the routes that `shoal.model.api` declares."""
 
-In a pattern `{name}` stands for one path segment and `{name*}` for any number of them, since
-image names contain slashes. A pattern without variables wins; of the others, the first that
-matches, so add special paths before general ones.
-"""
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from functools import partial
+from typing import TypeVar
 
-import re
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from urllib.parse import unquote
-
-import msgspec
 from aiohttp import web
+from msgspec.structs import asdict, replace
 
 from shoal.common.engine_http.call import Call
+from shoal.model.api.route import ADMIN, Feature, Route, RouteIndex
+from shoal.model.api.route_table import ROUTES
 
 Handler = Callable[[Call], Awaitable[web.StreamResponse]]
+LoadFeature = Callable[[], Awaitable[Iterable[object]]]
+"""Imports a feature and returns the objects that have its handlers."""
+Method = TypeVar("Method", bound=Callable[..., Awaitable[web.StreamResponse]])
 
-_VARIABLE = re.compile(r"\{(\w+)(\*?)\}")
+
+class BoundRoute(Route, frozen=True, kw_only=True):
+    """A route with its handler."""
+
+    handler: Handler
 
 
-class Route(msgspec.Struct, frozen=True):
-    """One path of the API.
+def handles(*routes: Route, stream: bool = False) -> Callable[[Method], Method]:
+    """Mark a method as the handler of these routes, for `Router.bind_all`.
 
-    Attributes:
-        stream: the handler only reads or follows something and is cancelled when the client
-            disconnects. All others run to their end, so that nothing is left half done.
+    With `stream` it is cancelled when the client disconnects even if the route is no stream,
+    for example because it only forwards the request.
     """
 
-    method: str
-    pattern: str
-    handler: Handler
-    stream: bool = False
+    def mark(method: Method) -> Method:
+        vars(method)["routes"] = [replace(r, stream=True) if stream else r for r in routes]
+        return method
+
+    return mark
+
+
+def handlers_of(*owners: object) -> Iterator[tuple[Route, Handler]]:
+    """Yield the methods of these objects that are marked with `handles`, with their routes."""
+    for owner in owners:
+        for name, method in vars(type(owner)).items():
+            for route in getattr(method, "routes", ()):
+                yield route, getattr(owner, name)
 
 
 class Router:
-    """Routes, indexed by method and first path segment."""
+    """The routes of one server."""
 
     def __init__(self) -> None:
-        self._table: dict[tuple[str, str], list[tuple[re.Pattern[str], Route]]] = {}
+        self._routes: RouteIndex[BoundRoute] = RouteIndex()
+        self._loaders: dict[Feature, LoadFeature] = {}
+        self._loaded: dict[Feature, Mapping[Route, Handler]] = {}
 
-    def __iter__(self) -> Iterator[Route]:
-        return (route for routes in self._table.values() for _, route in routes)
+    def __iter__(self) -> Iterator[BoundRoute]:
+        return iter(self._routes)
 
-    def add(
-        self,
-        method: str,
-        pattern: str,
-        handler: Handler,
-        *,
-        stream: bool = False,
-        json: bool = False,
-    ) -> None:
-        """Add a route; with `json` the body is checked before the handler looks anything up."""
-        route = Route(method, pattern, _with_json_check(handler) if json else handler, stream)
-        key = (method, _first_segment(pattern))
-        routes = self._table.setdefault(key, [])
-        routes.append((compile_pattern(pattern), route))
-        routes.sort(key=lambda each: "{" in each[1].pattern)
+    def bind(self, route: Route, handler: Handler) -> None:
+        checked = _with_json_check(handler) if route.json else handler
+        self._routes.add(BoundRoute(**asdict(route) | {"handler": checked}))
 
-    def find(self, method: str, path: str) -> tuple[Route, Mapping[str, str]] | None:
-        """Return the route for a path and the path's variable parts.
+    def bind_all(self, *owners: object) -> None:
+        """Bind the methods of these objects that are marked with `handles`."""
+        for route, handler in handlers_of(*owners):
+            self.bind(route, handler)
 
-        The path has no version and is still URL-encoded.
-        """
-        for first in (_first_segment(path), ""):
-            for regex, route in self._table.get((method, first), ()):
-                match = regex.fullmatch(path)
-                if match is not None:
-                    return route, {k: unquote(v) for k, v in match.groupdict().items()}
-        return None
+    def bind_lazily(self, feature: Feature, load: LoadFeature) -> None:
+        """Bind the routes of a feature that is imported at its first request."""
+        self._loaders[feature] = load
+        for route in ROUTES:
+            if route.feature == feature:
+                self.bind(route, partial(self._load_and_serve, feature, route))
+
+    async def load(self, feature: Feature) -> Mapping[Route, Handler]:
+        """Import a feature, unless that has happened; return its handlers."""
+        if feature not in self._loaded:
+            owners = await self._loaders[feature]()
+            self._loaded.setdefault(feature, dict(handlers_of(*owners)))
+        return self._loaded[feature]
+
+    async def _load_and_serve(
+        self, feature: Feature, route: Route, call: Call
+    ) -> web.StreamResponse:
+        return await (await self.load(feature))[route](call)
+
+    def add(self, method: str, pattern: str, handler: Handler, *, stream: bool = False) -> None:
+        """Add a path that is no API route, such as a prefix that is forwarded, or a page."""
+        self.bind(Route(method, pattern, ADMIN, stream=stream), handler)
+
+    def find(self, method: str, path: str) -> tuple[BoundRoute, Mapping[str, str]] | None:
+        """Return the route for a URL-encoded path without a version, and its variables."""
+        return self._routes.find(method, path)
 
 
 def _with_json_check(handler: Handler) -> Handler:
@@ -77,18 +99,3 @@ def _with_json_check(handler: Handler) -> Handler:
         return await handler(call)
 
     return serve
-
-
-def _first_segment(path: str) -> str:
-    first = path.lstrip("/").partition("/")[0]
-    return "" if "{" in first else first
-
-
-def compile_pattern(pattern: str) -> re.Pattern[str]:
-    """Return the expression for a path pattern, with a named group for each variable."""
-    regex, end = "", 0
-    for match in _VARIABLE.finditer(pattern):
-        regex += re.escape(pattern[end : match.start()])
-        regex += f"(?P<{match[1]}>{'.+' if match[2] else '[^/]+'})"
-        end = match.end()
-    return re.compile(regex + re.escape(pattern[end:]), re.DOTALL)

@@ -29,14 +29,14 @@ from shoal.common.engine_http.error_responses import (
     response_to,
     text_response_to,
 )
-from shoal.common.engine_http.router import Route, Router
+from shoal.common.engine_http.router import BoundRoute, Router
 from shoal.model.audit import SHOAL, Caller
 from shoal.model.errors import ClusterError
 
 Guard = Callable[[Call], None]
 """Raises `PermissionDenied` if this listener must not serve the request."""
 Identify = Callable[[Call], Awaitable[Caller]]
-RunHandler = Callable[[Route, Call], Awaitable[web.StreamResponse]]
+RunHandler = Callable[[BoundRoute, Call], Awaitable[web.StreamResponse]]
 
 _SHUTDOWN_SECONDS = 2.0
 _STREAM_END_SECONDS = 0.2  # for lists to be sent completely; who follows events asks again
@@ -188,7 +188,7 @@ class EngineServer:
             message = "internal error; the daemon's log has the details"
             return _error_unless_started(call, error_response(500, message))
 
-    async def _run(self, route: Route, call: Call) -> web.StreamResponse:
+    async def _run(self, route: BoundRoute, call: Call) -> web.StreamResponse:
         if route.stream:
             return await self._run_stream(route, call)
         task = self._group.create_task(
@@ -201,7 +201,7 @@ class EngineServer:
             raise result
         return result
 
-    async def _run_stream(self, route: Route, call: Call) -> web.StreamResponse:
+    async def _run_stream(self, route: BoundRoute, call: Call) -> web.StreamResponse:
         """Run a handler that may never end by itself."""
         client = call.request.transport
         if client is None or call.request.method not in ("GET", "HEAD"):
@@ -214,7 +214,7 @@ class EngineServer:
 
 
 async def _result_or_error(
-    run: RunHandler, route: Route, call: Call
+    run: RunHandler, route: BoundRoute, call: Call
 ) -> "web.StreamResponse | Exception":
     """Return a handler's response or its exception, which must not end the task group."""
     try:

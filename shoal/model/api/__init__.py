@@ -1,1 +1,1 @@
-"""The requests and responses of Shoal's own routes, below `/shoal`."""
+"""The API's routes, and the requests and responses of those below `/shoal`."""

@@ -2,10 +2,12 @@
 
 from typing import Any
 
+import pytest
+
 from manager.access.deployer_images import MAX_LISTED
 from shoal.model.access.api import Role
-from shoal.model.access.roles import TABLE
-from tests.architecture.test_role_table import example
+from shoal.model.api.route_table import ROUTES
+from tests.architecture.test_routes import example
 from tests.integration.access.port import Port
 
 BIND = [{"Type": "bind", "Source": "/srv", "Target": "/srv"}]
@@ -24,11 +26,37 @@ async def update(port: Port) -> str:
 async def test_the_table_holds_for_certificates_and_sessions(port: Port) -> None:
     for role in (Role.VIEWER, Role.DEPLOYER):
         certificate, token = await port.certificate(role), await port.token(role)
-        for row in (row for row in TABLE if not role.includes(row.role)):
+        for row in (row for row in ROUTES if not role.includes(row.role)):
             for prefix in ("/v1.44", "/api"):
                 route = f"{row.method} {prefix}{example(row.pattern)}"
                 answer = await port.ask(route, certificate, Authorization=f"Bearer {token}")
                 assert answer[0] == 403, route
+
+
+@pytest.mark.parametrize(
+    ("role", "request_line"),
+    [
+        # The query ends like an allowed path: https://github.com/twistlock/authz/issues/50
+        ("viewer", "GET /containers/a/export?b=/json"),
+        ("viewer", "GET /swarm?a=/nodes"),
+        ("deployer", "POST /containers/prune?a=/start"),
+        # A container's files: https://github.com/Tecnativa/docker-socket-proxy/issues/182
+        ("viewer", "GET /containers/json/export"),
+        ("viewer", "GET /containers/a/archive?path=/json"),
+        ("viewer", "HEAD /containers/a/archive?path=/"),
+        ("viewer", "GET /containers/a/export/json"),
+        ("viewer", "GET /images/a/json/get"),
+        # Other methods: https://github.com/Tecnativa/docker-socket-proxy/issues/114
+        ("viewer", "POST /containers/json/exec"),
+        ("viewer", "DELETE /containers/json"),
+        ("deployer", "DELETE /secrets/create"),
+        ("deployer", "PUT /volumes/create"),
+    ],
+)
+async def test_request_that_resembles_an_allowed_route_is_refused(
+    port: Port, role: str, request_line: str
+) -> None:
+    assert (await port.ask(request_line, await port.certificate(role)))[0] == 403
 
 
 async def test_a_stream_carries_one_checked_request(port: Port) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import aiohttp
 import msgspec
 
-from agent.api.host_paths import add_host_paths_route
+from agent.api.host_paths import HostPathHandlers
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.api.host_paths import HOST_PATHS_PATH, PathKind, PathState
@@ -16,7 +16,7 @@ from tests.containers import make_plugins
 
 async def ask(directory: Path, *paths: str) -> tuple[int, bytes]:
     router, plugins = Router(), make_plugins(directory)
-    add_host_paths_route(router, plugins)
+    router.bind_all(HostPathHandlers(plugins))
     connector = aiohttp.UnixConnector(str(directory / "api"))
     async with (
         EngineServer(router) as server,

@@ -48,7 +48,7 @@ async def serving(
 ) -> AsyncIterator[Endpoint]:
     """A host of the cluster, as the worker `me` reaches it."""
     router = Router()
-    ImageSharingHandlers(store, access).add_routes(router)
+    router.bind_all(ImageSharingHandlers(store, access))
     port = free_port()
     context = server_context(CurrentIdentity(lab.identity(NodeID(name), Role.WORKER)))
     url = URL(f"https://127.0.0.1:{port}")

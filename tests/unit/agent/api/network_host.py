@@ -202,7 +202,7 @@ async def host(tmp_path: Path, membership: Membership) -> AsyncIterator[Host]:
         tmp_path / "networks", "i", networking, engine.registry, EventBus(clock), clock
     )
     local = LocalNetworks(networks, engine.registry, "172.30.0.0/16", "172.30.0.1", clock)
-    NetworkHandlers(local, ClusterNetworks(gateway, engine.registry)).add_routes(router)
+    router.bind_all(NetworkHandlers(local, ClusterNetworks(gateway, engine.registry)))
     async with AsyncExitStack() as stack:
         server = await stack.enter_async_context(EngineServer(router))
         path = tmp_path / "agent.sock"

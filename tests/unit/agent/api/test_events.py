@@ -62,7 +62,7 @@ async def told(
     directory: Path, bus: EventBus, manager: Manager, query: str
 ) -> AsyncIterator[AsyncIterator[dict[str, Any]]]:
     router = Router()
-    EventHandlers(bus, manager, SystemClock()).add_routes(router)
+    router.bind_all(EventHandlers(bus, manager, SystemClock()))
     async with EngineServer(router) as server:
         await server.serve_unix(directory / "agent.sock")
         connector = UnixConnector(str(directory / "agent.sock"))
@@ -103,7 +103,7 @@ async def test_the_stream_ends_at_until_and_with_the_manager(tmp_path: Path) -> 
 
 async def test_a_range_that_ends_before_it_begins_is_refused(tmp_path: Path) -> None:
     router = Router()
-    EventHandlers(EventBus(SystemClock()), Manager(), SystemClock()).add_routes(router)
+    router.bind_all(EventHandlers(EventBus(SystemClock()), Manager(), SystemClock()))
     async with EngineServer(router) as server:
         await server.serve_unix(tmp_path / "agent.sock")
         connector = UnixConnector(str(tmp_path / "agent.sock"))

@@ -116,8 +116,8 @@ async def serving(directory: Path, *, manager: bool) -> AsyncIterator[Path]:
         router.add("GET", "/containers/{id}/json", answer_here)
         router.add("PUT", "/containers/{id}/archive", answer_here)
         router.add("POST", "/exec/{id}/start", answer_here, stream=True)
-        NetworkConnectHandlers(cast("Engine", SimpleNamespace(find=find)), gateway).add_routes(
-            router
+        router.bind_all(
+            NetworkConnectHandlers(cast("Engine", SimpleNamespace(find=find)), gateway)
         )
         agent = await stack.enter_async_context(EngineServer(router))
         await agent.serve_unix(directory / "agent.sock")

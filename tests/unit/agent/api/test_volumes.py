@@ -39,9 +39,9 @@ def engine(tmp_path: Path) -> Engine:
 
 async def test_they_are_neither_measured_nor_pruned(engine: Engine, tmp_path: Path) -> None:
     clock, router = SystemClock(), Router()
-    volumes.VolumeHandlers(engine, clock).add_routes(router)
+    router.bind_all(volumes.VolumeHandlers(engine, clock))
     nothing = cast("Any", None)
-    SystemHandlers(engine, nothing, nothing, nothing, nothing, clock).add_routes(router)
+    router.bind_all(SystemHandlers(engine, nothing, nothing, nothing, nothing, clock))
     connector = aiohttp.UnixConnector(str(tmp_path / "s"))
     async with EngineServer(router) as server, aiohttp.ClientSession(connector=connector) as us:
         await server.serve_unix(tmp_path / "s")

@@ -2,6 +2,7 @@ from pathlib import Path
 
 from agent.audit.actions import action_of
 from agent.audit.host_log import FILE_BYTES, HostLog
+from shoal.model.api.route import ADMIN, Route
 from shoal.model.audit import SHOAL, Entry, Selection
 from tests.builders import at
 
@@ -37,8 +38,8 @@ async def test_entries_outlast_a_disk_that_refuses_them_and_half_a_line(tmp_path
 
 
 def test_a_new_route_that_writes_is_recorded() -> None:
-    assert action_of("POST", "/gadgets/{name}/enable") == ("gadget", "enable")
-    assert action_of("GET", "/gadgets/{name}") is None
+    assert action_of(Route("POST", "/gadgets/{name}/enable", ADMIN)) == ("gadget", "enable")
+    assert action_of(Route("GET", "/gadgets/{name}", ADMIN)) is None
 
 
 async def test_repeated_reads_miss_nothing_that_is_out_of_order(tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ manager on a simulated store; nothing may be stored then.
 """
 
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -14,15 +14,11 @@ from urllib.parse import quote
 import msgspec
 import pytest
 
-from agent.api import app, usage
-from agent.api.observability import ObservabilityHandlers
 from agent.engine import request_validation
 from agent.engine.container_create import config_of
 from agent.engine.limits import Machine
-from manager.api.app import cluster_api
 from shoal.common.engine_http.body import decode
 from shoal.common.engine_http.error_statuses import status_of
-from shoal.common.engine_http.router import Router
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.spec.cluster import ClusterSpec, InitRequest
@@ -36,15 +32,15 @@ from shoal.model.validate.network import check_network
 from shoal.model.validate.node import check_node
 from shoal.model.validate.secrets_and_configs import check_spec
 from shoal.model.validate.service import check_service
-from tests.badinput.routes import CLUSTER, HOST, UNBUILT, Entry
+from tests.badinput.routes import CLUSTER, HOST, Entry
 from tests.badinput.spoiling import Spoiled, spoil
-from tests.badinput.values import BAD_FILTERS, BAD_TEXTS, refusal_fault
+from tests.badinput.values import refusal_fault
 from tests.unit.manager.api.manager_api import Client, manager_api
 
 SHARE = 150
 """So many spoiled bodies of each route go over HTTP."""
 
-BODIES = {entry.model: entry.body for entry in (*CLUSTER, *HOST) if entry.model is not None}
+BODIES = {e.model: e.example.body for e in (*CLUSTER, *HOST) if e.model is not None}
 RULES: dict[type[msgspec.Struct], list[Callable[[Any], None]]] = {
     ServiceSpec: [check_service],
     ClusterSpec: [check_cluster],
@@ -58,45 +54,6 @@ RULES: dict[type[msgspec.Struct], list[Callable[[Any], None]]] = {
         )
     ],
 }
-
-
-class Nothing:
-    """Stands in for everything that handlers need, in tests that call none of them."""
-
-    revision = 0
-
-    def __getattr__(self, name: str) -> "Nothing":
-        return Nothing()
-
-    def __call__(self, *_: object) -> "Nothing":
-        return Nothing()
-
-    def __iter__(self) -> Iterator["Nothing"]:
-        return iter(())
-
-
-def routes(router: Router) -> set[str]:
-    """Return method and pattern of the routes that the manager answers itself."""
-    return {
-        f"{route.method} {route.pattern}" for route in router if "rest*" not in route.pattern
-    }
-
-
-def test_the_tables_name_every_route() -> None:
-    nothing: Any = Nothing()
-    served = routes(cluster_api(nothing))
-    passed_on = {
-        route for route in served if " /containers/" in route or route.endswith("connect")
-    }
-    assert {entry.route for entry in CLUSTER} == served - passed_on
-    roots = {" /swarm", " /nodes", " /services", " /tasks", " /secrets", " /configs", " /shoal"}
-    router = app.build(nothing, nothing, nothing, nothing, nothing, ("", ""), nothing)
-    ObservabilityHandlers(nothing, nothing, nothing, "").add_routes(router)
-    usage.add_usage_route(router, nothing, nothing, nothing, nothing, "")
-    of_host = routes(router)
-    piped = {route for route in of_host if any(route.endswith(root) for root in roots)}
-    known = {entry.route for entry in HOST} | {r for r in UNBUILT if "rest*" not in r}
-    assert known == of_host - piped
 
 
 @pytest.mark.parametrize("model", BODIES, ids=lambda model: model.__name__)
@@ -126,16 +83,16 @@ def judged(model: type[msgspec.Struct], one: Spoiled) -> ClusterError | None:
 
 
 @pytest.mark.parametrize(
-    "entry", [e for e in CLUSTER if e.model is not None], ids=lambda entry: entry.route
+    "entry", [e for e in CLUSTER if e.model is not None], ids=lambda entry: str(entry.route)
 )
 async def test_a_refused_body_leaves_nothing(tmp_path: Path, entry: Entry) -> None:
     assert entry.model is not None
-    wrong = [one for one in spoil(entry.model, entry.body) if one.wrong]
+    wrong = [one for one in spoil(entry.model, entry.example.body) if one.wrong]
     chosen = random.Random(1).sample(wrong, min(SHARE, len(wrong)))
     async with manager_api(tmp_path) as (manager, client):
         before = manager.memory.revision
         for one in chosen:
-            await refused(client, "POST", entry.path, one)
+            await refused(client, entry.route.method, entry.path, one)
         assert manager.memory.revision == before
 
 
@@ -146,17 +103,15 @@ async def refused(client: Client, method: str, path: str, one: Spoiled) -> None:
     assert refusal_fault(status, answer) == "", (one, answer)
 
 
-@pytest.mark.parametrize("entry", CLUSTER, ids=lambda entry: entry.route)
-async def test_queries_and_filters(tmp_path: Path, entry: Entry) -> None:
-    method = entry.route.partition(" ")[0]
-    joint = "&" if "?" in entry.path else "?"
-    asked = [f"{name}={quote(text)}" for name in entry.query for text in BAD_TEXTS]
-    asked += [f"filters={quote(text)}" for text in BAD_FILTERS if entry.filters]
+@pytest.mark.parametrize(
+    "entry", [e for e in CLUSTER if any(e.bad_paths())], ids=lambda entry: str(entry.route)
+)
+async def test_bad_path_variables_queries_and_filters(tmp_path: Path, entry: Entry) -> None:
+    body = entry.example.body if entry.model is not None else None
     async with manager_api(tmp_path) as (_, client):
-        for query in asked:
-            body = entry.body if entry.model is not None else None
-            status, answer = await client.ask(method, f"{entry.path}{joint}{query}", body)
-            assert status < 500 or "out of sequence" in answer["message"], (query, answer)
+        for path in entry.bad_paths():
+            status, answer = await client.ask(entry.route.method, path, body)
+            assert status < 500 or "out of sequence" in answer["message"], (path, answer)
             if status >= 400:
-                assert refusal_fault(status, answer) == "", (query, answer)
-            assert status >= 400 or quote('{"nosuch":') not in query
+                assert refusal_fault(status, answer) == "", (path, answer)
+            assert status >= 400 or quote('{"nosuch":') not in path

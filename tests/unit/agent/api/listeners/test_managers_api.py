@@ -9,11 +9,9 @@ import pytest
 from agent.api.listeners import managers_api
 from agent.api.listeners.managers_api import ManagersApi
 from shoal.common.pki.certificates import Peer, Role
+from shoal.model.api.route_table import ROUTES
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ClusterID, NodeID
-from tests.badinput.routes import CLUSTER, HOST, UNBUILT
-
-ROUTES = [entry.route for entry in (*CLUSTER, *HOST)] + list(UNBUILT)
 
 
 def answers(monkeypatch: pytest.MonkeyPatch, route: str, node: str, **peer: Any) -> bool:
@@ -39,7 +37,7 @@ def answers(monkeypatch: pytest.MonkeyPatch, route: str, node: str, **peer: Any)
     return True
 
 
-@pytest.mark.parametrize("route", sorted(ROUTES))
+@pytest.mark.parametrize("route", sorted(map(str, ROUTES)))
 def test_workers_read_images_and_nothing_else(
     monkeypatch: pytest.MonkeyPatch, route: str
 ) -> None:

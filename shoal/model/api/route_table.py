@@ -1,0 +1,16 @@
+"""All declared routes, for code that checks a request which another program will handle."""
+
+from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.route import ADMIN, Route, RouteIndex
+
+ROUTES = RouteIndex(
+    route
+    for module in (docker_routes, shoal_routes)
+    for route in vars(module).values()
+    if isinstance(route, Route)
+)
+
+
+def find_route(method: str, path: str) -> tuple[Route, dict[str, str]]:
+    """As `RouteIndex.find`. An unknown route, perhaps of a newer version, is for admins."""
+    return ROUTES.find(method, path) or (Route(method, path, ADMIN), {})

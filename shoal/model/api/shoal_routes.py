@@ -1,0 +1,173 @@
+"""The routes that Shoal adds to the Engine API. `route.Route` explains the arguments.
+
+New routes go under `/shoal/v1`, and their JSON fields are PascalCase.
+"""
+
+from shoal.model.api.route import ADMIN, DEPLOYER, VIEWER, Route
+
+# Versions and upgrades
+API_VERSIONS = Route("GET", "/shoal/versions", VIEWER)
+HOST_RELEASE = Route("GET", "/shoal/release", VIEWER)
+UPGRADE_STATUS = Route("GET", "/shoal/v1/upgrade", VIEWER)
+UPGRADE_FINISH = Route("POST", "/shoal/v1/upgrade/finish", ADMIN)
+
+# Apps
+APP_LIST = Route("GET", "/shoal/v1/apps", VIEWER, stream=True)
+APP_INSPECT = Route("GET", "/shoal/v1/apps/{app}", VIEWER, stream=True)
+APP_HISTORY = Route("GET", "/shoal/v1/apps/{app}/history", VIEWER, stream=True)
+APP_BINDS = Route("POST", "/shoal/v1/apps/{app}/binds", DEPLOYER, stream=True)
+APP_PLAN = Route("POST", "/shoal/v1/apps/{app}/plan", DEPLOYER, stream=True)
+APP_DEPLOY = Route("POST", "/shoal/v1/apps/{app}/deploy", DEPLOYER, stream=True)
+APP_ROLLBACK = Route("POST", "/shoal/v1/apps/{app}/rollback", DEPLOYER, stream=True)
+APP_MARK_FAILED = Route("POST", "/shoal/v1/apps/{app}/versions/{number}/fail", DEPLOYER)
+APP_PLAN_REMOVAL = Route("GET", "/shoal/v1/apps/{app}/removal", DEPLOYER, stream=True)
+APP_REMOVE = Route("DELETE", "/shoal/v1/apps/{app}", DEPLOYER)
+FILES_UPLOAD = Route("POST", "/shoal/v1/files", DEPLOYER, audit="files upload")
+SERVICE_PROBE = Route("POST", "/shoal/v1/services/{id}/probe", DEPLOYER, stream=True)
+
+# Editing apps
+APP_SOURCE = Route(
+    "GET", "/shoal/v1/apps/{app}/source", DEPLOYER, stream=True, feature="editor"
+)
+APP_PREVIEW = Route("POST", "/shoal/v1/apps/{app}/preview", DEPLOYER, feature="editor")
+APP_PREVIEW_VERSION = Route(
+    "GET",
+    "/shoal/v1/apps/{app}/versions/{number}/preview",
+    DEPLOYER,
+    stream=True,
+    feature="editor",
+)
+APP_EDIT = Route("POST", "/shoal/v1/apps/{app}/edit", DEPLOYER, stream=True, feature="editor")
+APP_VERIFY = Route(
+    "POST", "/shoal/v1/apps/{app}/verify", DEPLOYER, stream=True, feature="editor"
+)
+
+# Editing services
+SERVICE_SOURCE = Route(
+    "GET", "/shoal/v1/services/{id}/source", DEPLOYER, stream=True, feature="editor"
+)
+SERVICE_SAVE_SOURCE = Route(
+    "POST", "/shoal/v1/services/{id}/source", DEPLOYER, feature="editor"
+)
+SERVICE_PREVIEW = Route("POST", "/shoal/v1/services/{id}/preview", DEPLOYER, feature="editor")
+SERVICE_VERSIONS = Route(
+    "GET", "/shoal/v1/services/{id}/versions", VIEWER, stream=True, feature="editor"
+)
+SERVICE_PREVIEW_VERSION = Route(
+    "GET",
+    "/shoal/v1/services/{id}/versions/{number}/preview",
+    DEPLOYER,
+    stream=True,
+    feature="editor",
+)
+SERVICE_VERIFY = Route(
+    "POST", "/shoal/v1/services/{id}/verify", DEPLOYER, stream=True, feature="editor"
+)
+SERVICE_RISKS = Route(
+    "GET", "/shoal/v1/services/{id}/risks", DEPLOYER, stream=True, feature="editor"
+)
+SERVICE_PAUSE = Route("POST", "/shoal/v1/services/{id}/pause", DEPLOYER, feature="editor")
+SERVICE_RESUME = Route("POST", "/shoal/v1/services/{id}/resume", DEPLOYER, feature="editor")
+SERVICE_ROLLBACK = Route("POST", "/shoal/v1/services/{id}/rollback", DEPLOYER, feature="editor")
+SERVICE_RESTART = Route("POST", "/shoal/v1/services/{id}/restart", DEPLOYER, feature="editor")
+SERVICE_CHANGE = Route("POST", "/shoal/v1/services/{id}/change", DEPLOYER, feature="editor")
+SERVICE_SET_SECRET = Route("POST", "/shoal/v1/services/{id}/secret", ADMIN, feature="editor")
+
+# Nodes
+NODE_FORECAST = Route("GET", "/shoal/v1/nodes/{id}/forecast", VIEWER, stream=True)
+NODE_SET_AVAILABILITY = Route("POST", "/shoal/v1/nodes/{id}/availability", ADMIN)
+NODE_PRUNE = Route("POST", "/shoal/v1/nodes/{id}/prune", ADMIN)
+NODE_REMOVE = Route("POST", "/shoal/v1/nodes/{id}/remove", ADMIN)
+NODE_REMOVE_ITEM = Route("DELETE", "/shoal/v1/nodes/{id}/{kind}/{name*}", ADMIN)
+INVENTORY = Route("GET", "/shoal/v1/inventory/{kind}", VIEWER, stream=True)
+
+# Ingress and certificates
+INGRESS_STATUS = Route("GET", "/shoal/v1/ingress", VIEWER)
+INGRESS_ENABLE = Route("POST", "/shoal/v1/ingress", ADMIN)
+INGRESS_DISABLE = Route("DELETE", "/shoal/v1/ingress", ADMIN)
+INGRESS_CA = Route("GET", "/shoal/v1/ingress/ca", VIEWER)
+CERTIFICATE_LIST = Route("GET", "/shoal/v1/ingress/certificates", VIEWER)
+CERTIFICATE_ADD = Route("POST", "/shoal/v1/ingress/certificates", ADMIN)
+CERTIFICATE_RETRY = Route("POST", "/shoal/v1/ingress/certificates/{name}/retry", DEPLOYER)
+CERTIFICATE_REMOVE = Route("DELETE", "/shoal/v1/ingress/certificates/{name}", ADMIN)
+
+# Monitoring
+PROBLEMS = Route("GET", "/shoal/v1/problems", VIEWER, unmasked_for=VIEWER, stream=True)
+LIVE_STATE = Route("GET", "/shoal/v1/state", VIEWER, unmasked_for=VIEWER, stream=True)
+LOG_SEARCH = Route("GET", "/shoal/v1/logs", VIEWER, unmasked_for=VIEWER, stream=True)
+CHARTS = Route("GET", "/shoal/v1/charts", VIEWER, unmasked_for=VIEWER, stream=True)
+TIMELINE = Route("GET", "/shoal/v1/timeline", VIEWER, stream=True)
+AUDIT_LOG = Route("GET", "/shoal/v1/audit", ADMIN, stream=True)
+HOST_USAGE = Route("GET", "/shoal/usage", VIEWER, stream=True)
+HOST_LOG_SEARCH = Route("GET", "/shoal/v1/host/logs", ADMIN, stream=True)
+HOST_CHARTS = Route("GET", "/shoal/v1/host/charts", ADMIN)
+HOST_AUDIT_LOG = Route("GET", "/shoal/v1/host/audit", ADMIN, stream=True)
+
+# Alerts
+ALERT_STATUS = Route("GET", "/shoal/v1/alerts", VIEWER, stream=True)
+ALERT_SETTINGS = Route("POST", "/shoal/v1/alerts/settings", ADMIN)
+CHANNEL_SET = Route("POST", "/shoal/v1/alerts/channels", ADMIN)
+CHANNEL_TEST = Route("POST", "/shoal/v1/alerts/channels/{name}/test", ADMIN)
+CHANNEL_REMOVE = Route("DELETE", "/shoal/v1/alerts/channels/{name}", ADMIN)
+SILENCE_ADD = Route("POST", "/shoal/v1/alerts/silences", DEPLOYER)
+SILENCE_REMOVE = Route("DELETE", "/shoal/v1/alerts/silences", DEPLOYER)
+
+# Backups of the cluster
+BACKUP_STATUS = Route("GET", "/shoal/v1/backup", ADMIN)
+BACKUP_CREATE = Route("POST", "/shoal/v1/backup", ADMIN, stream=True)
+BACKUP_VERIFY = Route("POST", "/shoal/v1/backup/verify", ADMIN)
+BACKUP_SCHEDULE = Route("POST", "/shoal/v1/backup/schedule", ADMIN)
+BACKUP_UNSCHEDULE = Route("DELETE", "/shoal/v1/backup/schedule", ADMIN)
+BACKUP_RUN = Route("POST", "/shoal/v1/backup/schedule/run", ADMIN)
+BACKUP_RESTORE = Route("POST", "/shoal/v1/restore", ADMIN, audit="backup restore")
+HOST_STATE = Route("GET", "/shoal/v1/host/assignments", ADMIN)
+
+# Backups and moves of volumes
+VOLUME_STATUS = Route("GET", "/shoal/v1/volume", ADMIN, stream=True)
+VOLUME_REMOVE = Route("DELETE", "/shoal/v1/volume", ADMIN)
+VOLUME_BACKUP = Route(
+    "GET", "/shoal/v1/volume/archive", ADMIN, stream=True, audit="volume backup"
+)
+VOLUME_RESTORE = Route(
+    "POST", "/shoal/v1/volume/archive", ADMIN, stream=True, audit="volume restore"
+)
+VOLUME_USE = Route("POST", "/shoal/v1/volume/use", ADMIN)
+VOLUME_PLACES = Route("GET", "/shoal/v1/volume/places", ADMIN)
+VOLUME_RESTORE_TARGET = Route("GET", "/shoal/v1/volume/restore-target", ADMIN)
+VOLUME_SEED_STATE = Route("GET", "/shoal/v1/volume/seed", ADMIN, stream=True)
+HOLD_CREATE = Route("POST", "/shoal/v1/volume/holds", ADMIN)
+HOLD_RENEW = Route("POST", "/shoal/v1/volume/holds/{id}/renew", ADMIN)
+HOLD_COPY = Route("POST", "/shoal/v1/volume/holds/{id}/copy", ADMIN, stream=True)
+HOLD_FINISH = Route("POST", "/shoal/v1/volume/holds/{id}/finish", ADMIN)
+HOLD_RELEASE = Route("DELETE", "/shoal/v1/volume/holds/{id}", ADMIN)
+
+# Access control
+ACCESS_STATUS = Route("GET", "/shoal/v1/access", ADMIN)
+USER_ADD = Route("POST", "/shoal/v1/access/users", ADMIN)
+USER_UPDATE = Route("POST", "/shoal/v1/access/users/{name}", ADMIN)
+USER_REMOVE = Route("DELETE", "/shoal/v1/access/users/{name}", ADMIN)
+OIDC_CONFIGURE = Route("POST", "/shoal/v1/access/oidc", ADMIN)
+OIDC_REMOVE = Route("DELETE", "/shoal/v1/access/oidc", ADMIN)
+DASHBOARD_ENABLE = Route("POST", "/shoal/v1/dashboard", ADMIN)
+DASHBOARD_DISABLE = Route("DELETE", "/shoal/v1/dashboard", ADMIN)
+DASHBOARD_TUNNEL = Route("POST", "/shoal/v1/dashboard/tunnel", ADMIN, stream=True)
+
+# From a manager to an agent
+HOST_PATHS = Route("GET", "/shoal/host-paths", ADMIN)
+START_CHECK = Route("GET", "/shoal/start-check", ADMIN)
+HEALTH_TRIAL = Route("GET", "/shoal/health-trial/{id}", ADMIN, stream=True)
+IMAGE_ALLOW = Route("GET", "/shoal/images/allow", ADMIN)
+IMAGE_ALLOW_RELAY = Route("GET", "/shoal/images/relay", ADMIN)
+IMAGE_LAYERS = Route("GET", "/shoal/images/layers", ADMIN)
+IMAGE_COPY = Route("POST", "/shoal/images/copy", ADMIN)
+BUILD_STEP_LIST = Route("GET", "/shoal/images/steps", ADMIN)
+BUILD_STEP_ALLOW = Route("GET", "/shoal/images/steps/{digest}/allow", ADMIN)
+PLUGIN_COPY_INSPECT = Route("GET", "/shoal/plugins/copies", ADMIN)
+PLUGIN_COPY_INSTALL = Route("POST", "/shoal/plugins/copies", ADMIN, audit=None)
+PLUGIN_COPY_REMOVE = Route("DELETE", "/shoal/plugins/copies", ADMIN, audit=None)
+
+# From an agent to the manager on its host
+MANAGER_INFO = Route("GET", "/internal/info", ADMIN)
+MANAGER_METRICS = Route("GET", "/internal/metrics", ADMIN, stream=True)
+IMAGE_NAMES_CHECK = Route("POST", "/internal/image-names", ADMIN)
+IMAGE_USE_CHECK = Route("GET", "/internal/image-names", ADMIN)

@@ -1,0 +1,73 @@
+"""The handlers of agent and manager, by route, taken from their real routers."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from agent.api import app, usage
+from agent.api.build.buildkit import BuildKitHandlers
+from agent.api.build.handlers import BuildHandlers
+from agent.api.cluster import ClusterGateway
+from agent.api.log_search import LogSearchHandler
+from agent.api.metrics import MetricsHandler
+from agent.api.observability import ChartHandlers
+from agent.api.restore import RestoreHandlers
+from agent.audit.recorder import Recorder
+from manager.api.app import cluster_api
+from manager.api.containers import ContainerHandlers
+from shoal.common.engine_http.router import Router
+from tests.upgrade.routes import with_handlers
+
+FORWARDERS = (
+    ClusterGateway.serve,
+    ContainerHandlers.container,
+    ContainerHandlers.exec_instance,
+)
+"""These take all paths below a prefix, for another program to handle."""
+
+
+class Nothing:
+    """Stands in for everything that handlers need, in tests that call none of them."""
+
+    revision = 0
+
+    def __getattr__(self, name: str) -> "Nothing":
+        return Nothing()
+
+    def __call__(self, *_: object) -> "Nothing":
+        return Nothing()
+
+    def __iter__(self) -> Iterator["Nothing"]:
+        return iter(())
+
+
+def _agent_router(nothing: Any) -> Router:
+    async def load_builder() -> tuple[object, ...]:
+        return BuildHandlers(nothing), BuildKitHandlers(nothing)
+
+    builds: Any = SimpleNamespace(cache_mounts=nothing, load=load_builder)
+    gateway = ClusterGateway(Path("manager.sock"), nothing)
+    router = app.build(nothing, nothing, builds, gateway, nothing, ("", ""), nothing)
+    usage.add_usage_route(router, nothing, nothing, nothing, nothing, "")
+    router.bind_all(  # as `agent.__main__` does
+        ChartHandlers(nothing),
+        MetricsHandler(nothing, nothing, ""),
+        LogSearchHandler(nothing, ""),
+        RestoreHandlers(nothing, nothing, Path()),
+        Recorder(nothing, "", nothing, nothing),
+    )
+    return router
+
+
+def _handlers(router: Router) -> dict[str, object]:
+    return {
+        str(route): handler
+        for route, handler in with_handlers(router)
+        if getattr(handler, "__func__", None) not in FORWARDERS
+    }
+
+
+_NOTHING: Any = Nothing()
+AGENT_ROUTER, MANAGER_ROUTER = _agent_router(_NOTHING), cluster_api(_NOTHING)
+AGENT_HANDLERS, MANAGER_HANDLERS = _handlers(AGENT_ROUTER), _handlers(MANAGER_ROUTER)
