@@ -1,4 +1,4 @@
-"""Finds when crash loops began. The store keeps few tasks, but the time line has each crash."""
+"""Finds when crash loops began. The store keeps few tasks, but the timeline has every crash."""
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
@@ -20,7 +20,7 @@ _LONGEST_GAP = timedelta(minutes=10)
 
 
 class CrashLoops:
-    """Reads the time line once for each loop.
+    """Reads the timeline once per crash loop.
 
     Attributes:
         starts: the first crash of each service that keeps crashing.
@@ -32,7 +32,7 @@ class CrashLoops:
         self.starts: dict[ServiceID, datetime] = {}
 
     async def update(self, standings: Iterable[Standing], now: datetime) -> None:
-        """Look up new loops, of many only some at each call, and forget those that ended."""
+        """Look up a limited batch of new crash loops, and forget those that ended."""
         loops = {
             (standing.service.id, _last_rollout(standing.service)): (standing.service, failure)
             for standing in standings
@@ -54,12 +54,12 @@ class CrashLoops:
 
 
 def _last_rollout(service: Service) -> datetime:
-    """A new spec ends a loop."""
+    """Return the start of the last rollout, since a new spec ends a crash loop."""
     return service.update_status.started_at if service.update_status else service.created_at
 
 
 def _loop_start(known: datetime, crashes: Iterable[datetime]) -> datetime:
-    """Go back from a known crash for as long as the earlier ones follow each other closely."""
+    """Walk back from a known crash until there is a long gap between crashes."""
     for crash in sorted(crashes, reverse=True):
         if known - crash > _LONGEST_GAP:
             break

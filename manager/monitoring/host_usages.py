@@ -1,7 +1,7 @@
-"""Learns from the agents how full their hosts are, and which of them do not answer.
+"""Polls agents for their hosts' resource usage, and tracks which do not respond.
 
-For an open page each host gets one lasting connection: a TLS handshake every few seconds would
-cost more than all the rest.
+While a dashboard is open, each node gets one persistent connection: a TLS handshake every few
+seconds would cost more than everything else.
 """
 
 import asyncio
@@ -24,9 +24,9 @@ _LONG_SILENCE_SECONDS = 15.0
 
 
 class HostUsages:
-    """The last answer of each host. Agents of earlier versions tell no usage.
+    """The latest usage report of each node. Older agents report none.
 
-    `long_silent` hosts have failed every attempt for longer than an agent's restart takes.
+    `long_silent` nodes have failed every attempt for longer than an agent restart takes.
     """
 
     def __init__(self, view: View, agents: AgentConnector) -> None:
@@ -42,7 +42,7 @@ class HostUsages:
         return [node.id for node in self._view.nodes() if not is_down(node)]
 
     def _hosts_to_read(self) -> list[NodeID]:
-        """Return the hosts that are up; forget the silence of those that went down."""
+        """Return the nodes that are up, and reset the silence of those now down."""
         hosts = self._hosts()
         for node in self._silent_since.keys() - hosts:
             self._end_silence(node)
@@ -54,14 +54,14 @@ class HostUsages:
         self.long_silent.discard(node)
 
     async def ask(self) -> None:
-        """Ask each host once."""
+        """Query each node once."""
         async with asyncio.TaskGroup() as group:
             for node in self._hosts_to_read():
                 group.create_task(self._read(node, USAGE_PATH), name="host usage")
                 await asyncio.sleep(0)  # setting up TLS takes a millisecond or two
 
     async def follow(self) -> None:
-        """Keep the answers current until cancelled."""
+        """Keep the usage reports current until cancelled."""
         readers: dict[NodeID, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
             while True:

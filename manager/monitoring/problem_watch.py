@@ -1,4 +1,4 @@
-"""Gathers what a diagnosis needs, for the dashboard and for alerts; only when asked."""
+"""Collects the inputs of a diagnosis on demand, for the dashboard and for alerts."""
 
 import asyncio
 import math
@@ -29,12 +29,13 @@ from shoal.model.ingress.certificates import CertificateStatus
 _MANY_SUSPECTS = 50
 _QUORUM_SECONDS = 1.5
 _USAGE_SECONDS, _INGRESS_USAGE_SECONDS = 30.0, 10.0
-"""`current` asks the hosts at most so often; routes fail faster than disks fill."""
+"""Minimum intervals at which `current` queries the nodes; routes fail faster than disks fill.
+"""
 _INGRESS_SECONDS, _QUIET_INGRESS_SECONDS = 3.0, 60.0
 
 
 class ProblemWatch:
-    """Keeps what has not changed since the last look. For `eager`, see `Facts`."""
+    """Diagnoses problems, caching unchanged results. For `eager`, see `Facts`."""
 
     def __init__(
         self,
@@ -50,7 +51,7 @@ class ProblemWatch:
         self._clock = clock
         self._outputs = TaskOutputs(agents, clock, eager=eager)
         self._loops = CrashLoops(operations.audit)
-        # Held during a look, so that a second caller finds the work done.
+        # Held during a diagnosis, so that a second caller reuses the result.
         self._looking = asyncio.Lock()
         self._sources: dict[ServiceID, object] = {}
         self._surroundings: object = None
@@ -66,7 +67,7 @@ class ProblemWatch:
         self.lost_quorum_at: datetime | None = None
 
     async def current(self) -> tuple[Problem, ...]:
-        """Ask the store and the hosts, and return the problems."""
+        """Query the store and the nodes, and return the problems."""
         had_quorum = self.lost_quorum_at is None
         await self._check_quorum()
         now = self._clock.monotonic()
@@ -77,7 +78,7 @@ class ProblemWatch:
         return await self.look()
 
     async def follow(self) -> None:
-        """Keep up with the store's quorum and the hosts, for `look`, until cancelled."""
+        """Track the quorum and the nodes' usage for `look`, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.hosts.follow(), name="host usages")
             while True:
@@ -95,20 +96,20 @@ class ProblemWatch:
         self.knows_quorum.set()
 
     def _last_known(self, now: datetime) -> datetime:
-        """Nobody may have watched when the quorum went; the last change was made before."""
-        times = [one.updated_at for one in (*self._view.nodes(), *self._view.services())]
+        """Estimate when the quorum was lost: after the last known change."""
+        times = [stored.updated_at for stored in (*self._view.nodes(), *self._view.services())]
         times += [task.status.timestamp for task in self._view.tasks()]
         times += [self._confirmed_at] if self._confirmed_at else []
         return min(max(times, default=now), now)
 
     async def look(self) -> tuple[Problem, ...]:
-        """Return the problems, with what is known of the quorum and the hosts."""
+        """Return the problems, based on the cached quorum and node state."""
         async with self._looking:
             await self._update_standings()
             self._update_ingress()
             now = self.lost_quorum_at or self._clock.now()
             suspects = self._with_ailing() if self._is_eager else self._suspects
-            witnesses = (one.witness(now) for one in suspects)
+            witnesses = (standing.witness(now) for standing in suspects)
             answering = {n.id for n in self._view.nodes() if not is_lost(n)} - self.hosts.silent
             await self._outputs.fetch(
                 [task for task in witnesses if task and task.node_id in answering]
@@ -134,8 +135,11 @@ class ProblemWatch:
             )
 
     def _with_ailing(self) -> list[Standing]:
-        """The store learns of a failing health check only when its retries are used up."""
-        found = {one.service.id: one for one in self._suspects}
+        """Add services with failing health checks to the suspects.
+
+        The store only shows such a failure once its retries are used up.
+        """
+        found = {standing.service.id: standing for standing in self._suspects}
         for usage in self.hosts.usages.values():
             for task in filter(None, map(self._view.task, map(TaskID, usage.failing_tasks))):
                 if task.service_id in self.standings and is_wanted_and_running(task):
@@ -155,16 +159,18 @@ class ProblemWatch:
         known = self._sources if surroundings == self._surroundings else {}
         standings: dict[ServiceID, Standing] = {}
         sources: dict[ServiceID, object] = {}
-        for service in filter(None, map(view.service, [one.id for one in view.services()])):
+        for service in filter(
+            None, map(view.service, [listed.id for listed in view.services()])
+        ):
             sources[service.id] = service, tuple(view.tasks_of_service(service.id))
             if sources[service.id] == known.get(service.id):
                 standings[service.id] = self.standings[service.id]
             else:
                 standings[service.id] = standing_of(view, service)
-                await asyncio.sleep(0)  # a large cluster takes longer than others may wait
+                await asyncio.sleep(0)  # do not block the event loop in a large cluster
         self.standings, self._sources = standings, sources
         self._revision, self._surroundings = revision, surroundings
-        self._suspects = [one for one in standings.values() if not one.is_calm]
+        self._suspects = [standing for standing in standings.values() if not standing.is_calm]
 
     def _update_ingress(self) -> None:
         is_quiet, now = self._view.revision == self._ingress_revision, self._clock.monotonic()

@@ -42,7 +42,7 @@ class _Container(SwarmJSON, frozen=True):
 
 
 class TaskOutputs:
-    """Asks once about a task that has ended, and again and again about one that starts."""
+    """Fetches task output: once for ended tasks, repeatedly for starting ones."""
 
     def __init__(self, agents: AgentConnector, clock: Clock, *, eager: bool) -> None:
         self._is_eager = eager
@@ -52,7 +52,7 @@ class TaskOutputs:
         self.known: dict[TaskID, TaskOutput] = {}
 
     async def fetch(self, tasks: Sequence[Task]) -> None:
-        """Learn about these tasks, of many only some at each call, and forget all others."""
+        """Fetch output for a limited batch of these tasks, and forget all others."""
         self.known = {task.id: self.known[task.id] for task in tasks if task.id in self.known}
         self._next_at = {_key(task): self._next_at.get(_key(task), 0) for task in tasks}
         due = [
@@ -74,7 +74,7 @@ class TaskOutputs:
             async with asyncio.timeout(_ANSWER_SECONDS):
                 self.known[task.id] = await self._ask(task, node, container)
         except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
-            _log.debug("no output of a task", task=task.id, reason=str(error))
+            _log.debug("failed to fetch task output", task=task.id, reason=str(error))
             pause = _STARTING_SECONDS if self._next_at[_key(task)] == 0 else _RETRY_SECONDS
         self._next_at[_key(task)] = self._clock.monotonic() + pause
 

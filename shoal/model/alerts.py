@@ -1,6 +1,6 @@
-"""What the store keeps about alerts. Pure.
+"""Stored records for alerts. Pure.
 
-Kinds and severities are plain texts, so that a manager can read those of a later version.
+Kinds and severities are plain strings, so that a manager can read those of a later version.
 """
 
 from collections.abc import Mapping
@@ -18,12 +18,12 @@ SETTINGS_NAME = "settings"
 
 
 class AlertSettings(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Times in seconds, and the dashboard's address for links.
+    """Alert timings in seconds, and the dashboard URL for links.
 
     Attributes:
-        delay: how long a problem must last to be told, and be gone to be resolved.
-        repeat: between reminders; 0 for none.
-        heartbeat: between calls of a heartbeat address.
+        delay: how long a problem must last before it fires, and be gone before it resolves.
+        repeat: interval between reminders; 0 for none.
+        heartbeat: interval between calls of a heartbeat URL.
     """
 
     table = "alert-settings"
@@ -35,11 +35,11 @@ class AlertSettings(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class AlertChannel(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Where alerts go. `sealed` has its whole spec, since an address may be a credential.
+    """An alert destination. `sealed` has its whole spec, since a URL may be a credential.
 
     Attributes:
-        destination: the part of the address that anybody may see.
-        error: why the leader's last message did not arrive.
+        destination: the non-secret part of the URL.
+        error: why the leader's last message was not delivered.
     """
 
     table = "alert-channel"
@@ -53,7 +53,7 @@ class AlertChannel(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class AlertSilence(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Holds back the alerts of a service, a host, a kind or a cause, or `all`."""
+    """Suppresses the alerts of a service, a node, a kind or a cause, or `all`."""
 
     table = "alert-silence"
 
@@ -64,7 +64,7 @@ class AlertSilence(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class Delivery(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """What a channel was last told of an alert: a severity, `resolved`, or nothing yet."""
+    """The last state of an alert sent to a channel: a severity, `resolved`, or empty."""
 
     told: str = ""
     at: datetime = EPOCH
@@ -72,7 +72,7 @@ class Delivery(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
 
 
 class Alert(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """One problem, from its beginning to its end. `cause` is the problem's id."""
+    """The alert for one occurrence of a problem. `cause` is the problem's ID."""
 
     table = "alert"
 

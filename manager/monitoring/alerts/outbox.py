@@ -1,4 +1,4 @@
-"""Sends what is due to all channels at once, and leaves one that fails alone for a while."""
+"""Sends due alerts to all channels concurrently, and backs off from failing channels."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
@@ -22,14 +22,16 @@ Deliver = Callable[[AlertChannel, Message | None, datetime], Awaitable[None]]
 
 _RETRIES = Backoff(first=5.0, cap=120.0)
 _TURN_SECONDS = 5.0
-"""A channel gets no further message after so long in one round, since the others wait."""
+"""Time budget per channel and round, since the other channels wait for it."""
 
 
 class Outbox:
-    """One manager's messages. It knows a channel by its sealed spec, so a mended one is new.
+    """One manager's outgoing alerts.
+
+    Channels are keyed by sealed spec, so an edited one counts as new.
 
     Attributes:
-        errors: of each channel's last message; empty if that has arrived.
+        errors: the error of each channel's last message; empty if it was delivered.
     """
 
     def __init__(self, view: View, me: NodeID, deliver: Deliver, clock: Clock) -> None:
@@ -47,7 +49,7 @@ class Outbox:
                 group.create_task(self._send_to(channel, tracker), name="alerts to a channel")
 
     async def beat(self) -> None:
-        """Call the heartbeat addresses that are due."""
+        """Call the heartbeat URLs that are due."""
         now, pause = self._clock.monotonic(), settings_of(self._view).heartbeat
         for channel in self._ready():
             last = self._beats.get(channel.sealed)

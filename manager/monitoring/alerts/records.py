@@ -1,4 +1,4 @@
-"""The changes that bring the store up to date with the alerts of a `Tracker`. Pure."""
+"""Computes the store changes that persist a `Tracker`'s alerts. Pure."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
@@ -15,7 +15,7 @@ KEPT_RESOLVED = 100
 
 
 def saving(view: View, alerts: Iterable[Alert]) -> Iterator[Group]:
-    """Yield a group for each alert that is new or has changed, with its time line entries."""
+    """Yield a group for each new or changed alert, with its timeline entries."""
     for alert in alerts:
         stored = view.keyed(Alert, alert.name)
         records = [] if stored else [_entry(alert, "fire", alert.created_at)]
@@ -30,8 +30,13 @@ def saving(view: View, alerts: Iterable[Alert]) -> Iterator[Group]:
 def tidying(
     view: View, in_use: Mapping[str, Alert], errors: Mapping[bytes, str], now: datetime
 ) -> Iterator[Group]:
-    """Yield what deletes old alerts and silences, and notes errors (by the sealed spec)."""
-    over = [one for one in view.all_keyed(Alert) if one.resolved_at and one.id not in in_use]
+    """Yield changes that delete old alerts and silences, and store channel errors.
+
+    `errors` is keyed by the channel's sealed spec.
+    """
+    over = [
+        alert for alert in view.all_keyed(Alert) if alert.resolved_at and alert.id not in in_use
+    ]
     for alert in sorted(over, key=lambda one: one.resolved_at or now)[:-KEPT_RESOLVED]:
         yield Group((Delete(alert),))
     for silence in view.all_keyed(AlertSilence):

@@ -17,7 +17,7 @@ _REASON_FIELDS = ("description", "message", "error")
 _TEAMS_FAILURE = re.compile(r"delivery failed|returned HTTP error", re.IGNORECASE)
 
 REPORT_ERRORS_IN_BODY = (ChannelKind.TEAMS, ChannelKind.SLACK, ChannelKind.TELEGRAM)
-"""These may answer a failed delivery with the status 200."""
+"""These may return status 200 for a failed delivery."""
 
 
 def failure_of(spec: ChannelSpec, status: int, body: bytes) -> str:
@@ -38,7 +38,7 @@ def failure_of(spec: ChannelSpec, status: int, body: bytes) -> str:
 
 
 def _reason(document: dict[str, Any]) -> str:
-    """Google and Microsoft nest the message in `error`."""
+    """Extract the error message. Google and Microsoft nest it in `error`."""
     nested = document.get("error")
     fields = nested if isinstance(nested, dict) else document
     return next((fields[key] for key in _REASON_FIELDS if isinstance(fields.get(key), str)), "")

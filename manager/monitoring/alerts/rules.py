@@ -1,4 +1,4 @@
-"""When a problem becomes an alert, when that ends, and who has to be told. Pure."""
+"""Decides when alerts fire and resolve, and which channels to notify. Pure."""
 
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime, timedelta
@@ -20,7 +20,7 @@ from shoal.model.api.problems import Problem, ProblemKind, Severity
 ALL = "all"
 RESOLVED = "resolved"
 _GIVE_UP_AFTER = timedelta(days=1)
-_RANKS: dict[str, int] = {one: rank for rank, one in enumerate(reversed(Severity))}
+_RANKS: dict[str, int] = {severity: rank for rank, severity in enumerate(reversed(Severity))}
 _OF_HOSTS = (ProblemKind.HOST_LOST, ProblemKind.DISK_FILLING)
 _MAX_TEXT = 1000
 
@@ -31,11 +31,11 @@ def settings_of(view: View) -> AlertSettings:
 
 
 class Tracker:
-    """Follows the problems. One that comes or goes counts only after the delay.
+    """Turns problems into alerts. A problem must appear or disappear for the whole delay.
 
     Attributes:
         alerts: by their ids in the store.
-        problems: those of the last look, by cause.
+        problems: the most recently observed problems, by cause.
     """
 
     def __init__(self, alerts: Iterable[Alert], new_name: Callable[[Problem], str]) -> None:
@@ -48,7 +48,7 @@ class Tracker:
         self.problems = {problem.id: problem for problem in problems}
         firing = {one.cause: one for one in self.alerts.values() if one.resolved_at is None}
         suffering = {name for problem in self.problems.values() for name in problem.services}
-        # A service is not well just because something else is blamed for it now.
+        # Keep an alert firing while its service still has a problem, even with another cause.
         lasting = {
             cause
             for cause, alert in firing.items()
@@ -71,16 +71,20 @@ class Tracker:
         for cause in firing.keys() & self.problems.keys():
             old = firing[cause]
             new = alert_of(self.problems[cause], old.name, old.created_at)
-            # A reason has counts and times in it, which are not worth a write each.
+            # A reason contains counts and times, which are not worth a write per change.
             if _outline(new) != _outline(old):
                 self.alerts[old.id] = replace(new, deliveries=old.deliveries)
 
     def due(self, view: View, channel: AlertChannel, now: datetime) -> list[Alert]:
-        """Return what the channel has to be told: the worst first, what it has refused last."""
+        """Return the alerts to send to a channel: most severe first, failed ones last."""
         if channel.kind == ChannelKind.HEARTBEAT:
             return []
         return sorted(
-            (one for one in self.alerts.values() if self._is_due(view, one, channel, now)),
+            (
+                alert
+                for alert in self.alerts.values()
+                if self._is_due(view, alert, channel, now)
+            ),
             key=lambda one: (
                 one.deliveries.get(channel.name, Delivery()).failures,
                 -_RANKS.get(one.severity, 0),
@@ -119,10 +123,14 @@ class Tracker:
         )
 
     def finished(self, view: View, now: datetime) -> list[Alert]:
-        """Return the resolved alerts of which nobody has to be told any more."""
+        """Return the resolved alerts that have no notifications pending."""
         channels = view.all_keyed(AlertChannel)
-        owed = {one.id for channel in channels for one in self.due(view, channel, now)}
-        return [one for one in self.alerts.values() if one.resolved_at and one.id not in owed]
+        owed = {alert.id for channel in channels for alert in self.due(view, channel, now)}
+        return [
+            alert
+            for alert in self.alerts.values()
+            if alert.resolved_at and alert.id not in owed
+        ]
 
 
 def alert_of(problem: Problem, name: str, since: datetime) -> Alert:
@@ -144,8 +152,11 @@ def _outline(alert: Alert) -> object:
 
 
 def is_silenced(view: View, alert: Alert, now: datetime) -> bool:
-    """A service's silence covers neither its host's alert nor one that others share."""
-    silent = {one.match for one in view.all_keyed(AlertSilence) if now < one.until}
+    """Whether a silence matches the alert.
+
+    A service's silence covers neither its node's alert nor one shared with other services.
+    """
+    silent = {silence.match for silence in view.all_keyed(AlertSilence) if now < silence.until}
     services = () if alert.kind in _OF_HOSTS else alert.services
     hosts = () if alert.kind == ProblemKind.QUORUM_LOST or services else alert.hosts
     return not silent.isdisjoint((ALL, alert.cause, alert.kind)) or any(

@@ -1,4 +1,4 @@
-"""What users see of alerts, channels and silences. Pure."""
+"""Builds the API status of alerts, channels and silences. Pure."""
 
 from datetime import datetime
 
@@ -20,24 +20,26 @@ def alerts_status(view: View, now: datetime) -> AlertsStatus:
     alerts = sorted(
         view.all_keyed(Alert), key=lambda one: (not one.resolved_at, one.created_at)
     )
-    if not view.all_keyed(AlertChannel):  # nobody would resolve what the last round has stored
-        alerts = [one for one in alerts if one.resolved_at]
+    if not view.all_keyed(AlertChannel):  # without channels, stored alerts would never resolve
+        alerts = [alert for alert in alerts if alert.resolved_at]
     return AlertsStatus(
-        alerts=tuple(_alert_status(view, one, now) for one in reversed(alerts)),
+        alerts=tuple(_alert_status(view, alert, now) for alert in reversed(alerts)),
         channels=tuple(
             ChannelStatus(
-                name=one.name,
-                kind=one.kind,
-                severity=one.severity,
-                destination=one.destination,
-                error=one.error,
+                name=channel.name,
+                kind=channel.kind,
+                severity=channel.severity,
+                destination=channel.destination,
+                error=channel.error,
             )
-            for one in view.all_keyed(AlertChannel)
+            for channel in view.all_keyed(AlertChannel)
         ),
         silences=tuple(
-            SilenceStatus(match=one.match, until=one.until, by=one.by, comment=one.comment)
-            for one in view.all_keyed(AlertSilence)
-            if now < one.until
+            SilenceStatus(
+                match=silence.match, until=silence.until, by=silence.by, comment=silence.comment
+            )
+            for silence in view.all_keyed(AlertSilence)
+            if now < silence.until
         ),
         settings=SettingsSpec(
             delay=_duration(settings.delay),
@@ -66,5 +68,7 @@ def _alert_status(view: View, alert: Alert, now: datetime) -> AlertStatus:
         hosts=alert.hosts,
         since=alert.created_at,
         resolved_at=alert.resolved_at,
-        sent_to=tuple(sorted(name for name, one in alert.deliveries.items() if one.told)),
+        sent_to=tuple(
+            sorted(name for name, delivery in alert.deliveries.items() if delivery.told)
+        ),
     )

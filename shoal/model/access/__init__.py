@@ -1,1 +1,1 @@
-"""Who may use a cluster from outside, and for what (docs/design/access.md)."""
+"""Access control: users, roles and privileges (docs/design/access.md)."""

@@ -1,4 +1,4 @@
-"""Requests and answers about users and the dashboard.
+"""API requests and responses for users and the dashboard.
 
 GET    /shoal/v1/access               AccessStatus
 POST   /shoal/v1/access/users         UserRequest -> AddedUser
@@ -29,7 +29,7 @@ CODE_MINUTES = 10
 
 
 class Role(StrEnum):
-    """Each role may do all that those before it may."""
+    """User roles. Each includes the permissions of the ones before it."""
 
     VIEWER = "viewer"
     DEPLOYER = "deployer"
@@ -45,7 +45,7 @@ class UserRequest(Struct, frozen=True, kw_only=True):
 
     Attributes:
         csr: a signing request in PEM. Its certificate lasts `days` and replaces the last one.
-        address: a name or address of the managers that their certificate must have, too.
+        address: an additional DNS name or IP address for the managers' certificate.
     """
 
     name: str = ""
@@ -57,7 +57,7 @@ class UserRequest(Struct, frozen=True, kw_only=True):
 
 
 class AddedUser(Struct, frozen=True, kw_only=True):
-    """What a client needs to connect. The first address is that of the manager that answers."""
+    """What a client needs to connect. The first address is the responding manager's."""
 
     name: str
     role: Role
@@ -79,11 +79,11 @@ class UserStatus(Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 class OidcSpec(Struct, frozen=True, kw_only=True, rename="camel"):
-    """An OpenID Connect provider, and who of its people gets which role.
+    """An OpenID Connect provider, and how its users map to roles.
 
     Attributes:
-        ca: PEM of authorities to trust for the provider, besides the system's.
-        admins: groups, verified mail addresses, or `*`; so are `deployers` and `viewers`.
+        ca: CA certificates (PEM) to trust for the provider, in addition to the system's.
+        admins: groups, verified email addresses, or `*`; likewise `deployers` and `viewers`.
     """
 
     issuer: str = ""
@@ -98,7 +98,7 @@ class OidcSpec(Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 class OidcSettings(OidcSpec, frozen=True, kw_only=True, rename="camel"):
-    """`OidcSpec` and what is stored beside it, as the API takes and shows them.
+    """`OidcSpec` plus separately stored settings, as the API accepts and returns them.
 
     Attributes:
         trust_email: an email address counts even if the provider does not mark it as verified.
@@ -108,7 +108,7 @@ class OidcSettings(OidcSpec, frozen=True, kw_only=True, rename="camel"):
 
 
 class AccessStatus(Struct, frozen=True, kw_only=True):
-    """Who may in. `error` says why this manager does not listen although it should."""
+    """Access control status. `error` says why this manager fails to listen."""
 
     dashboard: bool
     listening: bool
@@ -121,7 +121,7 @@ class AccessStatus(Struct, frozen=True, kw_only=True):
 
 
 class DashboardRequest(Struct, frozen=True, kw_only=True):
-    """Switch the dashboard on. The code logs in as `user`, or else as the caller."""
+    """Turn the dashboard on. The code signs in as `user`, or else as the caller."""
 
     user: str = ""
     port: int | None = None
@@ -129,7 +129,7 @@ class DashboardRequest(Struct, frozen=True, kw_only=True):
 
 
 class Invitation(Struct, frozen=True, kw_only=True):
-    """A code for one login at the first of `addresses`, and the certificate's SHA-256."""
+    """A one-time sign-in code for the first of `addresses`, and the certificate's SHA-256."""
 
     code: str
     fingerprint: str

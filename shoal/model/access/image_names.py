@@ -1,7 +1,7 @@
-"""Which changes of image names would put other code into a service. Pure.
+"""Finds the image name changes that would change the code a service runs. Pure.
 
-Who decides what a privileged service's image name means has its privileges. A host asks its
-manager before it changes a name for a deployer, and before it relies on one for an admin.
+Controlling a privileged service's image name grants its privileges. So a node checks with its
+manager before it changes a name for a deployer, and before it trusts one for an admin.
 """
 
 from collections.abc import Iterator
@@ -19,12 +19,12 @@ NAME_CHECK_PATH = "/internal/image-names"
 
 
 class NameChanges(msgspec.Struct, frozen=True, kw_only=True):
-    """Full names with a tag.
+    """Changed image names, each fully qualified and tagged.
 
     Attributes:
-        given: these get, lose or publish an image that was made in the cluster.
-        pulled: these mean what their registry says, before and after.
-        made: those of `given` that get an image, each with its digest if that is known.
+        given: names that gain, lose or publish an image built in the cluster.
+        pulled: names that resolve to their registry's image, before and after.
+        made: the names in `given` that gain an image, each with its digest if known.
     """
 
     given: tuple[str, ...] = ()
@@ -32,7 +32,7 @@ class NameChanges(msgspec.Struct, frozen=True, kw_only=True):
     made: tuple[str, ...] = ()
 
     def used_by(self, spec: ServiceSpec) -> Iterator[str]:
-        """Yield the changed names that matter to a service.
+        """Yield the changed names that affect a service.
 
         A tag beside a digest counts, because the next deploy looks it up again.
         """
@@ -43,10 +43,10 @@ class NameChanges(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def images_of(spec: ServiceSpec) -> Iterator[Reference]:
-    """Yield the images that a service runs or mounts by a name."""
+    """Yield the images that a service runs or mounts by name."""
     for image in image_names(spec):
         if is_uploaded(image):
-            continue  # nothing ever looks up its tag
+            continue  # its tag is never resolved
         try:
             yield parse_reference(image).tagged()
         except InvalidArgument:

@@ -1,6 +1,6 @@
-"""Names what gives a container power over its host. Deployers get none of it. Pure.
+"""Lists the settings that give a container host privileges, which deployers may not use. Pure.
 
-Settings are listed as harmless, not as dangerous: a new one is refused until somebody lists it.
+This is an allowlist: a new setting is refused until it is listed as harmless.
 """
 
 import re
@@ -35,7 +35,9 @@ _JUDGED_BY_VALUE = """
     readonly_paths
 """
 _KNOWN = {*_HARMLESS.split(), *_JUDGED_BY_VALUE.split(), *(f"{n}_mode" for n in _NAMESPACES)}
-_REFUSED_FIELDS = [one for one in msgspec.structs.fields(HostConfig) if one.name not in _KNOWN]
+_REFUSED_FIELDS = [
+    field for field in msgspec.structs.fields(HostConfig) if field.name not in _KNOWN
+]
 _NETWORK_OPTIONS = (ENCRYPTED, MTU, "com.docker.network.bridge.enable_icc")
 _OWN_LOG_DRIVERS = ("", "json-file", "local", "none", *FORWARDING_DRIVERS)
 _SERVER = re.compile(r"((udp|tcp|tls|tcp\+tls)://[^/]*/?|[\w.\[\]:-]*:\d+|[\w.-]*)")
@@ -49,7 +51,10 @@ def refuse(subject: str, privileges: Iterable[str]) -> None:
 
 
 def of_host_config(host: HostConfig) -> Iterator[str]:
-    """Yield its privileges. Volumes and containers that it names are the caller's to check."""
+    """Yield a `HostConfig`'s privileges.
+
+    The caller checks the volumes and containers it references.
+    """
     yield from (
         f"the setting {f.encode_name}" for f in _REFUSED_FIELDS if getattr(host, f.name)
     )
@@ -64,9 +69,11 @@ def of_host_config(host: HostConfig) -> Iterator[str]:
         if capability(name) not in DEFAULT_CAPABILITIES:
             yield f"the capability {name}"
     options = (
-        one for one in host.security_opt or () if not one.startswith("no-new-privileges")
+        option
+        for option in host.security_opt or ()
+        if not option.startswith("no-new-privileges")
     )
-    yield from (f"the security option {one[:40]}" for one in options)
+    yield from (f"the security option {option[:40]}" for option in options)
     if host.masked_paths is not None or host.readonly_paths is not None:
         yield "unconfined system paths"
     if host.oom_score_adj < 0:
@@ -75,15 +82,15 @@ def of_host_config(host: HostConfig) -> Iterator[str]:
 
 
 def of_labels(labels: Mapping[str, str]) -> Iterator[str]:
-    """Yield a container's labels by which Shoal marks its own, such as the ingress."""
+    """Yield the reserved labels that mark Shoal's own containers."""
     return (f"the container label {name}" for name in labels if name.startswith(PREFIX))
 
 
 def of_service(spec: ServiceSpec) -> Iterator[str]:
-    """Yield the privileges of a valid spec, those of `shoal.run.*` labels among them."""
+    """Yield the privileges of a valid spec, including its `shoal.run.*` labels."""
     task, options = spec.task_template, run_options(spec.labels)
     container, log = task.container_spec or ContainerSpec(), task.log_driver or LogDriver()
-    networks = {one.target for one in (*task.networks, *spec.networks)}
+    networks = {attachment.target for attachment in (*task.networks, *spec.networks)}
     host = HostConfig(
         mounts=container.mounts,
         cap_add=container.capability_add,
@@ -107,7 +114,7 @@ def of_service(spec: ServiceSpec) -> Iterator[str]:
 
 
 def of_network(spec: NetworkSpec) -> Iterator[str]:
-    """Yield what ties a network to the hosts' interfaces, or to all published ports."""
+    """Yield network settings that affect host interfaces or all published ports."""
     if spec.driver not in ("", "bridge", "overlay"):
         yield f"the driver {spec.driver}"
     if spec.ipam.driver not in ("", "default"):
@@ -120,13 +127,13 @@ def of_network(spec: NetworkSpec) -> Iterator[str]:
 
 
 def of_joined_network(name: str, driver: str) -> Iterator[str]:
-    """Yield a privilege if a network's members are on the host's own link, as with macvlan."""
+    """Yield a privilege if a network attaches to the host's link, like macvlan."""
     if driver not in ("", "bridge", "overlay", "null", HOST):  # `host` counts as a namespace
         yield f"the {driver} network {name}"
 
 
 def is_host_volume(driver: str, options: Mapping[str, str]) -> bool:
-    """Whether a volume is a directory or a device of the host under another name."""
+    """Whether a volume is actually a host directory or device."""
     if driver not in ("", "local"):  # plugins such as local-persist take a host's path
         return any(value.startswith("/") for value in options.values())
     if not options.keys() - {"size"}:
@@ -144,7 +151,7 @@ def _of_mount(mount: Mount) -> Iterator[str]:
 
 
 def _of_log_config(log: LogConfig) -> Iterator[str]:
-    """The agent would open these sockets and files as root."""
+    """Yield log options naming sockets or files, which the agent opens as root."""
     for name, value in log.config.items():
         is_path = name.endswith("-address") and not _SERVER.fullmatch(value)
         if is_path or name in _LOG_FILE_OPTIONS or log.type not in _OWN_LOG_DRIVERS:

@@ -1,6 +1,6 @@
-"""What the store keeps about access.
+"""Stored records for access control.
 
-A *stamp* is a random value that sessions carry; replacing it ends them.
+A *stamp* is a random value that sessions carry; replacing it invalidates them.
 """
 
 from datetime import datetime
@@ -13,11 +13,11 @@ SETTINGS_NAME = "settings"
 
 
 class AccessSettings(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The port, the users' CA, and the certificate that all managers show there.
+    """The user API port, the users' CA, and the managers' shared server certificate.
 
     Attributes:
-        extra_names: names and addresses of the managers that users gave.
-        names: those that `certificate` has.
+        extra_names: DNS names and IP addresses of the managers that users added.
+        names: the names in `certificate`.
     """
 
     table: ClassVar[str] = "access"
@@ -35,7 +35,7 @@ class AccessSettings(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class User(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """A person or a program. Only the certificate with `fingerprint` is theirs."""
+    """A human or machine user. Only the certificate with `fingerprint` is accepted."""
 
     table: ClassVar[str] = "user"
 
@@ -48,7 +48,7 @@ class User(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class OidcProvider(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The configured provider; `spec` is without the client's secret."""
+    """The configured provider; `spec` omits the client secret."""
 
     table: ClassVar[str] = "oidc"
 
@@ -58,9 +58,9 @@ class OidcProvider(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class OidcEmailTrust(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Unverified email addresses count for the provider with this `stamp`.
+    """Accepts unverified email addresses for the provider with this `stamp`.
 
-    The stamp ends that when a manager of an earlier version replaces the provider.
+    The stamp revokes this if an older manager replaces the provider.
     """
 
     table: ClassVar[str] = "oidc-email-trust"
@@ -69,7 +69,7 @@ class OidcEmailTrust(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class EndedSession(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """A session that was logged out of, kept until it would have expired."""
+    """A signed-out session, kept until it would have expired."""
 
     table: ClassVar[str] = "ended-session"
 
@@ -77,13 +77,13 @@ class EndedSession(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class DeployerSidecar(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """A deployer has written a spec of this sidecar; its name is the service's id."""
+    """Marks a sidecar whose spec a deployer wrote. Its name is the service's ID."""
 
     table: ClassVar[str] = "deployer-sidecar"
 
 
 class DeployerImages(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The images that deployers have named in one repository.
+    """The images that deployers have tagged in one repository.
 
     Attributes:
         made: pairs of a tag and a digest, which is empty if it is not known.

@@ -1,4 +1,4 @@
-"""Requests and responses below `/shoal/v1/alerts`. Durations are texts such as `1h30m`."""
+"""Requests and responses of `/shoal/v1/alerts`. Durations are strings such as `1h30m`."""
 
 from datetime import datetime
 from enum import StrEnum
@@ -7,7 +7,7 @@ from shoal.model.formats.json_names import FullJSON
 
 
 class ChannelKind(StrEnum):
-    """How a channel is told. A heartbeat gets no alerts, only a sign of life."""
+    """How a channel is notified. A heartbeat channel gets only periodic pings, no alerts."""
 
     WEBHOOK = "webhook"
     NTFY = "ntfy"
@@ -21,7 +21,7 @@ class ChannelKind(StrEnum):
 
 
 def channel_kind(text: str) -> str:
-    """Return a kind in its usual spelling; `Google Chat` and `googlechat` are the same."""
+    """Normalize a channel kind, such as `Google Chat` or `googlechat`."""
     kind = text.strip().lower()
     is_google_chat = kind in ("google chat", "google_chat", "googlechat")
     return ChannelKind.GOOGLE_CHAT.value if is_google_chat else kind
@@ -31,10 +31,10 @@ class ChannelSpec(FullJSON, frozen=True, kw_only=True):
     """A channel; it replaces the one with its name, which is its kind by default.
 
     Attributes:
-        severity: the least that it gets.
+        severity: the minimum severity that it receives.
         secret: the password of `user`; without a user, a bearer token or a Telegram bot's.
         to: the recipients of a mail, or the id of a Telegram chat.
-        ca: PEM of authorities to trust besides the system's.
+        ca: CA certificates (PEM) to trust in addition to the system's.
         no_tls: talk to a mail server in plain text, even to log in.
     """
 
@@ -51,7 +51,7 @@ class ChannelSpec(FullJSON, frozen=True, kw_only=True):
 
 
 class SettingsSpec(FullJSON, frozen=True, kw_only=True):
-    """See `AlertSettings`. What a request leaves out stays as it is."""
+    """See `AlertSettings`. Omitted fields are unchanged."""
 
     delay: str | None = None
     repeat: str | None = None
@@ -68,7 +68,7 @@ class SilenceSpec(FullJSON, frozen=True, kw_only=True):
 
 
 class SilenceStatus(FullJSON, frozen=True, kw_only=True):
-    """A silence that has not ended."""
+    """An active silence."""
 
     match: str
     until: datetime
@@ -104,7 +104,10 @@ class AlertStatus(FullJSON, frozen=True, kw_only=True):
 
 
 class AlertsStatus(FullJSON, frozen=True, kw_only=True):
-    """The open alerts come first. Without a quorum it is not `current`, but the last known."""
+    """Alerts (open ones first), channels and silences.
+
+    Without a quorum, `current` is false and this is the last known state.
+    """
 
     alerts: tuple[AlertStatus, ...]
     channels: tuple[ChannelStatus, ...]

@@ -1,4 +1,4 @@
-"""The requests and answers of `/shoal/v1/apps`, shared by managers and the `shoal` command.
+"""Requests and responses of `/shoal/v1/apps`, shared by managers and the `shoal` command.
 
     GET  /shoal/versions                ApiVersions
     GET  /shoal/v1/apps                 a list of AppStatus; `?all=1` adds apps without services
@@ -11,9 +11,9 @@
     GET  /shoal/v1/apps/APP/removal     AppRemoval; changes nothing
     DELETE /shoal/v1/apps/APP           AppRemoval
 
-A request that is refused gets an error status, and nothing was changed. Within `v1` fields and
-words are only added, so states and actions are strings that a client can show without knowing
-them. Services have their names in the project, without the app's prefix.
+A refused request gets an error status and changes nothing. Within `v1`, fields and values are
+only added, so states and actions are strings that a client can show without knowing them.
+Service names are those in the project, without the app's prefix.
 """
 
 from collections.abc import Mapping
@@ -34,7 +34,7 @@ VERSIONS_PATH = "/shoal/versions"
 APPS_PATH = f"/shoal/{API_VERSION}/apps"
 
 KEEP_ALIVE_SECONDS = 10.0
-"""A deploy sends an event at least this often, if need be an empty one."""
+"""A deploy sends an event at least this often, an empty one if necessary."""
 
 
 class ApiVersions(SwarmJSON, frozen=True, kw_only=True):
@@ -50,17 +50,17 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     Attributes:
         document: the Compose document in its long form.
         files: the contents of the files that it names.
-        written: the Compose files themselves, which are kept for the editor.
+        written: the original Compose files, stored for the editor.
         images: by service, the name of the image that was built for it on the manager's host.
         unbuilt: for a plan, services whose images are yet to be built.
         credentials: by registry.
         services: deploy only these and what they depend on; all if empty.
-        no_deps: leave out what `services` depend on.
-        inactive_services: left out of the document by profiles; they are no orphans.
+        no_deps: skip the dependencies of `services`.
+        inactive_services: omitted from the document by profiles; they are not orphans.
         remove_orphans: remove the app's services that the document does not have.
         force_recreate: replace the tasks of the chosen services even if nothing has changed.
         timeout: seconds that a service may go without progress; 0 for the default.
-        origin: where the project is, to tell it from another one with the same name.
+        origin: the project's location, to distinguish it from another with the same name.
         confirmed: the messages of the risky changes that the user has accepted. Any other one
             stops the deploy before it begins. Without this field, they are only warnings.
         binds: what the project's folder has at each `BindRoot`, by its path.
@@ -84,7 +84,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
 
 
 class RollbackRequest(SwarmJSON, frozen=True, kw_only=True):
-    """Return to `version`; 0 is the last one that worked before the newest.
+    """Roll back to `version`; 0 means the last working version before the newest.
 
     `confirmed` is as in `DeployRequest`.
     """
@@ -104,7 +104,7 @@ class PlannedChange(SwarmJSON, frozen=True, kw_only=True):
         fields: what differs, such as `image` or `env`; never the values.
         restarts: how many tasks would be replaced.
         unplaced: how many tasks would find no node, for the scheduler's `reason`.
-        obstacles: why tasks would not start on the nodes that they find.
+        obstacles: why tasks would fail to start on their assigned nodes.
     """
 
     kind: str
@@ -126,15 +126,15 @@ class Plan(SwarmJSON, frozen=True, kw_only=True):
 
 
 class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
-    """How a service of an app stands.
+    """The current state of an app's service.
 
     Attributes:
         state: `running`, `completed`, `scheduled`, `starting`, `updating`, `rolling back`,
             `paused`, `failing` or `waiting`; `message` says why.
         running: tasks that run and are healthy; of a job, those that have completed.
         urls: where the ingress serves it; none while the ingress is off.
-        ports: where its published ports answer, as `ADDRESS:PORT/PROTOCOL`; ` on HOST` follows
-            for a port that is published on one address.
+        ports: its published ports, as `ADDRESS:PORT/PROTOCOL`; ` on HOST` follows for a port
+            that is published on one address.
     """
 
     name: str
@@ -149,7 +149,7 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
 
 
 class AppStatus(SwarmJSON, frozen=True, kw_only=True):
-    """How an app stands."""
+    """The current state of an app."""
 
     name: str
     version: int = 0
@@ -157,13 +157,13 @@ class AppStatus(SwarmJSON, frozen=True, kw_only=True):
 
 
 class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
-    """What the removal of an app removes, and what it keeps.
+    """What removing an app deletes, and what it keeps.
 
     Attributes:
         objects: networks, secrets and configs, such as `network shop_default`.
         versions: the length of its history.
         kept_objects: those that are in use outside the app.
-        is_stopping: some tasks had not ended when the answer was sent.
+        is_stopping: some tasks were still stopping when the response was sent.
     """
 
     services: tuple[str, ...] = ()
@@ -179,7 +179,7 @@ class Progress(SwarmJSON, frozen=True, kw_only=True):
 
     Attributes:
         state: a word such as `Created`, `Waiting`, `Starting`, `Healthy` or `Error`.
-        done: the object has reached its last state.
+        done: the object has reached its final state.
     """
 
     kind: str
@@ -191,12 +191,12 @@ class Progress(SwarmJSON, frozen=True, kw_only=True):
 
 
 class ServiceFailure(SwarmJSON, frozen=True, kw_only=True):
-    """Why a service does not run as asked.
+    """Why a service failed to deploy.
 
     Attributes:
         task_id: the task that shows it, if there is one; its logs may say more.
         node: the host name of that task's node; empty if it has none.
-        outcome: a sentence on what stands now.
+        outcome: a sentence that describes the current state.
     """
 
     service: str
@@ -209,7 +209,7 @@ class ServiceFailure(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Verdict(SwarmJSON, frozen=True, kw_only=True):
-    """The end of a deploy or rollback; `summary` says it in a sentence."""
+    """The result of a deploy or rollback, with a one-sentence `summary`."""
 
     succeeded: bool
     changed: bool
@@ -219,11 +219,11 @@ class Verdict(SwarmJSON, frozen=True, kw_only=True):
 
 
 class DeployEvent(SwarmJSON, frozen=True, kw_only=True):
-    """One line of the answer, with at most one field. The last line has the verdict.
+    """One line of the response, with at most one field. The last line has the verdict.
 
-    If the answer ends without one, the manager was lost, and the same request continues.
-    A request with `confirmed` may instead get one line with the `unconfirmed` risky changes;
-    then nothing was changed.
+    If the response ends without one, the manager was lost, and repeating the request resumes
+    the deploy. A request with `confirmed` may instead get one line with the `unconfirmed` risky
+    changes; then nothing was changed.
     """
 
     progress: Progress | None = None
@@ -238,7 +238,7 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
     Attributes:
         source: `shoal deploy`, `edit`, `rollback to N`, or `docker` for the Engine API.
         state: `deployed`, `unfinished`, `failed` or `superseded`.
-        current: it is what the app's services are now.
+        current: it matches the app's current services.
         changes: how it differs from what ran before, such as `web: image, env`.
         images: by service.
         flag_hosts: by service, the domains that `shoal deploy --domain` has set.

@@ -1,4 +1,4 @@
-"""`GET /shoal/v1/charts`: what services and hosts have used in the last day. Pure."""
+"""`GET /shoal/v1/charts`: resource usage of services and nodes over the last day. Pure."""
 
 from typing import Annotated
 
@@ -11,7 +11,7 @@ KEPT_MINUTES = 24 * 60
 
 
 class ChartQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """What a manager asks each host for.
+    """The query that a manager sends to each node.
 
     Attributes:
         first: the first minute, counted from 1970.
@@ -29,8 +29,8 @@ class Usage(msgspec.Struct, array_like=True, gc=False):
     Attributes:
         cpu: cores, on average.
         memory: bytes at the minute's end.
-        received: bytes a second; `sent` likewise.
-        requests: to the ingress, a second; `errors` are those with a status from 500.
+        received: bytes per second; `sent` likewise.
+        requests: ingress requests per second; `errors` are those with a 5xx status.
         restarts: how many there were.
     """
 
@@ -52,7 +52,7 @@ Minutes = list[Usage | None]
 
 
 class Charts(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
-    """The response: for each field of `Usage`, one value a step from `start` (Unix time) on."""
+    """The response: one value per step for each `Usage` field, from `start` (Unix time)."""
 
     start: int
     step: int
@@ -66,7 +66,7 @@ def add_minutes(one: Minutes, other: Minutes) -> Minutes:
 
 def charts_of(query: ChartQuery, minutes: Minutes, warnings: tuple[str, ...]) -> Charts:
     series = {
-        name: [None if each is None else round(getattr(each, name), 5) for each in minutes]
+        name: [None if usage is None else round(getattr(usage, name), 5) for usage in minutes]
         for name in Usage.__struct_fields__
     }
     start = query.first * STEP_SECONDS

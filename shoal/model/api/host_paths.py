@@ -1,4 +1,4 @@
-"""Agents answer `GET /shoal/host-paths?path=...` with a `PathState` for each absolute path."""
+"""`GET /shoal/host-paths?path=...`: agents return a `PathState` for each absolute path."""
 
 from collections.abc import Mapping
 from enum import StrEnum
@@ -8,13 +8,13 @@ from shoal.model.ids import NodeID
 
 HOST_PATHS_PATH = "/shoal/host-paths"
 MAX_PATHS = 20
-"""In one request."""
+"""Maximum per request."""
 OLD_VERSION = "it runs a version before 0.3"
 """The `error` that a manager notes for a node without this route."""
 
 
 class PathKind(StrEnum):
-    """What a host has at a path, after following symbolic links."""
+    """The file type at a host path, after following symbolic links."""
 
     MISSING = "missing"
     EMPTY_DIRECTORY = "empty directory"

@@ -1,4 +1,4 @@
-"""How full a host is: agents answer `GET /shoal/usage` with a line, or with `follow` many."""
+"""A host's resource usage. `GET /shoal/usage` returns one line, or a stream with `follow`."""
 
 from datetime import datetime
 
@@ -8,7 +8,8 @@ USAGE_PATH = "/shoal/usage"
 USAGE_SECONDS = 2.0
 """The time between two lines."""
 HEALTH_TRIAL_PATH = "/shoal/health-trial"
-"""With a container's id: a `HealthCheck` ahead of its first regular one, or no content."""
+"""With a container ID: returns a `HealthCheck` run before the first regular one, or no content.
+"""
 
 
 class FailingRoute(SwarmJSON, frozen=True, kw_only=True):
@@ -27,11 +28,13 @@ class FailingRoute(SwarmJSON, frozen=True, kw_only=True):
 
 
 class HostUsage(SwarmJSON, frozen=True, kw_only=True):
-    """Of the disk with the state `directory`; as in `df`, without what is reserved for root.
+    """A host's usage.
 
-    `failing_tasks` still run, but their last health check has failed. `audit_entries` and
-    `inventory_changes` count since the agent's start. `images` also shows the copies from other
-    hosts, which come without an event. `unreachable_nodes` do not answer through VXLAN.
+    Disk values are for the state `directory` and, as in `df`, exclude space reserved for root.
+
+    `failing_tasks` are running, but their last health check failed. `audit_entries` and
+    `inventory_changes` count since the agent started. `images` also reflects copies from other
+    nodes, which cause no event. `unreachable_nodes` do not respond through VXLAN.
     """
 
     directory: str = ""

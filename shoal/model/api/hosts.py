@@ -1,4 +1,4 @@
-"""Hosts as a manager shows them: how full they are, what they have, and life without one.
+"""The manager's node routes: forecasts, maintenance and inventory.
 
 GET    /shoal/v1/nodes/ID/forecast?event=drain|loss    HostForecast; changes nothing
 POST   /shoal/v1/nodes/ID/availability                 AvailabilityChange
@@ -31,13 +31,13 @@ class Pruned(FullJSON, frozen=True, kw_only=True):
 
 
 class ServiceForecast(FullJSON, frozen=True, kw_only=True):
-    """What happens to the `tasks` that a service has on the host.
+    """What would happen to a service's `tasks` on the node.
 
     Attributes:
-        moves: how many go to which host, by its name.
-        unplaced: how many find no host, for the scheduler's `reason`.
+        moves: the number of tasks that move, by target node name.
+        unplaced: the number that find no node, for the scheduler's `reason`.
         left: how many tasks the service has afterwards.
-        gap: for a while none of its tasks runs.
+        gap: the service would briefly have no running task.
     """
 
     name: str
@@ -50,7 +50,10 @@ class ServiceForecast(FullJSON, frozen=True, kw_only=True):
 
 
 class HostForecast(FullJSON, frozen=True, kw_only=True):
-    """The services that suffer most come first; `notices` are about the cluster."""
+    """The effect of draining or losing a node.
+
+    The most affected services come first; `notices` are about the cluster.
+    """
 
     services: tuple[ServiceForecast, ...]
     loses_quorum: bool
@@ -59,7 +62,7 @@ class HostForecast(FullJSON, frozen=True, kw_only=True):
 
 
 class InventoryItem(FullJSON, frozen=True, kw_only=True):
-    """An image, volume, network, secret or config, and who uses it.
+    """An image, volume, network, secret or config, and its users.
 
     Attributes:
         nodes: ids of the hosts that have it; none if it belongs to the cluster.
@@ -80,7 +83,7 @@ class InventoryItem(FullJSON, frozen=True, kw_only=True):
 
 
 class Inventory(FullJSON, frozen=True, kw_only=True):
-    """`notices` name the hosts that have not answered."""
+    """Inventory items. `notices` name the nodes that did not respond."""
 
     items: tuple[InventoryItem, ...]
     notices: tuple[str, ...] = ()

@@ -1,4 +1,4 @@
-"""The lines of `GET /shoal/v1/state`: the cluster as it is, then its changes.
+"""The lines of `GET /shoal/v1/state`: a snapshot of the cluster, then its changes.
 
 The first line has `Reset`, the cluster, the problems, and all nodes and services. Tasks follow
 in lines of their own, up to the first line with `Complete`, where `?follow=0` ends. No line has
@@ -13,11 +13,14 @@ from shoal.model.formats.json_names import FullJSON, SwarmJSON
 
 STATE_PATH = "/shoal/v1/state"
 KEEP_ALIVE_SECONDS = 5.0
-"""A line comes about this often at least, if need be an empty object."""
+"""A line is sent about this often at least, an empty object if necessary."""
 
 
 class ClusterRow(FullJSON, frozen=True, kw_only=True):
-    """`manager` is the node that answers. Without a `quorum` the state is as of `known_at`."""
+    """Cluster status; `manager` is the responding node.
+
+    Without a `quorum` the state is as of `known_at`.
+    """
 
     id: str
     manager: str
@@ -28,7 +31,7 @@ class ClusterRow(FullJSON, frozen=True, kw_only=True):
 
 
 class NodeRow(FullJSON, frozen=True, kw_only=True):
-    """A host. `state` is `ready`, `disconnected`, `down` or `unknown`; unknown sizes are 0."""
+    """A node. `state` is `ready`, `disconnected`, `down` or `unknown`; unknown sizes are 0."""
 
     id: str
     name: str
@@ -94,7 +97,7 @@ class ServiceRow(FullJSON, frozen=True, kw_only=True):
 
 
 class TaskRow(FullJSON, frozen=True, kw_only=True):
-    """A task, in its state `since` then. An `old` one has an earlier spec than its service."""
+    """A task. `since` is its last state change; `old` means that its spec is outdated."""
 
     id: str
     service_id: str
@@ -110,7 +113,7 @@ class TaskRow(FullJSON, frozen=True, kw_only=True):
 
 
 class Revisions(FullJSON, frozen=True, kw_only=True):
-    """For what is not in the stream: a page reads it again when its number changes.
+    """Change counters for data outside the stream; a page refetches on a change.
 
     Attributes:
         objects: specs, Compose files, networks, secrets, configs, volumes and users.
@@ -126,7 +129,7 @@ class Revisions(FullJSON, frozen=True, kw_only=True):
 
 
 class StateChange(SwarmJSON, frozen=True, kw_only=True):
-    """One line; what has not changed is left out.
+    """One line of the stream; unchanged parts are omitted.
 
     Attributes:
         reset: forget all earlier lines.

@@ -1,6 +1,6 @@
 """All metrics of `GET /metrics`, by their names without the prefix. Pure.
 
-Names and labels are part of the interface: people's alerts and boards use them.
+Names and labels are part of the interface: users' alerts and dashboards depend on them.
 """
 
 import msgspec
@@ -73,7 +73,7 @@ METRICS = {
     "container_healthy": _gauge("1 if its health check passes, if it has one.", *_CONTAINER),
     "container_restarts_total": _counter("Restarts by `docker run --restart`.", *_CONTAINER),
     "service_restarts_total": _counter(
-        "Tasks on this host that ended unasked and are to be replaced.", "service"
+        "Tasks on this host that exited unexpectedly and will be replaced.", "service"
     ),
     "ingress_requests_total": _counter(
         "Requests to this host's ingress, by HTTP status.", "service", "code"
@@ -89,7 +89,7 @@ METRICS = {
     "service_running_tasks": _gauge("Tasks that run.", *_SERVICE, "mode"),
     "service_update_state": _gauge("1 for the state of its last update.", *_SERVICE, "state"),
     "certificate_expiry_time_seconds": _gauge(
-        "Unix time at which the certificate of a route's name ends.", "name"
+        "Unix time at which a domain's certificate expires.", "name"
     ),
     "control_loop_pass_duration_seconds": Metric(
         "histogram", "Time to decide and to write the decisions.", ()

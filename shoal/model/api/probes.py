@@ -1,7 +1,7 @@
-"""`POST /shoal/v1/services/ID/probe`: whether a service answers at its addresses.
+"""`POST /shoal/v1/services/ID/probe`: whether a service responds at its URLs and ports.
 
-A manager asks, because a laptop may not reach the hosts' own addresses, and a new host name
-may not be in the DNS yet. The response is a list of `Probe`.
+A manager sends the probes, because a laptop may not reach the nodes' IP addresses, and a new
+domain may not be in the DNS yet. The response is a list of `Probe`.
 """
 
 from enum import StrEnum
@@ -12,7 +12,10 @@ PROBE_PATH = "/shoal/v1/services/{id}/probe"
 
 
 class ProbeOutcome(StrEnum):
-    """`DOUBTFUL` is a server error, or what the proxy also says without a route."""
+    """A probe result.
+
+    `DOUBTFUL` is a server error, or the proxy's response for a missing route.
+    """
 
     ANSWERED = "answered"
     DOUBTFUL = "doubtful"
@@ -21,7 +24,7 @@ class ProbeOutcome(StrEnum):
 
 
 class Probe(SwarmJSON, frozen=True, kw_only=True):
-    """What one host has answered for `address`, which is a URL or `PORT/tcp`."""
+    """One node's response for `address`, which is a URL or `PORT/tcp`."""
 
     address: str
     host: str

@@ -13,7 +13,7 @@ PROBLEMS_PATH = "/shoal/v1/problems"
 
 
 class Severity(StrEnum):
-    """Something is out of service, works only in part, or works but is at risk."""
+    """Severity: critical is an outage, error a partial one, and warning a risk."""
 
     CRITICAL = "critical"
     ERROR = "error"
@@ -58,7 +58,7 @@ class Request(FullJSON, frozen=True, kw_only=True):
 
 
 class Input(FullJSON, frozen=True, kw_only=True):
-    """A text to ask the user for, which goes into the request's body under `name`."""
+    """A value to prompt the user for; it goes into the request body under `name`."""
 
     name: str
     label: str
@@ -67,7 +67,7 @@ class Input(FullJSON, frozen=True, kw_only=True):
 
 
 class Action(FullJSON, frozen=True, kw_only=True):
-    """Something that helps: a request, a view of the dashboard, or only a command.
+    """A remedy: a request, a dashboard view, or only a command.
 
     Attributes:
         command: does the same in a shell.
@@ -84,15 +84,15 @@ class Action(FullJSON, frozen=True, kw_only=True):
 
 
 class Problem(FullJSON, frozen=True, kw_only=True):
-    """One cause, and all that follows from it.
+    """One root cause and its effects.
 
     Attributes:
-        id: stays while the trouble lasts, also between restarts, and is the same on all
-            managers: `service/web`, `image/app:2`, `host/<node id>`, `quorum`.
+        id: stable while the problem lasts, across restarts and managers: `service/web`,
+            `image/app:2`, `host/<node id>`, `quorum`.
         title: what is affected, and how.
         reason: why, in sentences.
-        services: names of the services that suffer from it.
-        hosts: names of the hosts where it shows.
+        services: names of the affected services.
+        hosts: names of the affected nodes.
         task_id: the task that shows it best; `exit_code` and `logs` are that task's.
     """
 
