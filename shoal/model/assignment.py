@@ -1,8 +1,8 @@
-"""What a manager sends to one agent: its tasks, secrets, configs, networks and managers.
+"""The assignments that a manager sends to an agent: tasks, secrets, networks and more.
 
 The manager has resolved everything: templates are expanded, secrets and configs attached, ports
-and addresses allocated. A session starts with the complete set (`Assignments`); numbered
-differences (`Difference`) follow.
+and addresses allocated. A session starts with the complete set (`Assignments`); numbered diffs
+(`Difference`) follow.
 """
 
 from collections.abc import Mapping
@@ -45,20 +45,20 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One task that this node has to run.
 
     Attributes:
-        name: of the container, `web.1.<task id>`.
+        name: the container's name, `web.1.<task id>`.
         ports: published on this host only (host mode).
-        labels: of the container, system labels included.
+        labels: the container's labels, including system labels.
         registry_auth: the base64url JSON that the client sent.
-        drained: no host sends new requests to this task any more. A task that is to stop waits
-            for this, for a limited time.
-        routed: it is to stop and had a route of the ingress, so it waits longer for `drained`.
+        drained: no node sends new requests to this task any more. A stopping task waits for
+            this, up to a timeout.
+        routed: the task is stopping and had an ingress route, so it waits longer for `drained`.
         attached: id of a container on this node that a user started with `docker run` on a
             cluster network. The task only represents it; the agent starts nothing.
         host_network: the task shares this node's network namespace.
         run_options: see `shoal.model.run_options`.
         restart_condition: only for counting restarts; earlier managers send none.
         routed_ports: only until the task runs; earlier managers send none.
-        is_last: it is to stop, and no other task of its service gets requests.
+        is_last: the task is stopping, and no other task of its service receives requests.
         namespace_owners: for a sidecar, the task to join, by the name of its service.
     """
 
@@ -90,7 +90,7 @@ class Payload(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The content of a secret or config. The agent keeps it in memory only.
 
     Attributes:
-        error: why the content is missing. Tasks that need it are rejected with this sentence.
+        error: why the content is missing. Tasks that need it are rejected with this message.
     """
 
     id: str
@@ -117,7 +117,7 @@ class Subnet(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class AssignedNetwork(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """A cluster network that this node has a task on, or `ingress`. No others are sent.
 
-    `mtu` 0 means what the underlay allows. `encrypted`: its packets must not leave a host
+    `mtu` 0 means the underlay's maximum. `encrypted`: its packets must not leave a host
     unencrypted.
     """
 
@@ -186,14 +186,15 @@ class NetworkEndpoint(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """A service on a network. Its backends are the endpoints there with the same `service_id`.
+    """A service on a network. Its backends are the endpoints with the same `service_id`.
 
     `virtual_ips` have no prefix length and are at most one per IP version; none in mode
     `dnsrr`. `aliases` resolve like `name`.
 
     Attributes:
-        app: set if it belongs to an app of `shoal deploy`, whose tasks reach starting ones.
-        fixed_addresses: of its one task; it has no virtual IP of their IP versions.
+        app: set for an app of `shoal deploy`, whose tasks can reach starting tasks.
+        fixed_addresses: the static IP addresses of its only task; they replace the virtual IPs
+            of the same IP version.
         holding: while no task serves, new TCP connections to the virtual IPs wait for one.
     """
 
@@ -225,7 +226,7 @@ class Backend(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class IngressPort(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """A published port of the cluster and the tasks that receive its connections.
 
-    A host prefers its own tasks. `local_only`: it never forwards to another host.
+    A node prefers its own tasks. `local_only`: it never forwards to another node.
     """
 
     protocol: str
@@ -257,7 +258,7 @@ class ClaimedVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """A volume of this node that a service needs, also while it has no task.
 
     Attributes:
-        slot: that has used it here; 0 if the service only names it.
+        slot: the slot that has used it here; 0 if the service only refers to it.
         adopted_at: for an anonymous volume, the path at which the next task adopts it.
     """
 
@@ -276,7 +277,7 @@ class OutdatedVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class AssignedVolumes(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """What the cluster knows about this node's volumes. Earlier managers send nothing."""
+    """This node's claimed and outdated volumes. Earlier managers send none."""
 
     claimed: tuple[ClaimedVolume, ...] = ()
     outdated: tuple[OutdatedVolume, ...] = ()

@@ -1,4 +1,4 @@
-"""Who did what: callers, and the entries of the audit log and of the time line. Pure."""
+"""Callers, and the entries of the audit log and the activity log. Pure."""
 
 from collections.abc import Iterable
 from datetime import datetime
@@ -20,25 +20,25 @@ _MAX_TEXT_BYTES = 300
 
 
 class CallerKind(StrEnum):
-    """How a caller was recognised."""
+    """How a caller was identified."""
 
     USER = "user"
-    """A user of the host, at `docker.sock`."""
+    """A Unix user of the host, connected to `docker.sock`."""
     CONTAINER = "container"
     """A container that has `docker.sock` mounted."""
     PERSON = "person"
-    """Somebody who logged in, or showed a client certificate."""
+    """A user who signed in or presented a client certificate."""
     SHOAL = "shoal"
     """The cluster itself."""
 
 
 class Caller(SwarmJSON, frozen=True, kw_only=True):
-    """Who sent a request.
+    """The identity of the client that sent a request.
 
     Attributes:
         via: `socket`, `tcp` or `dashboard`.
         origin: the host's name for a caller at the socket, else the client's address.
-        role: a person's role; callers at the socket have none, and may do everything.
+        role: a signed-in user's role; callers at the socket have none, and full access.
     """
 
     kind: CallerKind
@@ -68,14 +68,14 @@ SHOAL = Caller(kind=CallerKind.SHOAL, name="shoal")
 
 
 class Entry(SwarmJSON, frozen=True, kw_only=True):
-    """Something that was done to an object, or happened to it.
+    """A log entry: an action on an object, or an event that affected it.
 
     Attributes:
-        kind: the object's: `service`, `node`, `container` and so on.
+        kind: the object's kind: `service`, `node`, `container` and so on.
         action: a verb, such as `create`, `update`, `remove`, `exec` or `fail`.
-        detail: what changed or why, in words; never a value that may be secret.
-        host: where it happened, if that is one host.
-        error: why a host did not carry the request out.
+        detail: what changed or why; never a value that may be secret.
+        host: the node on which it happened, if it was on one.
+        error: why the node failed to carry out the request.
     """
 
     time: Annotated[datetime, Meta(tz=True)]
@@ -96,7 +96,7 @@ class Entries(SwarmJSON, frozen=True, kw_only=True):
 
 
 def bounded(entry: Entry) -> Entry:
-    """Return the entry with texts of limited length, so that a log has a limited size."""
+    """Truncate an entry's strings, so that the log's size is bounded."""
     return replace(
         entry, action=_cut(entry.action), name=_cut(entry.name), detail=_cut(entry.detail)
     )
@@ -109,12 +109,12 @@ def _cut(text: str) -> str:
 
 
 class Selection(Struct, frozen=True, kw_only=True):
-    """The entries that a reader wants: from `since` on, and before `until`.
+    """A filter for log entries. `since` is inclusive and `until` exclusive.
 
     Attributes:
         kinds: empty for all.
-        caller: a part of the caller's description, in any letter case.
-        search: words that must all be somewhere in the entry, in any letter case.
+        caller: a case-insensitive substring of the caller's description.
+        search: words that must all occur in the entry, ignoring case.
     """
 
     limit: int = 100

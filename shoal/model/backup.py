@@ -1,4 +1,4 @@
-"""Backups of the cluster: routes, their bodies, and what managers store about backups."""
+"""Cluster backups: API paths and types, and the stored records."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -40,7 +40,7 @@ class Credentials(SwarmJSON, frozen=True, kw_only=True):
 
 
 class ScheduleSpec(SwarmJSON, frozen=True, kw_only=True):
-    """When backups are taken, where they go, and how many stay there."""
+    """A backup schedule: when to back up, where to, and how many backups to keep."""
 
     cron: str
     destination: Destination
@@ -55,11 +55,11 @@ class ScheduleRequest(SwarmJSON, frozen=True, kw_only=True):
 
 
 class BackupSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The one schedule, named `SCHEDULED`.
+    """The cluster's only backup schedule, keyed by `SCHEDULED`.
 
     Attributes:
         sealed: its `Credentials`, encrypted with the data key.
-        due_at: when the next backup is due; it stays until one has succeeded.
+        due_at: when the next backup is due; it advances only after a successful one.
         error: why the last attempt has failed.
     """
 
@@ -79,14 +79,14 @@ class LastBackup(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class ConstraintWaivers(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Under a node's id: the constraints that its tasks need not meet since a restore."""
+    """The constraints waived for a node's tasks after a restore, keyed by node id."""
 
     table = "constraint-waivers"
     by_task: Mapping[TaskID, tuple[str, ...]]
 
 
 class BackupStatus(FullJSON, frozen=True, kw_only=True):
-    """The answer to `GET BACKUP_PATH`. `overdue` is a sentence, empty if all is well."""
+    """The response of `GET BACKUP_PATH`. `overdue` is a message, empty if not overdue."""
 
     schedule: ScheduleSpec | None = None
     due_at: datetime | None = None
@@ -98,7 +98,7 @@ class BackupStatus(FullJSON, frozen=True, kw_only=True):
 
 
 class Contents(FullJSON, frozen=True, kw_only=True):
-    """What a backup holds; `objects` counts them by kind."""
+    """A summary of a backup; `objects` has the object counts by kind."""
 
     cluster_id: str
     taken_at: datetime
@@ -119,7 +119,7 @@ class Verification(FullJSON, frozen=True, kw_only=True):
 
 
 class HostState(msgspec.Struct, frozen=True, kw_only=True):
-    """What a host runs, without secrets. `manager` is the address of its session, if any."""
+    """A node's workloads, without secrets. `manager` is the address of its session, if any."""
 
     stamp: Stamp
     assignments: Assignments
@@ -131,7 +131,7 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RestoreReport(FullJSON, frozen=True, kw_only=True):
-    """The result of a restore. `notes` are sentences about what the operator should know."""
+    """The result of a restore. `notes` are messages for the operator."""
 
     contents: Contents
     node_id: str

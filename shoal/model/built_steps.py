@@ -1,21 +1,22 @@
-"""What managers' hosts tell each other about their build caches."""
+"""The build cache entries that manager nodes share with each other."""
 
 import msgspec
 
 STEPS_PATH = "/shoal/images/steps"
 MAX_STEPS = 2000
-"""A host tells so many, the newest. Those of seven managers fit into one gRPC message."""
+"""How many of its newest steps a node reports. Seven managers' steps fit in one gRPC message.
+"""
 
 
 class BuiltStep(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
-    """The result of a Dockerfile's instruction on a host.
+    """The cached result of a Dockerfile instruction on a node.
 
     Attributes:
         key: the digest of all input of the step.
-        image_id: of the result.
-        manifest: the digest to ask the host for.
+        image_id: the ID of the resulting image.
+        manifest: the digest with which to fetch it from the node.
         built_at: RFC 3339.
-        address: of the host's agent, with the port; the agent does not send it.
+        address: the `IP:port` of the node's agent; the agent does not send it.
     """
 
     key: str

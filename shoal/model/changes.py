@@ -48,8 +48,8 @@ class Group(msgspec.Struct, frozen=True):
 
     Attributes:
         reason: why they are made, for the log.
-        unchanged_objects: ids of objects that the changes depend on. If somebody else has
-            changed one of them since, nothing is written.
+        unchanged_objects: ids of objects that the changes depend on. If any has changed since
+            it was read, nothing is written.
         unchanged_statuses: ids of tasks whose agents must not have reported anything new since.
         records: written with the changes.
     """
@@ -62,14 +62,14 @@ class Group(msgspec.Struct, frozen=True):
 
 
 class Failure(msgspec.Struct, frozen=True):
-    """An object that a decider could not decide about, and why."""
+    """An object for which a decider failed, and the error."""
 
     object_id: str
     error: Exception
 
 
 class Decision(msgspec.Struct, frozen=True, kw_only=True):
-    """What to write now, and when to decide again even if no event comes (`wake_at`).
+    """The changes to write now, and when to run the decider again without an event.
 
     `failures`: a decider that handles many objects under one key lists here those that failed.
     The rest is written, and the decider is called again after a delay.
@@ -89,10 +89,10 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     before: StoredObject | None = None
     after: StoredObject | None = None
 
-    @cached_property  # each listener asks several times
+    @cached_property  # each listener reads it several times
     def object(self) -> StoredObject:
         """The object after the change, or before it if it was deleted."""
         found = self.after if self.after is not None else self.before
         if found is None:
-            raise ValueError("an event is about something")
+            raise ValueError("an event needs an object before or after the change")
         return found

@@ -33,7 +33,7 @@ DEFAULT_STOP_GRACE = timedelta(seconds=10)
 HOLD_SECONDS = 30.0
 """How long a request waits for a service whose only task is being replaced."""
 DRAIN_FRACTION = 0.5
-"""The open connections of a stopping task may go on for this part of its grace period.
+"""The fraction of its grace period for which a stopping task may drain open connections.
 
 Only then does it get its stop signal.
 """
@@ -44,7 +44,7 @@ DEFAULT_UPDATE_DEADLINE = timedelta(minutes=5)
 
 def is_on_host_network(template: TaskSpec) -> bool:
     """Whether tasks of this template share the network of their node."""
-    return any(one.target == HOST_NETWORK for one in template.networks)
+    return any(network.target == HOST_NETWORK for network in template.networks)
 
 
 class Mode(StrEnum):
@@ -202,7 +202,7 @@ def update_rule(spec: ServiceSpec, *, rollback: bool = False) -> UpdateRule:
 
 
 def moves_start_first(spec: ServiceSpec) -> bool:
-    """Whether a task that leaves its node runs until its successor does; a volume cannot."""
+    """Whether a moving task runs until its successor does; never with a local volume."""
     return update_rule(spec).order is UpdateOrder.START_FIRST and not local_volumes(spec)
 
 
@@ -268,18 +268,18 @@ def host_ports(spec: ServiceSpec) -> tuple[PortConfig, ...]:
     """Return the ports that a task takes on its host, on all addresses or on one."""
     of_addresses = (
         PortConfig(
-            protocol=one.protocol,
-            target_port=one.target,
-            published_port=one.published,
+            protocol=port.protocol,
+            target_port=port.target,
+            published_port=port.published,
             publish_mode="host",
         )
-        for one in run_options.address_ports(spec.labels)
+        for port in run_options.address_ports(spec.labels)
     )
     return (*filter(is_host_port, endpoint_of(spec).ports), *of_addresses)
 
 
 def ingress_ports(ports: Iterable[PortConfig]) -> tuple[PortConfig, ...]:
-    """Return the ports that are published on every host."""
+    """Return the ports that the routing mesh publishes on every node."""
     return tuple(port for port in ports if not is_host_port(port))
 
 
@@ -301,7 +301,7 @@ def with_cluster_defaults(spec: ClusterSpec) -> ClusterSpec:
 
 
 def with_init_settings(spec: ClusterSpec, current: ClusterSpec) -> ClusterSpec:
-    """Return a cluster's current settings, with those given to init that are not defaults."""
+    """Return a cluster's settings, overridden by the non-default settings of init."""
     merged: ClusterSpec = _merge_init_settings(
         with_cluster_defaults(spec), ClusterSpec(), current
     )
@@ -312,7 +312,7 @@ def _merge_init_settings(given: Any, default: Any, current: Any) -> Any:
     changes: dict[str, Any] = {}
     for field in msgspec.structs.fields(current):
         value, default_value, current_value = (
-            getattr(each, field.name) for each in (given, default, current)
+            getattr(struct, field.name) for struct in (given, default, current)
         )
         if isinstance(current_value, msgspec.Struct) and isinstance(value, msgspec.Struct):
             changes[field.name] = _merge_init_settings(value, default_value, current_value)

@@ -1,4 +1,4 @@
-"""Single changes of a service, and editing services and apps as Compose files.
+"""API types for one-step service changes, and for editing services and apps as Compose files.
 
 POST /shoal/v1/services/ID/pause       stops a rollout where it is
 POST /shoal/v1/services/ID/resume
@@ -19,9 +19,9 @@ POST /shoal/v1/apps/APP/edit           Source -> lines of DeployEvent
 POST /shoal/v1/apps/APP/verify         lines of DeployEvent: waits until the app answers
 GET  /shoal/v1/apps/APP/versions/N/preview    the Preview of a rollback
 
-The first six need no version, and do the same to each service that `?also=` names. A source
-is the kept files, for a service those of its app; with `?generated=1` it is made from specs.
-`edit` includes `verify`; both take `?timeout=SECONDS`, as `shoal deploy` does.
+The first six need no version, and also apply to each service named by `?also=`. A source is the
+stored Compose files (for a service, those of its app); with `?generated=1` it is generated from
+the specs. `edit` includes `verify`; both take `?timeout=SECONDS`, like `shoal deploy`.
 """
 
 import re
@@ -39,10 +39,10 @@ SERVICES_PATH = "/shoal/v1/services"
 
 
 class ServiceChange(SwarmJSON, frozen=True, kw_only=True):
-    """What to set; the rest of the spec stays.
+    """A partial update of a service; unset fields keep their values.
 
-    Amounts are written as in the flags of `docker service update`. The login is for the image's
-    registry, and `new_port` replaces the published `port`.
+    Amounts use the format of the `docker service update` flags. The credentials are for the
+    image's registry, and `new_port` replaces the published `port`.
     """
 
     replicas: int | None = None
@@ -57,7 +57,7 @@ class ServiceChange(SwarmJSON, frozen=True, kw_only=True):
 
 
 class SecretChange(SwarmJSON, frozen=True, kw_only=True):
-    """Gives the service a new secret with `value`, in the place of its secret `name`."""
+    """Replaces the service's secret `name` with a new secret that contains `value`."""
 
     name: str
     value: str
@@ -70,11 +70,11 @@ def successor_name(secret: str, taken: Container[str]) -> str:
 
 
 class Source(FullJSON, frozen=True, kw_only=True):
-    """A Compose file. An edit is refused if the specs have changed since `base` was read.
+    """A Compose file in the editor. An edit is rejected if the specs changed since `base`.
 
     Attributes:
-        name: of the file as people wrote it; empty if `text` is generated from the specs.
-        others: the project's further Compose files, by name.
+        name: the original file name; empty if `text` is generated from the specs.
+        others: the project's other Compose files, by name.
         variables: the values that the files' variables had at the deploy. Not editable.
         notices: how the services have changed since the files were written.
     """
@@ -88,7 +88,7 @@ class Source(FullJSON, frozen=True, kw_only=True):
 
 
 class SpecVersion(FullJSON, frozen=True, kw_only=True):
-    """A kept spec of a service; `changes` names the fields that differ from the one before."""
+    """A stored spec version of a service; `changes` lists the fields that it changed."""
 
     version: int
     current: bool
@@ -100,9 +100,9 @@ class Preview(FullJSON, frozen=True, kw_only=True):
     """What an edit or a rollback would do.
 
     Attributes:
-        difference: lines of a unified diff, which begin with ` `, `-`, `+` or `@`.
-        requests: carry it out, in this order; none if nothing would change.
-        verify: to send after them, for the verdict that they do not give themselves.
+        difference: the lines of a unified diff, starting with ` `, `-`, `+` or `@`.
+        requests: the requests that apply it, in order; none if nothing would change.
+        verify: a request to send afterwards to get the verdict, if they do not return one.
     """
 
     difference: tuple[str, ...]

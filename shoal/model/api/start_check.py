@@ -9,11 +9,11 @@ from shoal.model.formats.json_names import SwarmJSON
 
 START_CHECK_PATH = "/shoal/start-check"
 MAX_PORTS = 64
-"""In one request."""
+"""The maximum number of ports in one request."""
 
 
 class NodePort(msgspec.Struct, frozen=True, array_like=True):
-    """A port to publish. An empty `address` stands for all of them."""
+    """A port to publish. An empty `address` means all IP addresses."""
 
     number: int
     protocol: Literal["tcp", "udp", "sctp"]
@@ -21,7 +21,7 @@ class NodePort(msgspec.Struct, frozen=True, array_like=True):
 
 
 class NodeNeeds(SwarmJSON, frozen=True, kw_only=True):
-    """What a task needs of its node, and the scheduler does not know.
+    """A task's requirements that only the node can check, not the scheduler.
 
     Attributes:
         interfaces: the parents of its macvlan and ipvlan networks.

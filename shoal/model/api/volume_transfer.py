@@ -1,4 +1,4 @@
-"""Backing up, restoring and moving volumes: routes, their bodies, and the stored hold."""
+"""API paths and types for volume backup, restore and move, and the stored volume hold."""
 
 from collections.abc import Mapping
 from datetime import datetime, timedelta
@@ -11,7 +11,7 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject
 
 VOLUME_PATH = f"/shoal/{API_VERSION}/volume"
-"""With `?name=`; `&node=` leads to another host. So do `ARCHIVE_PATH` and `USE_PATH`."""
+"""Takes `?name=`, and `&node=` for another node, like `ARCHIVE_PATH` and `USE_PATH`."""
 ARCHIVE_PATH = f"{VOLUME_PATH}/archive"
 PLACES_PATH = f"{VOLUME_PATH}/places"
 USE_PATH = f"{VOLUME_PATH}/use"
@@ -30,7 +30,7 @@ class VolumeUser(FullJSON, frozen=True, kw_only=True):
 
 
 class VolumeUse(FullJSON, frozen=True, kw_only=True):
-    """A volume as its host sees it.
+    """The state of a volume on one node.
 
     `disk_used`: the bytes in use on its file system, a quick upper estimate of its size.
     """
@@ -43,10 +43,10 @@ class VolumeUse(FullJSON, frozen=True, kw_only=True):
 
 
 class VolumePlace(FullJSON, frozen=True, kw_only=True):
-    """A host that has a volume. `waiting` says why tasks that belong there do not run yet.
+    """A node that has a volume. `waiting` explains why its tasks are not running yet.
 
-    `is_starting`: they only get their images, or wait for their health checks.
-    `anonymous`: the anonymous volumes that its services keep on this host.
+    `is_starting`: the tasks are only pulling images or waiting for health checks. `anonymous`:
+    the anonymous volumes that its services keep on this node.
     """
 
     node_id: str
@@ -60,9 +60,9 @@ class VolumePlace(FullJSON, frozen=True, kw_only=True):
 
 
 class RestoreTarget(FullJSON, frozen=True, kw_only=True):
-    """Where to restore a volume whose node is down or removed; empty if that is not the case.
+    """The node on which to restore a volume whose node is down or removed; otherwise empty.
 
-    `obstacle` says why the volume's services cannot start there yet.
+    `obstacle` explains why the volume's services cannot start there yet.
     """
 
     node_id: str = ""
@@ -79,7 +79,7 @@ class HoldRequest(SwarmJSON, frozen=True, kw_only=True):
 
 
 class HoldStatus(FullJSON, frozen=True, kw_only=True):
-    """The answer to creating and renewing a hold.
+    """The response to creating or renewing a hold.
 
     `stop_seconds`: how long the tasks that still use the volumes may take to stop.
     """
@@ -90,10 +90,10 @@ class HoldStatus(FullJSON, frozen=True, kw_only=True):
 
 
 class VolumeHold(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Keeps tasks away from volumes while they are copied.
+    """A lock that keeps tasks from using volumes while they are copied.
 
-    It ends by itself `until`, so that services start again if its client dies. `stopped`: the
-    leader has seen that no task uses the volumes any more.
+    It expires at `until`, so that services restart if its client dies. `stopped`: the leader
+    has confirmed that no task uses the volumes.
     """
 
     table = "volume-hold"

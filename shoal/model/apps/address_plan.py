@@ -1,4 +1,4 @@
-"""What a deploy has decided about an app's addresses on networks with a chosen subnet. Pure."""
+"""The IP address plan of an app on networks with a user-defined subnet. Pure."""
 
 from collections.abc import Mapping
 
@@ -8,11 +8,11 @@ from shoal.model.objects import KeyedObject
 
 
 class AddressPlan(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Its name is the app's. It is written before the first service of a deploy.
+    """An app's address plan, keyed by app name. A deploy writes it before the first service.
 
     Attributes:
-        reserved: by network id, the fixed addresses of the project's services, also of those
-            that do not exist yet.
+        reserved: the static IP addresses of the project's services by network id, including
+            services that do not exist yet.
         without_virtual_ips: ids of the networks that are too small for the app's virtual IPs.
     """
 

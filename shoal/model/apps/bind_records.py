@@ -1,4 +1,4 @@
-"""What managers store about the binds of an app's folder. Pure."""
+"""Stored records for bind mounts of an app's project folder. Pure."""
 
 from collections.abc import Mapping
 
@@ -8,19 +8,19 @@ from shoal.model.objects import KeyedObject
 
 
 class BindVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The volume that stands for a path. For a file, it holds that file under its base name."""
+    """The volume that backs a bind path. A single file is stored under its base name."""
 
     name: str
     is_file: bool = False
 
 
 class AppBinds(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Its name is the app's. Like the volumes, it outlives the app.
+    """An app's bind volumes, keyed by app name. Like the volumes, it outlives the app.
 
     Attributes:
         volumes: by path in the project.
-        admin_images: the images of files that admins have uploaded. The content digest in an
-            image's name is only the uploader's claim, so privileged services reuse no other.
+        admin_images: the file images that admins have uploaded. The content digest in an
+            image's name is not verified, so privileged services reuse only these.
     """
 
     table = "app-binds"

@@ -1,4 +1,4 @@
-"""Compose files as people wrote them, which managers keep for the dashboard's editor. Pure."""
+"""The original Compose files, which managers store for the dashboard's editor. Pure."""
 
 from collections.abc import Mapping
 
@@ -11,21 +11,21 @@ from shoal.model.objects import KeyedObject
 
 MAX_BYTES = 512 << 10
 NOT_KEPT = "(not kept)"
-"""Stands in the place of a secret's content, and of files other than Compose files."""
+"""The placeholder for a secret's content, and for files other than Compose files."""
 PROGRAMS = (b"#!", b"\x7fELF")
-"""A mounted file that begins so is executable."""
+"""A mounted file that starts with one of these is executable."""
 
 
 class WrittenProject(SwarmJSON, frozen=True, kw_only=True):
-    """What it takes to load a project again without its folder. It has no secret's content.
+    """The data needed to reload a project without its folder. Contains no secret content.
 
     Attributes:
-        directory: where it was; the names of files are relative to it.
+        directory: the project's original directory; file names are relative to it.
         merged: the names of the files that are merged, in their order.
         texts: by name, these files and those that they include or extend.
         env_files: by name, files of variables and labels, with only the values that are in use.
-        variables: those of the shell and `.env` that are in use.
-        stand_ins: for `DeployRequest.files`.
+        variables: the variables from the shell and `.env` that are in use.
+        stand_ins: placeholders for `DeployRequest.files`.
     """
 
     directory: str = "/"
@@ -37,14 +37,14 @@ class WrittenProject(SwarmJSON, frozen=True, kw_only=True):
     stand_ins: Mapping[str, bytes] = field(default_factory=dict)
 
     def encoded(self) -> bytes:
-        """Return it as JSON, or raise that it is too large to keep."""
+        """Encode as JSON; raise InvalidArgument if it is too large to store."""
         if len(data := msgspec.json.encode(self)) > MAX_BYTES:
             raise InvalidArgument(f"the files are larger than {MAX_BYTES >> 10} KiB together")
         return data
 
 
 class ComposeFiles(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """An encrypted `WrittenProject`; its name is its owner."""
+    """An encrypted `WrittenProject`, keyed by the app or service that owns it."""
 
     table = "compose-files"
 
@@ -60,5 +60,5 @@ def service_owner(identity: str) -> str:
 
 
 def stand_in(content: bytes) -> bytes:
-    """Return what gives the same spec as a mounted file with this content."""
+    """Return a placeholder that yields the same spec as this file content."""
     return (PROGRAMS[0] if content.startswith(PROGRAMS) else b"") + NOT_KEPT.encode()

@@ -1,7 +1,7 @@
 """The cluster-wide names of an app's services, networks, secrets, configs and images. Pure.
 
-Compose accepts names that a cluster does not: too long ones, or with `_` at an end. Such a name
-is cut and gets a hash of the full name. A valid name never changes.
+Compose accepts names that a cluster does not: too long, or with `_` at either end. Such a name
+is truncated and gets a hash of the full name. A valid name never changes.
 """
 
 import hashlib

@@ -4,11 +4,11 @@ from shoal.model.objects import KeyedObject
 
 
 class NetworkDemand(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Its name is the network's id. The allocator deletes it when it has acted on it.
+    """A request for more addresses, keyed by network id. The allocator deletes it when done.
 
     Attributes:
-        addresses: how many IPv4 addresses the network should have in all.
-        extends: the network has a subnet, and all nodes can handle a further one.
+        addresses: the total number of IPv4 addresses that the network should have.
+        extends: the network already has a subnet, and all nodes support an additional one.
     """
 
     table = "network-demand"

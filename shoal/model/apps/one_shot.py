@@ -1,4 +1,4 @@
-"""Services without a restart policy that turned out to run once, and became jobs. Pure."""
+"""Services without a restart policy that exited once and were converted to jobs. Pure."""
 
 from msgspec.structs import replace
 
@@ -21,7 +21,7 @@ def job_mode(mode: ServiceMode) -> ServiceMode:
 
 
 def may_run_once(spec: ServiceSpec) -> bool:
-    """Whether the spec leaves open if the service should keep running."""
+    """Whether a service has no restart policy, so it may turn out to be a job."""
     return spec.task_template.restart_policy is None and not is_job(spec)
 
 
@@ -44,5 +44,5 @@ def as_one_shot(spec: ServiceSpec) -> ServiceSpec:
 
 
 def keeping_one_shot(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """Return a project's spec as a job if the service became one, and still has no policy."""
+    """Keep a converted service a job on redeploy, unless it now has a restart policy."""
     return as_one_shot(spec) if is_one_shot(present) and may_run_once(spec) else spec

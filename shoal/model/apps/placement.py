@@ -1,6 +1,6 @@
-"""Where the tasks of an app of `shoal deploy` run: what its last deploy has found and chosen.
+"""The node placement that `shoal deploy` has chosen for an app's tasks.
 
-It is no part of the services' specs, so that a change restarts no task.
+It is stored outside the service specs, so that a change restarts no task.
 """
 
 from collections.abc import Mapping
@@ -29,10 +29,10 @@ class PathRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
     """One host path or device of one service.
 
     Attributes:
-        nodes: the host names of the nodes that have it, or on which it is to be created. A
-            pinned path has one; none until a task starts, if no node could be asked.
-        lacking: nodes that get no task. One that joins later is in neither list: it gets a
-            task only if `nodes` cannot, and never creates the path.
+        nodes: the hostnames of the nodes that have the path, or on which it will be created. A
+            pinned path has one, or none until a task starts if no node could be queried.
+        lacking: nodes that get no task. A node that joins later is in neither list: it gets a
+            task only if `nodes` cannot take it, and never creates the path.
         create: a missing directory is created on `nodes`; with `PER_NODE` on any node.
         must_exist: the project has `create_host_path: false`.
     """
@@ -46,14 +46,14 @@ class PathRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
 
 
 class NodeGroup(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """Services that run on one node.
+    """Services that must run on the same node.
 
     Attributes:
         linked: the members that share a volume or a pinned path with another one.
         is_settled: the node has a task or data of the group. Until then it is only preferred.
-        is_preference: the node is never more than preferred.
-        left: the node from which the services moved while it was down or drained. A deploy
-            that replaces their tasks brings loopback ports back to it.
+        is_preference: the node always stays a preference, never a requirement.
+        left: the node from which the services moved while it was down or drained. A deploy that
+            replaces their tasks moves loopback ports back to it.
     """
 
     services: tuple[str, ...]
@@ -65,12 +65,12 @@ class NodeGroup(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
 
 
 class AppPlacement(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Under the app's name. Services go by their full names.
+    """An app's placement, keyed by app name. Services have their full names.
 
     Attributes:
         paths: by service. Pins outlive their mounts and services, for rollbacks.
         planned_at: when a deploy last changed the record.
-        is_removed: the app is gone; only its pins are left, for a later deploy.
+        is_removed: the app was removed; only its pins are kept, for a later deploy.
     """
 
     table = "app-placement"

@@ -1,6 +1,6 @@
-"""Bind mounts of the project's folder: requests, and how service specs carry them. Pure.
+"""Bind mounts of the project folder: API types, and their form in service specs. Pure.
 
-Hosts do not have the folder. A read-only bind becomes the mount of an image that holds the
+Nodes do not have the folder. A read-only bind becomes the mount of an image that holds the
 files. A writable bind becomes a volume, which the agent seeds from such images before a task
 starts.
 
@@ -30,7 +30,9 @@ CONTENT_ROOT = "files"
 """The only top-level entry of an image: the file or directory to mount, or a volume's root."""
 
 CONTAINER_USER = 0x7FFF_FFFE
-"""As uid and gid in a volume's seed: the container's user. Docker Desktop ignores owners."""
+"""A uid and gid in a volume's seed that means the container's user. Docker Desktop ignores
+owners.
+"""
 
 PATH_LABEL = "io.shoal.bind.path"
 TRACKED_LABEL = "io.shoal.bind.tracked"
@@ -44,7 +46,7 @@ _MANIFEST_DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 
 
 class PathKind(StrEnum):
-    """What the project's folder has at the source of a bind."""
+    """The type of a bind's source in the project folder."""
 
     MISSING = "missing"
     DIRECTORY = "directory"
@@ -52,11 +54,11 @@ class PathKind(StrEnum):
 
 
 class Content(SwarmJSON, frozen=True, kw_only=True):
-    """Files that travel as one image.
+    """A set of files that is uploaded as one image.
 
     Attributes:
         digest: SHA-256, in hex, of names, modes and contents; not of modification times.
-        image: the answer to the upload. Empty in a plan, and if the digest is `known`.
+        image: the name returned by the upload. Empty in a plan, and if the digest is `known`.
     """
 
     digest: str
@@ -70,8 +72,8 @@ class LocalBind(SwarmJSON, frozen=True, kw_only=True):
 
     Attributes:
         kind: a `PathKind`.
-        tracked: of a read-only root, all of it. Of a volume, the root directory and the files
-            that Git tracks; None if the path is missing.
+        tracked: for a read-only root, all its files. For a volume, the root directory and the
+            files that Git tracks; None if the path is missing.
         untracked: the other files of a volume. None if there are none, or if `is_written`.
         is_written: as in the `BindRoot`, so the manager knows why `untracked` is None.
     """
@@ -87,9 +89,9 @@ class BindRoot(FullJSON, frozen=True, kw_only=True):
 
     Attributes:
         path: relative to the project's folder and normalized: `.`, `./data` or `../shared`.
-        volume: the volume that stands for it; empty for a read-only bind.
-        excluded: paths below it, relative to it, that are volumes of their own. Only an empty
-            mount point is sent for each.
+        volume: the volume that backs it; empty for a read-only bind.
+        excluded: relative paths below it that are separate volumes. Only an empty mount point
+            is sent for each.
         is_new: no node has the volume yet.
         is_written: the app has written to the volume, so untracked files are left out.
         known: digests of contents that need no upload.
@@ -110,13 +112,13 @@ class UploadedFiles(FullJSON, frozen=True, kw_only=True):
 
 
 class SeedState(FullJSON, frozen=True, kw_only=True):
-    """How a volume on one host relates to the files that deploys have put there.
+    """How a volume on one node differs from the files that deploys have seeded it with.
 
     Attributes:
-        is_written: it has, or had, anything else.
-        applied: the content digests of the seed that it got last.
+        is_written: the app has written to it.
+        applied: the content digests of its latest seed.
         changed: the first seeded files that the app has changed or deleted.
-        left_out: the first files that the last seeding did not write, to keep the app's.
+        left_out: the first files that the last seeding skipped, to keep the app's versions.
     """
 
     exists: bool = False
@@ -146,7 +148,7 @@ def is_upload_name(name: str) -> bool:
 
 
 def is_uploaded(image: str) -> bool:
-    """Whether this has the form of `UploadedFiles.image`: its digest alone identifies it."""
+    """Whether this is an uploaded image reference, identified by its digest alone."""
     name, _, digest = image.partition("@")
     return is_upload_name(name) and _MANIFEST_DIGEST.fullmatch(digest) is not None
 
@@ -178,5 +180,5 @@ def file_images(spec: ServiceSpec) -> Iterator[str]:
 
 
 def bind_path(mount: Mount) -> str:
-    """Return the path in the project that a volume stands for; empty for other mounts."""
+    """Return the project path that a volume backs; empty for other mounts."""
     return mount.volume_options.labels.get(PATH_LABEL, "") if mount.volume_options else ""

@@ -1,4 +1,4 @@
-"""What managers store about an app beside its versions: its origin and manual edits. Pure."""
+"""Stored records of an app besides its versions: its origin and manual edits. Pure."""
 
 from datetime import datetime
 
@@ -12,8 +12,8 @@ class ProjectOrigin(SwarmJSON, frozen=True, kw_only=True):
     """Where a project is on the client's machine.
 
     Attributes:
-        repository: its Git remote without scheme and login, and its path in the checkout. It is
-            the same in every clone, and empty outside of one.
+        repository: its Git remote without scheme and credentials, and its path in the checkout.
+            It is the same in every clone, and empty outside a repository.
     """
 
     directory: str
@@ -30,7 +30,7 @@ class ProjectOrigin(SwarmJSON, frozen=True, kw_only=True):
 
 
 class AppOrigin(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The project of an app's last `shoal deploy`; its name is the app's."""
+    """The project of an app's last `shoal deploy`, keyed by app name."""
 
     table = "app-origin"
 
@@ -58,7 +58,7 @@ class ManualEdit(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class AppEdits(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The manual edits of an app, the oldest first; its name is the app's."""
+    """The manual edits of an app, oldest first, keyed by app name."""
 
     table = "app-edits"
 

@@ -1,6 +1,7 @@
-"""Risky changes: accepted changes that may lose, share or swap data, or undo an edit. Pure.
+"""Risky changes: valid changes that may lose, share or swap data, or undo an edit. Pure.
 
-Managers compute them. Plans, previews and forecasts list them, and clients ask their users.
+Managers compute them. Plans, previews and forecasts list them, and clients ask for
+confirmation.
 """
 
 import posixpath
@@ -20,7 +21,7 @@ from shoal.model.volumes.local_volumes import volume_mounts
 
 
 class RiskKind(StrEnum):
-    """The kinds of risky changes. Clients must accept further ones."""
+    """The kinds of risky changes. Clients must accept unknown kinds."""
 
     OTHER_PROJECT = "other-project"
     IMAGE_CHANGED = "image-changed"
@@ -37,7 +38,7 @@ class RiskyChange(FullJSON, frozen=True, kw_only=True):
     Attributes:
         kind: a `RiskKind`.
         service: its name in the project; empty if the risk concerns the whole app.
-        message: what would happen, and how to avoid it. It has no value that may be secret.
+        message: what would happen, and how to avoid it. It never contains secret values.
     """
 
     kind: str
@@ -57,7 +58,7 @@ def service_risk(kind: RiskKind, spec: ServiceSpec, text: str) -> RiskyChange:
 def update_risks(
     before: ServiceSpec, after: ServiceSpec, adopted: Collection[str] = ()
 ) -> list[RiskyChange]:
-    """Return the risks of an update; the service keeps anonymous volumes at `adopted` paths."""
+    """Return an update's risks. `adopted` are the paths of kept anonymous volumes."""
     detached = (*_mounts(before, after, adopted), *_lost_adoption(before, after, adopted))
     return [
         *(
@@ -107,7 +108,7 @@ def _lost_adoption(
 def _mounts(before: ServiceSpec, after: ServiceSpec, adopted: Collection[str]) -> Iterator[str]:
     # A path that the spec does not list is a VOLUME of the image, which stays.
     staying = [path for path in adopted if path in _paths(after) or path not in _paths(before)]
-    # The label that declares data expendable counts only in the spec that wrote the data.
+    # The label that marks data as expendable counts only in the spec that wrote the data.
     mounted = data_mounts(replace(after, labels={}), staying, read_only=True)
     for path, storage in data_mounts(before, adopted).items():
         if mounted.get(path) == storage:

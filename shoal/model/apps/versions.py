@@ -12,13 +12,13 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
 
 ENGINE_API = "docker"
-"""The source of the versions that clients of the Engine API make."""
+"""The `source` of versions created through the Engine API."""
 SHOAL_DEPLOY = "shoal deploy"
-"""The source of the versions that a deploy of a project makes."""
+"""The `source` of versions created by `shoal deploy`."""
 
 
 class VersionState(StrEnum):
-    """How the deploy of a version ended. It stays unfinished if its client or manager died."""
+    """The outcome of a version's deploy. It stays unfinished if its client or manager died."""
 
     DEPLOYED = "deployed"
     UNFINISHED = "unfinished"
@@ -27,15 +27,15 @@ class VersionState(StrEnum):
 
 
 class AppVersion(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """All services of an app, as a deploy wanted them; its name is `<app>/<number>`.
+    """A snapshot of an app's services as deployed, keyed by `<app>/<number>`.
 
     Attributes:
-        source: what made it, in words for users.
-        restores: the version that a rollback made it from; else 0.
-        changes: how it differs from what ran before it, in words for users.
+        source: what created it, as shown to users.
+        restores: for a rollback, the version that it restores; otherwise 0.
+        changes: how it differs from the previous state, as shown to users.
         services: by their full names; with images by digest, secrets and configs by id.
         networks: the networks of the services by id, to create them again for a rollback.
-        depends_on: by service, those that it waits for, each with Compose's condition.
+        depends_on: each service's dependencies, with their Compose conditions.
     """
 
     table = "app-version"
@@ -65,5 +65,5 @@ def short_name(spec: ServiceSpec) -> str:
 
 
 def has_shortened_name(spec: ServiceSpec) -> bool:
-    """Whether the service is not named `APP_KEY`, because that is no valid name."""
+    """Whether the service's name was shortened because `APP_KEY` is not valid."""
     return KEY_LABEL in spec.labels and not spec.name.endswith(short_name(spec))

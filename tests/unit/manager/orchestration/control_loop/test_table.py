@@ -158,7 +158,7 @@ def test_a_new_leader_looks_at_everything() -> None:
 
 
 def test_events_are_about_something() -> None:
-    with pytest.raises(ValueError, match="about something"):
+    with pytest.raises(ValueError, match="needs an object"):
         _ = Event().object
     assert isinstance(Event(before=make_task()).object, Task)
     assert isinstance(Event(before=make_task(), after=make_node()).object, Node)
