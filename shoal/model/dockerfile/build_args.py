@@ -1,11 +1,11 @@
-"""Build arguments: those that ARG declares, with the values that `--build-arg` gives them.
+"""Build arguments: ARG declarations and their `--build-arg` values.
 
 An ARG is valid from its line to the end of its stage. An ARG before the first FROM is global:
 its value is the default for stages that declare the same name without one. No I/O, but not
 stateless: it records which arguments were declared.
 
-For BuildKit's clients, there are automatic global arguments, such as TARGETARCH, and of an ARG
-and an ENV with the same name, the later one counts. For others, ENV always does.
+BuildKit clients also get automatic global arguments, such as TARGETARCH, and if an ARG and an
+ENV share a name, the later one wins. For classic clients, ENV always wins.
 """
 
 from collections.abc import Iterable, Mapping
@@ -29,8 +29,8 @@ class BuildArgs:
     """The build arguments of one stage, together with the global ones.
 
     Args:
-        given_values: those of `--build-arg`.
-        automatic: the automatic ones of BuildKit; None for a client of the classic protocol.
+        given_values: the values from `--build-arg`.
+        automatic: BuildKit's automatic arguments; None for a classic client.
 
     Attributes:
         expander: shared by all stages of a build.
@@ -60,8 +60,8 @@ class BuildArgs:
     ) -> Instruction:
         """Return the instruction with its variables replaced.
 
-        Of BuildKit's ARG, each default sees the arguments before it, and none is looked at
-        that `--build-arg` replaces.
+        In a BuildKit ARG, each default can use the arguments before it, and a default that
+        `--build-arg` overrides is not evaluated.
         """
         if self._automatic is None or instruction.name != "ARG":
             return expand_variables(instruction, variables, escape, self.expander)
@@ -77,7 +77,7 @@ class BuildArgs:
         return replace(instruction, pairs=tuple(pairs))
 
     def apply(self, instruction: Instruction) -> None:
-        """Take note of an instruction, if it is an ARG or an ENV."""
+        """Record an ARG or ENV instruction; ignore others."""
         if instruction.name == "ARG":
             self.declare(instruction.pairs)
         elif instruction.name == "ENV":
@@ -90,20 +90,20 @@ class BuildArgs:
             self._used.add(pair.name)
 
     def declare_global(self, pairs: Iterable[Pair]) -> None:
-        """Add the arguments of an ARG that stands before the first FROM."""
+        """Add the arguments of an ARG before the first FROM."""
         declared = tuple(pairs)
         self.declare(declared)
         self._global |= {pair.name: pair.value for pair in declared}
 
     def variables(self, image_variables: Mapping[str, str]) -> dict[str, str]:
-        """Return what instructions see: these arguments and the environment of the image."""
+        """Return the variables for instructions: the arguments and the image's environment."""
         if self._automatic is None:
             return {**self.values(), **image_variables}
         declared = {n: value for n, value in self.values().items() if n in self._declared}
         return {**self.values(), **image_variables, **declared}
 
     def set_by_env(self, pairs: Iterable[Pair]) -> None:
-        """Take note of an ENV, which replaces the arguments of the same names."""
+        """Record an ENV, which overrides arguments of the same names."""
         if self._automatic is not None:
             for pair in pairs:
                 self._declared.pop(pair.name, None)
@@ -117,7 +117,7 @@ class BuildArgs:
         return self._values(self._declared)
 
     def environment(self, image_env: Iterable[str]) -> tuple[str, ...]:
-        """Return the arguments as `name=value`, without those that the image's ENV replaces."""
+        """Return the arguments as `name=value`, except those that ENV overrides."""
         names_in_image = {entry.partition("=")[0] for entry in image_env}
         if self._automatic is not None:
             names_in_image -= self._declared.keys()
@@ -138,7 +138,7 @@ class BuildArgs:
         )
 
     def unused(self) -> list[str]:
-        """Return the names that `--build-arg` gives and no ARG declares."""
+        """Return the `--build-arg` names that no ARG declares."""
         return sorted(set(self._given_values) - self._used - PROXY_ARGS)
 
     def _values(self, defaults: Mapping[str, str | None]) -> dict[str, str]:

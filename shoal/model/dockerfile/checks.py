@@ -1,7 +1,7 @@
-"""Build checks: warnings about Dockerfiles that build, but maybe not as meant. Pure.
+"""Build checks: warnings about likely mistakes in valid Dockerfiles. Pure.
 
-The rules have the names that Docker documents for them, so that `# check=skip=...` works as it
-is written. Not here are CopyIgnoredFile, InvalidBaseImagePlatform, InvalidDefaultArgInFrom,
+The rules use Docker's documented names, so that `# check=skip=...` works unchanged. Not
+implemented: CopyIgnoredFile, InvalidBaseImagePlatform, InvalidDefaultArgInFrom,
 InvalidDefinitionDescription and UndefinedVar.
 """
 
@@ -26,7 +26,7 @@ _AUTOMATIC = re.compile(r"(?:BUILD|TARGET)(?:PLATFORM|OS|OSVERSION|ARCH|VARIANT)
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """What one rule says about a line."""
+    """One rule's warning about a line."""
 
     rule: str
     line: int
@@ -38,21 +38,25 @@ class Finding(msgspec.Struct, frozen=True):
 
 
 def find(dockerfile: Dockerfile) -> list[Finding]:
-    """Return what the rules say, in the order of the lines."""
+    """Run all checks and return the findings in line order."""
     found = [*_keyword_case(dockerfile), *_stage_names(dockerfile.stages)]
-    declared = {pair.name for each in dockerfile.global_args for pair in each.pairs}
-    for each in dockerfile.global_args:
-        found += _secrets(each)
+    declared = {
+        pair.name for instruction in dockerfile.global_args for pair in instruction.pairs
+    }
+    for instruction in dockerfile.global_args:
+        found += _secrets(instruction)
     for stage in dockerfile.stages:
         found += _from(stage, declared)
-        found += [one for rule in _STAGE_RULES for one in rule(stage.steps)]
-        found += [one for step in stage.steps for rule in _STEP_RULES for one in rule(step)]
+        found += [finding for rule in _STAGE_RULES for finding in rule(stage.steps)]
+        found += [
+            finding for step in stage.steps for rule in _STEP_RULES for finding in rule(step)
+        ]
     return sorted(found, key=lambda each: each.line)
 
 
 def _keyword_case(dockerfile: Dockerfile) -> Iterator[Finding]:
     steps = [
-        each for stage in dockerfile.stages for each in (stage.from_instruction, *stage.steps)
+        step for stage in dockerfile.stages for step in (stage.from_instruction, *stage.steps)
     ]
     keywords = [(step.text.split()[0], step.number) for step in steps if step.number]
     lower = sum(word.islower() for word, _ in keywords)
@@ -77,9 +81,11 @@ def _stage_names(stages: Sequence[Stage]) -> Iterator[Finding]:
             text = f"{written[0]} and {written[-2]} should have the same case"
             yield Finding("FromAsCasing", number, text)
         if stage.name in _RESERVED_NAMES:
-            yield Finding("ReservedStageName", number, f"{stage.name} has a meaning of its own")
+            yield Finding("ReservedStageName", number, f"{stage.name} is a reserved name")
         if stage.name in seen:
-            text = f"there is another stage {stage.name}; the last one before a use counts"
+            text = (
+                f"there is another stage {stage.name}; a reference uses the last one before it"
+            )
             yield Finding("DuplicateStageName", number, text)
         seen.add(stage.name)
 
@@ -92,7 +98,7 @@ def _from(stage: Stage, declared: set[str]) -> Iterator[Finding]:
             text = f"{name} is not declared before the first FROM"
             yield Finding("UndefinedArgInFrom", number, text)
     if platform in {"$TARGETPLATFORM", "${TARGETPLATFORM}"}:
-        text = f"--platform={platform} is what a FROM has anyway"
+        text = f"--platform={platform} is already the default for FROM"
         yield Finding("RedundantTargetPlatform", number, text)
     if (
         platform
@@ -116,7 +122,7 @@ def _relative_directory(steps: Sequence[Instruction]) -> Iterator[Finding]:
     for step in steps:
         if step.name == "WORKDIR":
             if not step.words[0].startswith(("/", "$")):
-                text = f"where {step.words[0]} is depends on the base image"
+                text = f"the relative path {step.words[0]} depends on the base image"
                 yield Finding("WorkdirRelativePath", step.number, text)
             return
 
@@ -127,7 +133,8 @@ def _shell_form(steps: Sequence[Instruction]) -> Iterator[Finding]:
             return
         if step.name in {"CMD", "ENTRYPOINT"} and step.words and not step.is_list:
             text = (
-                f"the shell that runs this {step.name} keeps signals from it: use a JSON array"
+                f"the shell that runs this {step.name} does not forward signals: use a JSON"
+                " array"
             )
             yield Finding("JSONArgsRecommended", step.number, text)
 

@@ -36,7 +36,7 @@ class StageState(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         author: of the image, from MAINTAINER.
-        is_cmd_set: this stage has a CMD of its own.
+        is_cmd_set: this stage sets its own CMD.
         history_text: the last instruction as the image history shows it.
     """
 
@@ -84,7 +84,8 @@ def expand_variables(
             for name, value in instruction.flags.items()
         },
         documents=tuple(
-            _expand_document(each, variables, expander) for each in instruction.documents
+            _expand_document(document, variables, expander)
+            for document in instruction.documents
         ),
     )
 
@@ -115,7 +116,7 @@ def command_line(config: ContainerConfig, instruction: Instruction) -> tuple[str
 
 
 def set_environment(config: ContainerConfig, pairs: Iterable[Pair]) -> ContainerConfig:
-    """Set variables. One that is there already keeps its position."""
+    """Set variables. An existing one keeps its position."""
     entries = {entry.partition("=")[0]: entry for entry in config.env or ()}
     entries |= {pair.name: f"{pair.name}={pair.value or ''}" for pair in pairs}
     return replace(config, env=tuple(entries.values()))
@@ -130,7 +131,7 @@ def resolve_path(directory: str, wanted: str) -> str:
 def working_directory(config: ContainerConfig, wanted: str) -> str:
     """Return the absolute path; a relative one is resolved against the current WORKDIR."""
     if not wanted:
-        raise InvalidArgument("WORKDIR names no directory: what is behind it is empty")
+        raise InvalidArgument("WORKDIR names no directory: its argument is empty")
     return resolve_path(config.working_dir, wanted)
 
 
@@ -168,7 +169,7 @@ def _entrypoint(state: StageState, instruction: Instruction) -> StageState:
 def _expose(state: StageState, instruction: Instruction) -> StageState:
     ports = dict(state.config.exposed_ports)
     for text in instruction.words:
-        match = _PORT.fullmatch(text.rpartition(":")[2])  # Docker, too, drops a host's port
+        match = _PORT.fullmatch(text.rpartition(":")[2])  # like Docker, drop a host port
         first = int(match[1]) if match else 0
         last = int(match[2] or first) if match else 0
         protocol = (match[3] or "tcp").lower() if match else ""

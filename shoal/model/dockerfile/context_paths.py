@@ -1,4 +1,4 @@
-"""Which paths of the build context a Dockerfile reads: only those have to travel. Pure."""
+"""Finds the build context paths that a Dockerfile reads, to upload only those. Pure."""
 
 import posixpath
 import re
@@ -20,7 +20,7 @@ _BEFORE_WILDCARD = re.compile(r"(?:[^/*?\[]*(?:/+|$))*")
 
 
 def context_paths(stages: Sequence[Stage], target: int) -> frozenset[str] | None:
-    """Return the absolute paths that a stage and those that it needs read from the context.
+    """Return the absolute context paths that a stage and its dependencies read.
 
     They may be patterns. Returns None if all of the context may be read, as with variables in
     paths or a mount of the whole context.
@@ -36,9 +36,9 @@ def context_paths(stages: Sequence[Stage], target: int) -> frozenset[str] | None
 
 
 def source_paths(instruction: Instruction) -> Iterator[str]:
-    """Yield the paths that hold the sources of a COPY or ADD, except those at URLs.
+    """Yield the paths that contain the sources of a COPY or ADD, except URLs.
 
-    They may be patterns, but only such as clients know: without `**` and escaped characters.
+    They may be patterns, but only ones that clients support: no `**` or escaped characters.
     """
     for path in instruction.words[:-1]:
         if "\\" in path:
@@ -51,12 +51,12 @@ def source_paths(instruction: Instruction) -> Iterator[str]:
 
 
 def absolute(path: str) -> str:
-    """Return a path in the context in the one form that all ways to write it have."""
+    """Normalize a context path to its absolute form."""
     return posixpath.normpath("/" + path.lstrip("/"))
 
 
 def needed_stages(stages: Sequence[Stage], target: int) -> set[int]:
-    """Return a stage and all that it may need."""
+    """Return a stage and all stages that it may depend on."""
     needed: set[int] = set()
     numbers: defaultdict[str, list[int]] = defaultdict(list)
     for number, stage in enumerate(stages):
@@ -68,14 +68,14 @@ def needed_stages(stages: Sequence[Stage], target: int) -> set[int]:
             continue
         needed.add(number)
         stage = stages[number]
-        if "$" in stage.image:  # it may be the name of any stage before
+        if "$" in stage.image:  # it may expand to any earlier stage
             waiting += range(all_before, number)
             all_before = max(all_before, number)
         names = [name.lower() for step in stage.steps for name in references(step)]
         others = [numbers[n][-1] if n and n in numbers else parse_integer(n) for n in names]
         bases = numbers.get(stage.image.lower(), ())
         others += bases[: bisect_left(bases, number)][-1:]
-        waiting += [each for each in others if each is not None and each < len(stages)]
+        waiting += [other for other in others if other is not None and other < len(stages)]
     return needed
 
 
@@ -87,8 +87,8 @@ def _paths(instruction: Instruction) -> Iterator[str]:
 
 
 def _mounted_path(fields: Mapping[str, str]) -> str | None:
-    """Return the path in the context that a mount shows, or None if it shows none."""
+    """Return the context path that a mount exposes, if any."""
     if "from" in fields or fields.get("type", "bind").lower() in _WITHOUT_CONTEXT:
         return None
     path = fields.get("source") or "/"
-    return "/" if _PATTERN.search(path) else path  # it is no pattern, but clients take it so
+    return "/" if _PATTERN.search(path) else path  # clients would treat it as a pattern

@@ -1,7 +1,7 @@
-"""Dockerfiles of BuildKit's clients, with `# syntax=` and `# check=` at their top. Pure.
+"""Handles the `# syntax=` and `# check=` directives for BuildKit clients. Pure.
 
-BuildKit runs the image that `# syntax=` names to read the Dockerfile. This builder knows one
-language, that of the image `docker/dockerfile` in its versions 1.x, and runs no other.
+BuildKit runs the frontend image named by `# syntax=`. This builder implements only the syntax
+of `docker/dockerfile` 1.x, and runs no frontend images.
 """
 
 import re
@@ -29,11 +29,11 @@ _BUILT_IN = re.compile(
 def parse_buildkit_dockerfile(
     text: str, name: str, build_args: Mapping[str, str | None]
 ) -> Dockerfile:
-    """Parse and check a Dockerfile; two of the build arguments replace its directives.
+    """Parse and check a Dockerfile. Two build arguments override its directives.
 
     Raises:
-        Unimplemented: it is in another language.
-        InvalidArgument: a line is wrong, or it wants to fail for what the checks say.
+        Unimplemented: it needs another frontend.
+        InvalidArgument: a line is invalid, or a check fails with `error=true`.
     """
     return _with_warnings(*_parse(text, name, build_args))
 
@@ -41,7 +41,7 @@ def parse_buildkit_dockerfile(
 def check_dockerfile(
     text: str, name: str, build_args: Mapping[str, str | None]
 ) -> list[checks.Finding]:
-    """Return what the checks say of a Dockerfile. Raises like a build if it is wrong."""
+    """Return a Dockerfile's check findings. Raises like a build if it is invalid."""
     return _findings(*_parse(text, name, build_args))
 
 
@@ -80,7 +80,7 @@ def _check_options(text: str) -> dict[str, str]:
 
 
 def _findings(dockerfile: Dockerfile, options: Mapping[str, str]) -> list[checks.Finding]:
-    """Return what the checks say, except skipped rules. The parser's warnings have no line."""
+    """Return the findings, except skipped rules. Parser warnings have no line."""
     skipped = {rule.strip() for rule in options.get("skip", "").split(",")}
     found = [
         checks.Finding(
@@ -89,14 +89,18 @@ def _findings(dockerfile: Dockerfile, options: Mapping[str, str]) -> list[checks
         for text in dockerfile.warnings
     ]
     found += checks.find(dockerfile)
-    kept = [each for each in found if not each.rule or skipped.isdisjoint((each.rule, "all"))]
+    kept = [
+        finding
+        for finding in found
+        if not finding.rule or skipped.isdisjoint((finding.rule, "all"))
+    ]
     return kept[:_MAX_WARNINGS]
 
 
 def _with_warnings(dockerfile: Dockerfile, options: Mapping[str, str]) -> Dockerfile:
-    """Return the Dockerfile with what the checks say."""
+    """Return the Dockerfile with the check findings as warnings."""
     found = _findings(dockerfile, options)
-    kept = [(each.rule, str(each) if each.line else each.text) for each in found]
+    kept = [(finding.rule, str(finding) if finding.line else finding.text) for finding in found]
     broken = [text for rule, text in kept if rule]
     if broken and parse_bool(options["error"]):
         raise InvalidArgument(f"the Dockerfile fails its checks: {'; '.join(broken)}")

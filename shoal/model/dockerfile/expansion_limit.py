@@ -1,4 +1,4 @@
-"""Limits the text that variables add to a whole Dockerfile: each line can multiply it."""
+"""Limits total variable expansion in a Dockerfile, since each line can multiply it."""
 
 from collections.abc import Mapping
 
@@ -9,9 +9,9 @@ _MAX_GROWTH = 8 << 20
 
 
 class Expander:
-    """Replaces variables like `words`, and counts the characters that this adds.
+    """Expands variables like `words`, and counts the added characters.
 
-    Its methods raise `InvalidArgument` once there are too many.
+    Its methods raise `InvalidArgument` once the limit is exceeded.
     """
 
     def __init__(self) -> None:

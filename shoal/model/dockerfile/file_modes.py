@@ -1,4 +1,4 @@
-"""File modes as `--chmod` takes them: `755`, or changes such as `u=rwX,go=rX`. Pure."""
+"""Parses `--chmod` modes: octal `755`, or symbolic `u=rwX,go=rX`. Pure."""
 
 import re
 
@@ -20,7 +20,7 @@ class ModeChange(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         affected: the bits that it may change.
         operator: `+`, `-` or `=`.
-        permissions: letters as of `chmod`.
+        permissions: `chmod` permission letters.
     """
 
     affected: int
@@ -29,14 +29,14 @@ class ModeChange(msgspec.Struct, frozen=True, array_like=True):
 
 
 class FileMode(msgspec.Struct, frozen=True, kw_only=True):
-    """The value of a `--chmod`: a mode, or changes of the mode that each file has."""
+    """A `--chmod` value: an absolute mode, or changes to each file's current mode."""
 
     mode: int | None = None
     changes: tuple[ModeChange, ...] = ()
 
 
 def parse_file_mode(text: str) -> FileMode:
-    """Return the mode or the changes.
+    """Parse an octal or symbolic mode.
 
     Raises:
         InvalidArgument: it is neither.

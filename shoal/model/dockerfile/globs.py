@@ -1,8 +1,8 @@
 r"""Shell patterns for variables: `${name#*/}`, `${name%%.*}`, `${name/a/b}`. Pure.
 
-`*` matches any text, so a pattern is a row of parts without `*` that must follow one another.
-The first place of each part leaves the most room for the next one. So the matcher never goes
-back, and no pattern can make it take exponential time.
+`*` matches any text, so a pattern is a sequence of parts without `*`. Matching each part at its
+earliest position leaves the most room for the next. So the matcher never backtracks, and no
+pattern takes exponential time.
 """
 
 import re
@@ -31,7 +31,7 @@ def replace_matches(value: str, pattern: str, replacement: str, *, all_matches: 
     _check_length(value)
     parts, result, at = _parts(_tokens(pattern)), "", 0
     while at < len(value):
-        # If the pattern matches at all, it does from the first place of its first part.
+        # If the pattern matches at all, it matches at the first occurrence of its first part.
         first = parts[0].search(value, at)
         end = None if first is None else _match(value, first.start(), parts, longest=True)
         if first is None or end is None or end == first.start():
@@ -57,18 +57,18 @@ def _tokens(pattern: str) -> list[str]:
 
 
 def _parts(tokens: Sequence[str]) -> list[_Part]:
-    """Return what is before, between and behind the `*` of a pattern."""
+    """Split a pattern at each `*` and compile the parts."""
     texts = [""]
-    for each in tokens:
-        if each == "*":
+    for element in tokens:
+        if element == "*":
             texts.append("")
         else:
-            texts[-1] += each
+            texts[-1] += element
     return [re.compile(text, re.DOTALL) for text in texts]
 
 
 def _match(value: str, start: int, parts: Sequence[_Part], *, longest: bool) -> int | None:
-    """Return where the shortest or longest match that begins at `start` ends, or None."""
+    """Return the end of the shortest or longest match at `start`, or None."""
     _check_length(value)
     found = parts[0].match(value, start)
     for part in parts[1:]:
@@ -88,4 +88,6 @@ def _match(value: str, start: int, parts: Sequence[_Part], *, longest: bool) -> 
 
 def _check_length(value: str) -> None:
     if len(value) > _MAX_LENGTH:
-        raise InvalidArgument(f"a value of more than {_MAX_LENGTH} characters takes no pattern")
+        raise InvalidArgument(
+            f"a value of more than {_MAX_LENGTH} characters cannot be matched against a pattern"
+        )

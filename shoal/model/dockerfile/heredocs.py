@@ -1,7 +1,7 @@
-"""Here-documents: the lines behind a RUN, COPY or ADD that belong to it. Pure.
+"""Parses the here-documents that follow a RUN, COPY or ADD. Pure.
 
-A word such as `<<EOF` begins one, and a line that is only `EOF` ends it. `<<-EOF` removes the
-tabs that lines begin with. If a part of the word is quoted, variables stay as they are.
+A word such as `<<EOF` starts one, and a line that is only `EOF` ends it. `<<-EOF` strips
+leading tabs. If any part of the delimiter is quoted, variables are not expanded.
 """
 
 import re
@@ -19,12 +19,12 @@ _INSTRUCTIONS = ("RUN", "COPY", "ADD")
 
 
 class Heredoc(msgspec.Struct, frozen=True, kw_only=True):
-    """One document.
+    """One here-document.
 
     Attributes:
-        name: the word that ends it.
+        name: its delimiter.
         is_quoted: variables in it are not replaced.
-        strips_tabs: the word has a dash.
+        strips_tabs: the operator is `<<-`.
         written: its lines as they are in the Dockerfile.
     """
 
@@ -39,7 +39,7 @@ class Heredoc(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_word(word: str) -> Heredoc | None:
-    """Return the document that a word begins, still without lines, or None."""
+    """Return the still empty here-document that a word starts, or None."""
     match = _WORD.fullmatch(word)
     if match is None:
         return None
@@ -51,7 +51,7 @@ def parse_word(word: str) -> Heredoc | None:
 
 
 def find(instruction: str, arguments: str) -> Iterator[Heredoc]:
-    """Yield the documents that an instruction begins, still without lines."""
+    """Yield the still empty here-documents that an instruction starts."""
     name = instruction.upper()
     if name == "ONBUILD":
         name, _, arguments = arguments.partition(" ")
@@ -66,12 +66,12 @@ def find(instruction: str, arguments: str) -> Iterator[Heredoc]:
 
 
 def read(begun: Heredoc, next_row: Callable[[], str | None]) -> Heredoc:
-    """Return the document with its lines, which `next_row` returns without the line break."""
+    """Read a here-document's lines from `next_row`, which omits line breaks."""
     rows: list[str] = []
     while (row := next_row()) is not None:
         end = row.rstrip("\r")
         if (end.lstrip("\t") if begun.strips_tabs else end) == begun.name:
-            written = "".join(f"{each}\n" for each in rows)
+            written = "".join(f"{row}\n" for row in rows)
             return msgspec.structs.replace(begun, written=written)
         rows.append(row)
     raise InvalidArgument(
@@ -80,5 +80,7 @@ def read(begun: Heredoc, next_row: Callable[[], str | None]) -> Heredoc:
 
 
 def in_shell_syntax(command: str, documents: tuple[Heredoc, ...]) -> str:
-    """Return a command with its documents behind it, for a shell or a later Dockerfile."""
-    return "\n".join((command, *(f"{each.written}{each.name}" for each in documents)))
+    """Append here-documents to a command, for a shell or an ONBUILD trigger."""
+    return "\n".join(
+        (command, *(f"{document.written}{document.name}" for document in documents))
+    )

@@ -24,7 +24,7 @@ _BOOLEAN_FLAGS = ("link", "keep-git-dir", "parents", "unpack")
 _REPEATABLE = "exclude"
 _BUILDKIT_FLAGS = {"ADD": ("unpack", _REPEATABLE), "COPY": ("parents", _REPEATABLE)}
 SCRIPTS = "/dev/pipes"
-"""Where a RUN finds its script, if that is a here-document that begins with `#!`."""
+"""The directory for a RUN's here-document script that starts with `#!`."""
 
 
 class Pair(msgspec.Struct, frozen=True):
@@ -42,14 +42,14 @@ class Instruction(msgspec.Struct, frozen=True, kw_only=True):
     """One instruction.
 
     Attributes:
-        name: in capitals.
+        name: in upper case.
         text: as written, for the build output.
         number: its line in the Dockerfile.
         last_number: the line where it ends.
-        words: its arguments; a command for the shell is one of them.
+        words: its arguments; a shell-form command is a single word.
         pairs: the arguments of ENV, LABEL and ARG.
         flags: by name, without the dashes.
-        written_flags: those of a RUN as written, because `--mount` can be there several times.
+        written_flags: a RUN's flags as written, because `--mount` can be repeated.
         excludes: the patterns of `--exclude`.
         documents: here-documents that become files: sources of a COPY or ADD, or the script of
             a RUN in `SCRIPTS`.
@@ -72,7 +72,7 @@ class Instruction(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse(line: Line, escape: str = "\\", *, is_buildkit: bool = False) -> Instruction:
-    """Parse the instruction of a line; with `is_buildkit`, one that may have its flags.
+    """Parse a line's instruction. `is_buildkit` allows BuildKit's flags.
 
     Raises:
         InvalidArgument: the instruction is unknown, or its arguments are wrong.
@@ -113,7 +113,7 @@ def parse_trigger(text: str, *, is_buildkit: bool = False) -> Instruction:
 
 
 def _with_documents(instruction: Instruction, documents: tuple[Heredoc, ...]) -> Instruction:
-    """Return the instruction with the here-documents behind it."""
+    """Attach the here-documents that follow an instruction."""
     replace = msgspec.structs.replace
     if instruction.name == "ONBUILD":
         return replace(
@@ -121,7 +121,9 @@ def _with_documents(instruction: Instruction, documents: tuple[Heredoc, ...]) ->
         )
     if instruction.name != "RUN":
         return _with_files(instruction, documents)
-    lines = [line for each in documents for line in each.content.split("\n") if line.strip()]
+    lines = [
+        line for document in documents for line in document.content.split("\n") if line.strip()
+    ]
     summary = f"{lines[0].strip()}{'...' * (len(lines) > 1)}" if lines else ""
     instruction = replace(instruction, text=f"{instruction.text} ({summary})")
     command = instruction.words[0]
@@ -135,15 +137,15 @@ def _with_documents(instruction: Instruction, documents: tuple[Heredoc, ...]) ->
 
 
 def _with_files(instruction: Instruction, documents: tuple[Heredoc, ...]) -> Instruction:
-    """Return a COPY or ADD whose here-documents are no longer among its words."""
+    """Return a COPY or ADD with its here-documents removed from its words."""
     *sources, target = instruction.words
     if heredocs.parse_word(target) is not None:
         raise InvalidArgument(
             f"the last argument of {instruction.name} is the destination: it cannot be a"
             f" here-document: {target}"
         )
-    for each in documents:
-        _check_file_name(each)
+    for document in documents:
+        _check_file_name(document)
     paths = [word for word in sources if heredocs.parse_word(word) is None]
     return msgspec.structs.replace(instruction, words=(*paths, target), documents=documents)
 
@@ -160,7 +162,7 @@ def label_instruction(name: str, value: str) -> Instruction:
 
 
 def _suggestion(name: str) -> str:
-    import difflib  # here, because it takes 150 kB and only typing errors need it
+    import difflib  # imported late: it takes 150 kB and only typos need it
 
     close = difflib.get_close_matches(name, _PARSERS, n=1, cutoff=0.7)
     return f" (did you mean {close[0]}?)" if close else ""
@@ -309,7 +311,7 @@ def _from(instruction: Instruction, rest: str, escape: str) -> Instruction:
 
 
 def _trigger(instruction: Instruction, rest: str, escape: str) -> Instruction:
-    """Check the instruction for later builds, and keep it as written."""
+    """Validate an ONBUILD trigger, and keep it as written."""
     if not rest:
         raise _missing_argument(instruction)
     inner = parse_line(rest, escape, instruction.number)
@@ -351,7 +353,7 @@ def _parse_json_array(text: str) -> tuple[str, ...] | None:
         found = json.loads(text)
     except (ValueError, RecursionError):
         return None
-    if not all(isinstance(each, str) for each in found):
+    if not all(isinstance(word, str) for word in found):
         raise InvalidArgument(
             "when using JSON array syntax, arrays must be comprised of strings only"
         )

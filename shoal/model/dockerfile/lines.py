@@ -15,7 +15,7 @@ from shoal.model.dockerfile.heredocs import Heredoc
 from shoal.model.errors import InvalidArgument, Unimplemented
 
 EMPTY_CONTINUATION = "Empty continuation line"
-"""How the warning about one begins."""
+"""The prefix of the warning about an empty continuation line."""
 
 _MAX_LINE_LENGTH = 65_535
 _DIRECTIVE = re.compile(r"#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.*\S|.)\s*$")
@@ -36,7 +36,7 @@ class Line(msgspec.Struct, frozen=True, kw_only=True):
         name: its first word, as written.
         flags: `--name=value` and the like, unquoted.
         rest: the text after the flags.
-        heredocs: the documents behind the line.
+        heredocs: the here-documents that follow the line.
     """
 
     number: int
@@ -53,7 +53,7 @@ class SplitDockerfile(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         escape: the character that continues lines and escapes other characters.
-        warnings: messages for the user who builds.
+        warnings: messages for the build output.
     """
 
     lines: tuple[Line, ...]
@@ -125,13 +125,13 @@ class _LineReader:
             yield number, row
 
     def _with_heredocs(self, line: Line) -> Line:
-        """Return the line with the here-documents behind it."""
+        """Attach the here-documents that follow a line."""
         if not self._has_heredocs:
             _refuse_heredocs(line)
             return line
         begun = heredocs.find(line.name, line.rest)
         try:
-            found = tuple([heredocs.read(each, self._next_row) for each in begun])
+            found = tuple([heredocs.read(document, self._next_row) for document in begun])
         except InvalidArgument as error:
             raise InvalidArgument(
                 f"dockerfile parse error on line {line.number}: {error}"
@@ -144,7 +144,7 @@ class _LineReader:
         return row
 
     def _join_continued(self, text: str) -> str:
-        """Return the text with the lines that continue it, without comments between them."""
+        """Join the text with its continuation lines, skipping comments between them."""
         text, continued = self._without_continuation(text)
         has_empty_line = False
         while continued:
@@ -164,7 +164,7 @@ class _LineReader:
         return text
 
     def _without_continuation(self, text: str) -> tuple[str, bool]:
-        """Return the text without the escape character at its end, and whether there was one.
+        """Strip a trailing escape character, and return whether there was one.
 
         An escape character that is escaped itself does not continue the line.
         """
@@ -176,7 +176,7 @@ class _LineReader:
     def _check_row(self, row: str) -> str:
         if "\ufffd" in row and not self.has_invalid_text:
             self.has_invalid_text = True
-            self.warnings.append(f"This is no UTF-8 text: {row.strip()}")
+            self.warnings.append(f"This is not UTF-8 text: {row.strip()}")
         if len(row) > _MAX_LINE_LENGTH:
             raise InvalidArgument(
                 f"dockerfile line greater than max allowed size of {_MAX_LINE_LENGTH}"

@@ -1,7 +1,7 @@
-"""The options of RUN that BuildKit has: `--mount`, `--network` and `--security`. Pure.
+"""Parses BuildKit's RUN options: `--mount`, `--network` and `--security`. Pure.
 
-`agent.build.builder.run_mounts` makes the mounts. Clients of the classic protocol cannot use
-any of these options, so `agent.build.builder.stage_builder` refuses them there.
+`agent.build.builder.run_mounts` creates the mounts. Classic clients cannot use these options,
+so `agent.build.builder.stage_builder` rejects them there.
 """
 
 import contextlib
@@ -55,12 +55,12 @@ class RunMount(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         target: as written; relative to the working directory. Empty if a secret is only a
-            variable, or for the usual place of an SSH agent's socket.
+            variable, or for the default SSH agent socket path.
         origin: the value of `from`: a stage or an image; empty for the build context.
         source: path in the origin; empty for all of it.
         id: of the cache, the secret or the SSH agent.
         env: the variable that gets a secret's value.
-        size: limit of a tmpfs in bytes; 0: none of its own.
+        size: the size limit of a tmpfs in bytes; 0 for the default.
     """
 
     type: MountType = "bind"
@@ -82,8 +82,8 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     """All options of one RUN.
 
     Attributes:
-        network: `none` or `host`; empty: that of the build.
-        written: the options as they count for the build cache and the image history.
+        network: `none` or `host`; empty for the build's network.
+        written: the options as recorded in the build cache key and the image history.
     """
 
     mounts: tuple[RunMount, ...] = ()
@@ -125,23 +125,22 @@ def parse_run_options(instruction: Instruction, expand: Callable[[str], str]) ->
 def check_run_options(instructions: Sequence[Instruction]) -> None:
     """Refuse invalid options of any RUN before the build starts.
 
-    Options with variables are checked when their step begins, because only then their values
-    are known.
+    Options with variables are checked when their step starts, once their values are known.
     """
-    for each in instructions:
-        if each.name != "RUN" or any("$" in flag for flag in each.written_flags):
+    for instruction in instructions:
+        if instruction.name != "RUN" or any("$" in flag for flag in instruction.written_flags):
             continue
         try:
-            parse_run_options(each, lambda text: text)
+            parse_run_options(instruction, lambda text: text)
         except (InvalidArgument, Unimplemented) as error:
-            sentence = f"dockerfile parse error on line {each.number}: {error}"
-            raise WrongInstruction(sentence, each) from error
+            sentence = f"dockerfile parse error on line {instruction.number}: {error}"
+            raise WrongInstruction(sentence, instruction) from error
 
 
 def mount_fields(instruction: Instruction) -> Iterator[Mapping[str, str]]:
-    """Yield the fields of each `--mount` of a RUN, by name, with their variables.
+    """Yield the fields of each `--mount` of a RUN, with variables unexpanded.
 
-    Invalid ones are left out: the step itself says what is wrong with them.
+    Invalid mounts are skipped: the step itself reports their errors.
     """
     for flag in instruction.written_flags:
         name, _, value = flag.partition("=")
@@ -160,7 +159,7 @@ def _network(values: Sequence[str]) -> str:
 
 
 def _check_sandbox(name: str, value: str) -> None:
-    """Accept `--security=sandbox` only, which is how all commands run."""
+    """Accept only `--security=sandbox`, which is how all commands run."""
     if name == "device":
         raise Unimplemented(f"RUN --device={value} is not supported: builds have no devices")
     if value == "insecure":
@@ -172,7 +171,7 @@ def _check_sandbox(name: str, value: str) -> None:
 
 
 def _fields(text: str, expand: Callable[[str], str]) -> dict[str, str]:
-    """Split `type=cache,target=/x`, and replace other names of a key by its first."""
+    """Split `type=cache,target=/x` into fields, resolving key aliases."""
     try:
         [row] = csv.reader([text], strict=True)
     except (csv.Error, ValueError) as error:
@@ -228,16 +227,16 @@ def _mount(fields: Mapping[str, str]) -> RunMount:
 
 
 def _inside(path: str) -> str:
-    """Return a path from the root that it cannot leave."""
+    """Normalize a path so that it cannot escape its root."""
     return posixpath.normpath(f"/{path}").lstrip("/")
 
 
 def _identity_and_target(kind: str, fields: Mapping[str, str]) -> tuple[str, str]:
-    """Return the mount's id and its target, each of which may follow from the other."""
+    """Return the mount's ID and target; each can default from the other."""
     identity, target = fields.get("id", ""), fields.get("target", "")
     if kind == "cache":
         if fields.get("source") and not fields.get("from"):
-            raise InvalidArgument("the source of a cache mount needs a from that it is in")
+            raise InvalidArgument("a cache mount with a source needs a from")
         return identity or posixpath.normpath(target), target
     if kind == "ssh":
         return identity or "default", target
@@ -256,7 +255,7 @@ def _identity_and_target(kind: str, fields: Mapping[str, str]) -> tuple[str, str
 def _variable(fields: Mapping[str, str]) -> str:
     name = fields.get("env", "")
     if ("env" in fields and not name) or "=" in name or "\0" in name:
-        raise InvalidArgument(f"invalid value for env: {name!r} is no name of a variable")
+        raise InvalidArgument(f"invalid value for env: {name!r} is not a variable name")
     return name
 
 

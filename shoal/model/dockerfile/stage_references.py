@@ -1,4 +1,4 @@
-"""Which stages an instruction or a FROM refers to. Pure."""
+"""Finds the stages that an instruction or a FROM refers to. Pure."""
 
 from collections.abc import Iterator, Sequence
 
@@ -11,7 +11,7 @@ _CHANGES_FILES = frozenset({"RUN", "COPY", "ADD", "WORKDIR"})
 
 
 def references(instruction: Instruction) -> Iterator[str]:
-    """Yield the names that an instruction takes files from: of stages, images or contexts."""
+    """Yield the stages, images or contexts that an instruction takes files from."""
     if instruction.name == "RUN":
         yield from (fields["from"] for fields in mount_fields(instruction) if "from" in fields)
     elif "from" in instruction.flags:
@@ -21,7 +21,7 @@ def references(instruction: Instruction) -> Iterator[str]:
 def find_stage(stages: Sequence[Stage], name: str) -> int | None:
     """Return the number of the last stage with a name, or None.
 
-    A name that is a number counts the stages from 0, whether there are so many or not.
+    A numeric name is a zero-based stage index, and is not range-checked.
     """
     for number in reversed(range(len(stages))):
         if stages[number].name and stages[number].name == name.lower():
@@ -30,5 +30,5 @@ def find_stage(stages: Sequence[Stage], name: str) -> int | None:
 
 
 def changes_files(instruction: Instruction) -> bool:
-    """Whether it is one of the steps that BuildKit shows and counts."""
+    """Whether BuildKit shows and counts this instruction as a step."""
     return instruction.name in _CHANGES_FILES

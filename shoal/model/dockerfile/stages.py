@@ -11,11 +11,11 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer
 
 MAX_INSTRUCTIONS = 10_000
-"""Of a Dockerfile that is built."""
+"""The maximum number of instructions in a Dockerfile that is built."""
 
 
 class WrongInstruction(InvalidArgument):
-    """An instruction of the Dockerfile cannot be parsed. `lines` are its first and last."""
+    """A Dockerfile parse error. `lines` are the instruction's first and last line."""
 
     def __init__(self, sentence: str, instruction: Line | Instruction) -> None:
         super().__init__(sentence, field="dockerfile")
@@ -66,11 +66,11 @@ def parse_dockerfile(
 ) -> Dockerfile:
     """Parse a Dockerfile; error messages call it `name`.
 
-    With `is_buildkit`, it may have what Docker's classic builder does not know. `limit` is
-    the largest number of instructions.
+    `is_buildkit` allows syntax that Docker's classic builder lacks. `limit` is the maximum
+    number of instructions.
 
     Raises:
-        InvalidArgument: names the line that is wrong.
+        InvalidArgument: names the invalid line.
     """
     if not text:
         raise InvalidArgument(f"the Dockerfile ({name}) cannot be empty", field="dockerfile")
@@ -80,18 +80,18 @@ def parse_dockerfile(
         raise InvalidArgument(f"failed to parse {name}: {error}", field="dockerfile") from error
     global_args: list[Instruction] = []
     stages: list[tuple[Instruction, list[Instruction]]] = []
-    for each in _instructions(source, is_buildkit=is_buildkit):
-        if each.name == "FROM":
-            stages.append((each, []))
+    for instruction in _instructions(source, is_buildkit=is_buildkit):
+        if instruction.name == "FROM":
+            stages.append((instruction, []))
         elif stages:
-            stages[-1][1].append(each)
-        elif each.name == "ARG":
-            global_args.append(each)
+            stages[-1][1].append(instruction)
+        elif instruction.name == "ARG":
+            global_args.append(instruction)
         else:
             raise WrongInstruction(
-                f"no build stage in current context: line {each.number} has {each.name} before"
-                " the first FROM",
-                each,
+                f"no build stage in current context: line {instruction.number} has"
+                f" {instruction.name} before the first FROM",
+                instruction,
             )
     return Dockerfile(
         global_args=tuple(global_args),
@@ -111,7 +111,10 @@ def _instructions(source: lines.SplitDockerfile, *, is_buildkit: bool) -> Iterat
 
 
 def target_number(dockerfile: Dockerfile, target: str) -> int:
-    """Return the number of the stage `target`: a name, or a number; empty: the last one."""
+    """Return the index of the `target` stage, given as a name or number.
+
+    Empty selects the last stage.
+    """
     names = [stage.name for stage in dockerfile.stages]
     if not target:
         return len(names) - 1
@@ -124,12 +127,12 @@ def target_number(dockerfile: Dockerfile, target: str) -> int:
 
 
 def up_to(dockerfile: Dockerfile, number: int) -> Dockerfile:
-    """Return the Dockerfile without the stages after the one with a number."""
+    """Return the Dockerfile without the stages after stage `number`."""
     return msgspec.structs.replace(dockerfile, stages=dockerfile.stages[: number + 1])
 
 
 def with_labels(dockerfile: Dockerfile, labels: Mapping[str, str], number: int) -> Dockerfile:
-    """Return the Dockerfile with LABEL instructions added to the stage with a number."""
+    """Return the Dockerfile with LABEL instructions added to stage `number`."""
     if not labels or not dockerfile.stages:
         return dockerfile
     changed = list(dockerfile.stages)

@@ -1,4 +1,4 @@
-"""Which images a Dockerfile starts from or takes files from. Pure."""
+"""Finds the images that a Dockerfile uses in FROM and `--from`. Pure."""
 
 from collections.abc import Mapping
 
@@ -12,12 +12,12 @@ from shoal.model.dockerfile.stages import Dockerfile
 def used_images(
     dockerfile: Dockerfile, build_args: Mapping[str, str], target: str
 ) -> list[str]:
-    """Return the names in FROM and `--from` that are no stages, as far as a target needs them.
+    """Return the image names in FROM and `--from` that a target needs.
 
     Automatic arguments such as TARGETARCH are empty here: only the builder knows them.
 
     Raises:
-        InvalidArgument: the target or an argument is wrong.
+        InvalidArgument: the target or an argument is invalid.
     """
     arguments = BuildArgs(build_args, automatic={})
     for instruction in dockerfile.global_args:

@@ -1,7 +1,7 @@
-"""The words of an instruction, with quotes, escapes and variables as in a shell. Pure.
+"""Shell-style word splitting, quoting and variable expansion for instructions. Pure.
 
-`split` cuts a line into words and leaves them as written. `expand` removes quotes and replaces
-variables. `expand_words` does both: it also cuts where a variable's value has blanks.
+`split` splits a line into words and leaves them as written. `expand` removes quotes and expands
+variables. `expand_words` does both, and also splits at whitespace in a variable's value.
 """
 
 import re
@@ -12,17 +12,17 @@ from shoal.model.errors import InvalidArgument
 
 _NAME = re.compile(r"[0-9]+|[@*#?$!-]|\w+")
 _PLAIN = re.compile(r"""[^'"$\\`/}]+""")
-"""Text without quotes, variables and escapes, and without what ends a `${name}`."""
+"""A run of text without quotes, variables, escapes or `${name}` delimiters."""
 
 _MAX_SIZE = 1 << 20
 _MAX_DEPTH = 100
 _SHOWN_LENGTH = 100
 _Piece = tuple[str, bool]
-"""Some text, and whether blanks in it separate words."""
+"""A piece of text, and whether whitespace in it separates words."""
 
 
 def split(text: str, escape: str = "\\") -> list[str]:
-    """Return the words as written, cut at blanks that are neither quoted nor escaped."""
+    """Split at unquoted, unescaped whitespace, leaving the words as written."""
     words, word, quote, at = [], "", "", 0
     while at < len(text):
         char = text[at]
@@ -46,7 +46,7 @@ def split(text: str, escape: str = "\\") -> list[str]:
 
 
 def skip_blanks(text: str, at: int) -> int:
-    """Return the position of the first character that is no blank."""
+    """Return the position of the next non-whitespace character."""
     while text[at : at + 1].isspace():
         at += 1
     return at
@@ -79,7 +79,7 @@ def expand(text: str, variables: Mapping[str, str], escape: str = "\\") -> str:
 
 
 def expand_words(text: str, variables: Mapping[str, str], escape: str = "\\") -> list[str]:
-    """Return the expanded text, cut at unquoted blanks, including those in variables."""
+    """Expand the text and split it at unquoted whitespace, including in variables."""
     words = [""]
     for piece, is_cut in _WordReader(text, variables, escape).pieces(""):
         if not is_cut:
@@ -96,7 +96,7 @@ def expand_words(text: str, variables: Mapping[str, str], escape: str = "\\") ->
 def expand_document(text: str, variables: Mapping[str, str]) -> str:
     """Return a here-document with its variables replaced. Quotes in it are ordinary text.
 
-    A backslash takes the next character as it is and disappears, whatever that character is.
+    A backslash escapes any next character and is removed.
     """
     if len(text) > _MAX_SIZE:
         raise InvalidArgument(
@@ -204,11 +204,11 @@ class _WordReader:
         self._depth -= 1
         self._size += len(result)
         if self._size > _MAX_SIZE:
-            raise self._error(f"its variables come to more than {_MAX_SIZE} characters")
+            raise self._error(f"its variables expand to more than {_MAX_SIZE} characters")
         return result
 
     def _substitute(self, name: str, value: str | None) -> str:
-        """Return the value of `${name}`, changed by the modifier behind the name, if any."""
+        """Return the value of `${name}`, applying its modifier, if any."""
         sign = self._take_char()
         if sign == "}":
             return value or ""

@@ -49,7 +49,7 @@ def test_a_pattern_made_to_take_for_ever_does_not() -> None:
     begun = time.process_time()
     assert globs.without_prefix("a" * 2000, "*a" * 200 + "b", longest=True) == "a" * 2000
     assert time.process_time() - begun < 5
-    with pytest.raises(InvalidArgument, match="takes no pattern"):
+    with pytest.raises(InvalidArgument, match="cannot be matched against a pattern"):
         globs.without_prefix("a" * 3000, "*", longest=True)
 
 

@@ -27,7 +27,7 @@ def test_an_empty_line_in_a_continued_one_is_warned_of() -> None:
 
 def test_text_of_a_code_page_is_warned_of_once() -> None:
     found = lines.read_lines("RUN a\ufffd\nRUN b\ufffd")
-    assert found.warnings == ("This is no UTF-8 text: RUN a\ufffd",)
+    assert found.warnings == ("This is not UTF-8 text: RUN a\ufffd",)
 
 
 def test_directives_stand_first() -> None:

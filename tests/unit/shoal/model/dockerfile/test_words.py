@@ -76,5 +76,5 @@ def test_words_as_they_are_written() -> None:
 
 
 def test_variables_that_grow_beyond_all_bounds() -> None:
-    with pytest.raises(InvalidArgument, match="come to more than"):
+    with pytest.raises(InvalidArgument, match="expand to more than"):
         words.expand("$a$a$a", {"a": "x" * (1 << 19)})
