@@ -13,6 +13,8 @@ from pathlib import Path
 
 import structlog
 
+from shoal.common.linux import libc
+
 _log = structlog.get_logger(__name__)
 
 RESERVE_BYTES = 32 << 20
@@ -21,8 +23,6 @@ _FILE = "data/member/snap/db"
 _KEEP_SIZE = 1
 _LEAST_FREE_RESERVES = 4
 """No space is reserved if the disk has less than this many times the reserve left."""
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 async def keep_disk_reserve(directory: Path) -> float:
@@ -45,7 +45,7 @@ def reserve(file: Path) -> None:
         if disk.f_bavail * disk.f_frsize < _LEAST_FREE_RESERVES * RESERVE_BYTES:
             return
         begin, length = ctypes.c_int64(file_status.st_size), ctypes.c_int64(RESERVE_BYTES)
-        if _libc.fallocate64(descriptor, _KEEP_SIZE, begin, length) != 0:
+        if libc.LIBC.fallocate64(descriptor, _KEEP_SIZE, begin, length) != 0:
             reason = ctypes.get_errno()
             if reason not in (errno.EOPNOTSUPP, errno.ENOSPC, errno.EDQUOT):
                 _log.warning("no disk space reserved for the store", reason=os.strerror(reason))

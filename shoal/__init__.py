@@ -1,7 +1,12 @@
-"""What the programs of Shoal share: vocabulary, tools without rules, supervisor and CLI."""
+"""The model, tools, supervisor and CLI that Shoal's programs share."""
 
-from shoal import asyncio_timeout_fix
+import sys
 
 __version__ = "0.3.0"
 
-asyncio_timeout_fix.patch_asyncio_timeout()  # before anything of Shoal waits
+if not (
+    sys.flags.isolated and sys.flags.no_site
+):  # see `isolated_python`: those use no asyncio
+    from shoal import asyncio_timeout_fix
+
+    asyncio_timeout_fix.patch_asyncio_timeout()  # before anything of Shoal waits

@@ -12,7 +12,6 @@ from aiohttp import web
 from agent.api.cluster import WORKER, Cluster
 from agent.disk.tree_removal import remove_tree_if_possible
 from agent.engine.engine import Engine
-from agent.images.blobs import sync_file_system
 from agent.volumes import archives
 from agent.volumes.image_content import is_empty
 from agent.volumes.local_driver import Volume, check_volume
@@ -20,6 +19,7 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router, handlers_of, handles
+from shoal.common.linux.libc import sync_file_system
 from shoal.model.api import shoal_routes
 from shoal.model.api.volume_transfer import (
     VolumeUse,

@@ -1,16 +1,15 @@
 """Atomic renames that `os.rename` does not offer. They raise OSError."""
 
-import ctypes
 import os
 from pathlib import Path
 
-_AT_FDCWD = -100
+from shoal.common.linux import libc
+
 _NOREPLACE, _EXCHANGE = 1, 2
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def exchange(
-    source: str | Path, target: str | Path, *, target_directory: int = _AT_FDCWD
+    source: str | Path, target: str | Path, *, target_directory: int = libc.AT_FDCWD
 ) -> None:
     """Swap two entries in one step: a crash leaves the old one or the new one."""
     _rename(source, target, target_directory, _EXCHANGE)
@@ -22,6 +21,5 @@ def rename_new(source: str, target: str, *, target_directory: int) -> None:
 
 
 def _rename(source: str | Path, target: str | Path, directory: int, flags: int) -> None:
-    if _libc.renameat2(_AT_FDCWD, os.fsencode(source), directory, os.fsencode(target), flags):
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), str(target))
+    old, new = os.fsencode(source), os.fsencode(target)
+    libc.check(libc.LIBC.renameat2(libc.AT_FDCWD, old, directory, new, flags), target)

@@ -6,7 +6,6 @@ What managers sent is otherwise kept in the agent's memory only.
 """
 
 import asyncio
-import ctypes
 import os
 import posixpath
 import shutil
@@ -16,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.common.linux import libc
 from shoal.model.assignment import AssignedTask, Assignments, Payload
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import TaskID
@@ -24,11 +24,8 @@ from shoal.model.spec.task import ReferenceFile
 SECRETS = "/run/secrets"
 CONFIG_FILE = "config"
 """The `name` of a config's mount in a container's record; a secret's has none."""
-_SAFE = 2 | 4  # nosuid, nodev
-_NOEXEC = 8
 _NO_SWAP = "mode=0700,noswap"
 _PLAIN = "mode=0700"
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class ProvidedFile(msgspec.Struct, frozen=True):
@@ -155,13 +152,14 @@ def mount_memory(directory: Path, *, executable: bool = False) -> None:
     directory.mkdir(parents=True, mode=0o700, exist_ok=True)
     if os.path.ismount(directory):
         return
-    flags = _SAFE if executable else _SAFE | _NOEXEC
-    for options in (_NO_SWAP, _PLAIN):
-        target = os.fsencode(directory)
-        if _libc.mount(b"tmpfs", target, b"tmpfs", flags, options.encode()) == 0:
-            return
-    number = ctypes.get_errno()
-    raise Unavailable(f"no memory for secrets at {directory}: {os.strerror(number)}")
+    flags = libc.MS_NOSUID | libc.MS_NODEV | (0 if executable else libc.MS_NOEXEC)
+    try:
+        try:
+            libc.mount("tmpfs", directory, flags, "tmpfs", _NO_SWAP)
+        except OSError:
+            libc.mount("tmpfs", directory, flags, "tmpfs", _PLAIN)
+    except OSError as error:
+        raise Unavailable(f"no memory for secrets at {directory}: {error.strerror}") from error
 
 
 def write_file(file: Path, data: bytes, reference: ReferenceFile) -> None:

@@ -4,7 +4,6 @@ A blob gets its name by a rename, after its digest was checked and its content s
 file there is complete and correct. Everything here blocks: the store calls it in threads.
 """
 
-import ctypes
 import hashlib
 import os
 from pathlib import Path
@@ -102,14 +101,3 @@ def digest_of_file(content: IO[bytes]) -> str:
     while chunk := content.read(_CHUNK):
         digest.update(chunk)
     return "sha256:" + digest.hexdigest()
-
-
-def sync_file_system(directory: Path) -> None:
-    """Wait until all that was written to the directory's file system is on disk."""
-    handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        if ctypes.CDLL(None, use_errno=True).syncfs(handle) != 0:
-            number = ctypes.get_errno()
-            raise OSError(number, os.strerror(number), str(directory))
-    finally:
-        os.close(handle)

@@ -16,10 +16,11 @@ import msgspec
 
 from agent.disk.tree_removal import remove_tree, temporary_directory
 from agent.images import zstd
-from agent.images.blobs import BlobStore, sync_file_system
+from agent.images.blobs import BlobStore
 from agent.images.written_files import WrittenFiles, move_files
 from shoal.common.aio.child_processes import child_process, isolated_python
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.linux.libc import sync_file_system
 from shoal.common.linux.synced_files import sync_directory, write_synced
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import Internal, InvalidArgument, ResourceExhausted

@@ -5,7 +5,7 @@ Archives are not trusted. Before it reads a header, it confines itself to the ta
 points outside or grows without end. Whiteouts become character devices 0/0, opaque directories
 get overlay's attribute. The caller, `agent.images.layers`, checks the diff id and publishes.
 
-Only the standard library, because it must start fast and nothing can be imported after chroot:
+It imports no library, because it must start fast and nothing can be imported after chroot:
 
     python -I -S -X utf8 unpack.py TARGET LIMITS_AS_JSON < blob
 
@@ -19,13 +19,15 @@ import hashlib
 import json
 import os
 import resource
-import signal
 import stat
 import sys
 import tarfile
 import zlib
 from collections.abc import Iterator
 from typing import IO, Any, Final, NoReturn, cast
+
+from agent.disk.confinement import confine
+from shoal.common.linux import libc
 
 PROJECT_FILES_HEADER: Final = "SHOAL.project-files"
 """Marks an archive of a project's files: it has no whiteouts, and must have its end blocks."""
@@ -43,12 +45,6 @@ _KEPT_XATTRS: Final = ("user.", "security.capability")
 _GZIP: Final = b"\x1f\x8b"
 _ZSTD: Final = b"\x28\xb5\x2f\xfd"
 
-_CLONE_NEWNS: Final = 0x00020000
-_CLONE_NEWNET: Final = 0x40000000
-_CLONE_NEWIPC: Final = 0x08000000
-_PR_SET_PDEATHSIG: Final = 1
-_PR_SET_NO_NEW_PRIVS: Final = 38
-_MS_REC_PRIVATE: Final = 0x4000 | 0x40000
 _CAPABILITY_VERSION_3: Final = 0x20080522
 # CHOWN, DAC_OVERRIDE, FOWNER, FSETID, SYS_ADMIN (trusted attributes), MKNOD, SETFCAP
 _CAPABILITIES: Final = sum(1 << bit for bit in (0, 1, 3, 4, 21, 27, 31))
@@ -395,31 +391,19 @@ def _remove_tree(path: str) -> None:
     os.rmdir(path)
 
 
-def _libc_call(libc: ctypes.CDLL, name: str, *arguments: Any) -> None:
-    if getattr(libc, name)(*arguments) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, f"{name}: {os.strerror(number)}")
-
-
-def confine(target: str, limits: dict[str, Any]) -> None:
-    """Confine this process: from here on, it can reach the target directory only."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    _libc_call(libc, "prctl", _PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+def _restrict(target: str, limits: dict[str, Any]) -> None:
+    """Confine this process to the target directory, with few capabilities and resources."""
     resource.setrlimit(resource.RLIMIT_FSIZE, (limits["file"], limits["file"]))
     resource.setrlimit(resource.RLIMIT_AS, (limits["memory"], limits["memory"]))
     resource.setrlimit(resource.RLIMIT_CPU, (limits["cpu"], limits["cpu"]))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
     os.umask(0)
-    _libc_call(libc, "unshare", _CLONE_NEWNS | _CLONE_NEWNET | _CLONE_NEWIPC)
-    _libc_call(libc, "mount", None, b"/", None, _MS_REC_PRIVATE, None)
-    os.chroot(target)
-    os.chdir("/")
-    _libc_call(libc, "prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+    confine(target, flags=0, namespaces=libc.CLONE_NEWNET | libc.CLONE_NEWIPC)
     header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
     low, high = _CAPABILITIES & 0xFFFFFFFF, _CAPABILITIES >> 32
     sets = (ctypes.c_uint32 * 6)(low, low, 0, high, high, 0)
-    _libc_call(libc, "capset", header, sets)
+    libc.check(libc.LIBC.capset(header, sets), "capset")
 
 
 def unpack(source: IO[bytes], limits: dict[str, Any]) -> dict[str, Any]:
@@ -445,7 +429,7 @@ def unpack(source: IO[bytes], limits: dict[str, Any]) -> dict[str, Any]:
     if PROJECT_FILES_HEADER in archive.pax_headers and stream.total <= archive.offset:
         raise Refused("its archive is incomplete: the end blocks are missing")
     unpacker.finish()
-    _sync()
+    libc.sync_file_system("/")  # before the directory is moved into place
     return {"size": unpacker.size, "members": unpacker.members, "diff_id": stream.diff_id()}
 
 
@@ -455,13 +439,6 @@ def _rest_is_zeros(archive: tarfile.TarFile) -> None:
     while chunk := rest.read(_CHUNK):
         if chunk.count(0) != len(chunk):
             raise Refused("there is data after the end of the archive")
-
-
-def _sync() -> None:
-    """Sync the content to disk before the directory is moved into place."""
-    root = os.open("/", os.O_RDONLY | os.O_DIRECTORY)
-    _libc_call(ctypes.CDLL(None, use_errno=True), "syncfs", root)
-    os.close(root)
 
 
 def _outcome_of(error: OSError) -> dict[str, str]:
@@ -475,8 +452,7 @@ def _outcome_of(error: OSError) -> dict[str, str]:
 def main() -> NoReturn:
     """Confine the process, unpack, report one JSON object, and end without exit handlers."""
     target, limits = sys.argv[1], json.loads(sys.argv[2])
-    "".encode("idna")  # loads the codec machinery before chroot puts it out of reach
-    confine(target, limits)
+    _restrict(target, limits)
     try:
         outcome: dict[str, Any] = {"ok": unpack(sys.stdin.buffer, limits)}
     except Refused as refused:

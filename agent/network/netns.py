@@ -5,17 +5,15 @@ in it. The functions change the calling thread only. Python has them in `os` fro
 """
 
 import contextlib
-import ctypes
 import os
 from collections.abc import Iterator
 
-_CLONE_NEWNET = 0x40000000
-_libc = ctypes.CDLL(None, use_errno=True)
+from shoal.common.linux import libc
 
 
 def enter(descriptor: int) -> None:
     """Move the calling thread into a namespace."""
-    _check(_libc.setns(descriptor, _CLONE_NEWNET), "setns")
+    libc.setns(descriptor, libc.CLONE_NEWNET)
 
 
 def open_current() -> int:
@@ -31,7 +29,7 @@ def new_namespace() -> Iterator[int]:
     """
     own = open_current()
     try:
-        _check(_libc.unshare(_CLONE_NEWNET), "unshare")
+        libc.unshare(libc.CLONE_NEWNET)
         try:
             yield open_current()
         finally:
@@ -52,9 +50,3 @@ def in_namespace(descriptor: int) -> Iterator[None]:
             enter(own)
     finally:
         os.close(own)
-
-
-def _check(result: int, call: str) -> None:
-    if result != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, f"{call}: {os.strerror(number)}")

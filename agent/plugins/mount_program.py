@@ -13,6 +13,7 @@ import msgspec
 from agent.plugins import mount_calls
 from agent.runtime.oci import rootfs
 from agent.volumes import image_content
+from shoal.common.linux import libc
 from shoal.common.linux.mountinfo import filesystem_at, mounts
 from shoal.model.errors import ClusterError
 
@@ -104,7 +105,7 @@ def _detach_dead(directory: Path) -> None:
             os.statvfs(mountpoint)
         except OSError as error:
             if error.errno == errno.ENOTCONN:
-                mount_calls.detach(mountpoint)
+                libc.detach_mount(mountpoint)
 
 
 def _carry_out(request: Request) -> None:
@@ -122,7 +123,7 @@ def _carry_out(request: Request) -> None:
 
 
 def _main() -> None:
-    mount_calls.end_with_parent()
+    libc.die_with_parent()  # or it could wake up later, among the mounts of the next agent
     request = msgspec.json.decode(sys.argv[1], type=Request)
     try:
         _carry_out(request)

@@ -12,8 +12,8 @@ from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 
 from agent.disk import renames
-from agent.images.blobs import sync_file_system
 from shoal.common.aio.child_processes import child_process
+from shoal.common.linux.libc import sync_file_system
 from shoal.model.errors import FailedPrecondition
 
 _TAR = ("tar", "--file=-", "--use-compress-program=gzip -1", "--warning=none")

@@ -6,8 +6,6 @@ If the package's helper (`mount.nfs`, `mount.cifs`) is installed, it is used, be
 supports more options. Called by `volumes`; blocking.
 """
 
-import ctypes
-import os
 import re
 import shutil
 import socket
@@ -19,6 +17,7 @@ import msgspec
 from typing_extensions import override
 
 from agent.delays import MOUNT_SECONDS
+from shoal.common.linux import libc
 from shoal.common.linux.programs import run_program
 from shoal.common.outbound.masked_urls import mask_passwords
 from shoal.model.errors import InvalidArgument
@@ -41,7 +40,6 @@ _FLAGS = {
     "nodiratime": 2048,
     "relatime": 1 << 21,
 }
-_libc = ctypes.CDLL(None, use_errno=True)
 _SERVER = re.compile(r"(?:(?P<share>//)(?:[^/@]*@)?)?(?P<host>\[[^\]]+\]|[^:/]+)(?=[:/])")
 _UNSAFE = re.compile(r"[\s\\#]")
 _MOUNT_SECONDS = MOUNT_SECONDS - 10
@@ -129,9 +127,11 @@ def _mount_by_kernel(source: MountSource, mountpoint: Path) -> str:
     """Return why it failed, or "". mount(8) would make one comma out of a password's two."""
     flags = sum({_FLAGS[option] for option in source.options if option in _FLAGS})
     data = ",".join(option for option in source.options if option not in _FLAGS)
-    words = map(os.fsencode, (source.device, str(mountpoint), source.type))
-    failed = _libc.mount(*words, flags, data.encode())
-    return os.strerror(ctypes.get_errno()) if failed else ""
+    try:
+        libc.mount(source.device, mountpoint, flags, source.type, data)
+    except OSError as error:
+        return str(error.strerror)
+    return ""
 
 
 def _mount_by_program(source: MountSource, mountpoint: Path) -> str:

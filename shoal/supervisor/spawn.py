@@ -6,7 +6,6 @@ handlers are reset and stdin is empty. The calling process must have no threads.
 """
 
 import contextlib
-import ctypes
 import os
 import signal
 import sys
@@ -15,7 +14,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NoReturn
 
-_PR_SET_PDEATHSIG = 1
+from shoal.common.linux import libc
+
 _PR_SET_NAME = 15
 _PR_SET_TIMERSLACK = 29
 # When a Go program wakes up, it polls every 20 microseconds for a while, which is a third of
@@ -23,8 +23,6 @@ _PR_SET_TIMERSLACK = 29
 _TIMER_SLACK_NANOSECONDS = 1_000_000
 # Just above the kernel's "never kill" (-1000), below what operators give to databases and sshd.
 _OOM_SCORE = -900
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def fork_program(name: str, run: Callable[[], int | None]) -> int:
@@ -73,7 +71,7 @@ def execute(
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         os.chdir(directory)
         _protect_from_oom_killer()
-        _libc.prctl(_PR_SET_TIMERSLACK, _TIMER_SLACK_NANOSECONDS, 0, 0, 0)
+        libc.LIBC.prctl(_PR_SET_TIMERSLACK, _TIMER_SLACK_NANOSECONDS, 0, 0, 0)
         for descriptor in keep:
             os.set_inheritable(descriptor, True)
         os.execvpe(argv[0], list(argv), environment)  # noqa: S606 - no shell wanted
@@ -107,10 +105,10 @@ def _flush_output() -> None:
 
 
 def _set_up_child(name: str, parent: int) -> None:
-    _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+    libc.die_with_parent()
     if os.getppid() != parent:  # the supervisor died before the line above took effect
         os._exit(1)
-    _libc.prctl(_PR_SET_NAME, name.encode()[:15], 0, 0, 0)
+    libc.LIBC.prctl(_PR_SET_NAME, name.encode()[:15], 0, 0, 0)
     signal.set_wakeup_fd(-1)
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD):
         signal.signal(number, signal.SIG_DFL)

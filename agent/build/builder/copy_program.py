@@ -2,8 +2,8 @@
 
 It gets the sources as open file descriptors, and confines itself to the image's root before it
 looks at anything there. From then on it follows symbolic links of the image only, which cannot
-lead out, and never those of the sources. It imports the standard library only: it must not load
-code from the image.
+lead out, and never those of the sources. It imports everything first: it must not load code
+from the image.
 
     python -I -S -X utf8 copy_program.py ORDER_AS_JSON
 
@@ -12,24 +12,18 @@ The last line on stderr is a JSON object: `{}`, or an error as
 """
 
 import contextlib
-import ctypes
 import errno
 import json
 import os
 import posixpath
 import shutil
-import signal
 import stat
 import sys
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NoReturn
 
-_CLONE_NEWNS: Final = 0x00020000
-_PR_SET_PDEATHSIG: Final = 1
-_PR_SET_NO_NEW_PRIVS: Final = 38
-_MS_REC_PRIVATE: Final = 0x4000 | 0x40000
-_MS_BIND: Final = 0x1000
-_MS_REMOUNT_NODEV: Final = 0x20 | _MS_BIND | 0x4
+from agent.disk.confinement import confine
+
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _FILE: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -53,25 +47,6 @@ class Failure(Exception):
     def __init__(self, kind: str, message: str) -> None:
         super().__init__(message)
         self.kind = kind
-
-
-def confine(root: str) -> None:
-    """Enter the image's root for good. Device nodes in it cannot be opened."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    _check(libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0))
-    _check(libc.unshare(_CLONE_NEWNS))
-    _check(libc.mount(None, b"/", None, _MS_REC_PRIVATE, None))
-    _check(libc.mount(os.fsencode(root), os.fsencode(root), None, _MS_BIND, None))
-    os.chroot(root)
-    os.chdir("/")
-    _check(libc.mount(None, b"/", None, _MS_REMOUNT_NODEV, None))
-    _check(libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
-
-
-def _check(result: int) -> None:
-    if result < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
 
 
 class Copier:

@@ -2,7 +2,7 @@
 
 It confines itself to the container's root (own mount namespace, chroot) before it follows any
 path. Volumes and binds are mounted in it where the container has them, and no link leads out.
-It uses only the standard library and no name service, because after the chroot those would load
+It imports everything first and uses no name service, because after the chroot those would load
 files of the container.
 
     python -I -S -X utf8 copy_program.py REQUEST_AS_JSON < archive > archive
@@ -14,14 +14,12 @@ error in `shoal.model.errors` and its message as `{"error": ..., "message": ...}
 
 import bz2  # noqa: F401 - tarfile would import it later, which fails after the chroot
 import contextlib
-import ctypes
 import errno
 import json
 import lzma  # noqa: F401
 import os
 import posixpath
 import shutil
-import signal
 import stat
 import sys
 import tarfile
@@ -30,20 +28,11 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import Any, Final, NoReturn
 
+from agent.disk.confinement import confine
+from shoal.common.linux.libc import MS_NODEV, MS_RDONLY
+
 _TAR_BUFFER: Final = 1 << 16  # small, because tarfile copies all of it for each header
 _MAX_RECURSION: Final = 10_000  # tarfile recurses, and a path can have 2,048 directories
-_CLONE_NEWNS: Final = 0x00020000
-_PR_SET_PDEATHSIG: Final = 1
-_PR_SET_NO_NEW_PRIVS: Final = 38
-_MS_REC_PRIVATE: Final = 0x4000 | 0x40000
-_MS_BIND: Final = 0x1000
-_MS_RDONLY: Final = 0x1
-_MS_REMOUNT_NODEV: Final = 0x20 | _MS_BIND | 0x4
-_OPEN_TREE: Final = 428
-_MOVE_MOUNT: Final = 429
-_AT_FDCWD: Final = -100
-_OPEN_TREE_CLONE: Final = 0x1 | 0o2000000 | 0x8000  # cloexec, recursive
-_MOVE_MOUNT_EMPTY_PATH: Final = 0x4
 _GO_TYPE_BITS: Final = {
     stat.S_IFDIR: 1 << 31,
     stat.S_IFLNK: 1 << 27,
@@ -71,74 +60,6 @@ class Failure(Exception):
     def __init__(self, kind: str, message: str) -> None:
         super().__init__(message)
         self.kind = kind
-
-
-def confine(root: str, mounts: list[dict[str, Any]], *, read_only: bool) -> None:
-    """Enter the container's root with its mounts. There is no way back out.
-
-    Device nodes cannot be opened here: outside of the container they would be the host's
-    devices.
-    """
-    libc = ctypes.CDLL(None, use_errno=True)
-    _check_result(libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0))
-    _check_result(libc.unshare(_CLONE_NEWNS))
-    _check_result(libc.mount(None, b"/", None, _MS_REC_PRIVATE, None))
-    found = [(mount, _is_file(mount["source"])) for mount in mounts]
-    mounts = [mount for mount, is_file in found if is_file is not None]
-    are_files = [is_file for _, is_file in found if is_file is not None]
-    trees = [
-        _check_result(
-            libc.syscall(_OPEN_TREE, _AT_FDCWD, os.fsencode(m["source"]), _OPEN_TREE_CLONE)
-        )
-        for m in mounts
-    ]
-    _check_result(libc.mount(os.fsencode(root), os.fsencode(root), None, _MS_BIND, None))
-    os.chroot(root)
-    os.chdir("/")
-    for mount, is_file in zip(mounts, are_files, strict=True):
-        _create_mount_point(mount["destination"], is_file=is_file)
-    _check_result(
-        libc.mount(None, b"/", None, _MS_REMOUNT_NODEV | read_only * _MS_RDONLY, None)
-    )
-    for mount, tree in zip(mounts, trees, strict=True):
-        destination = os.fsencode(mount["destination"])
-        empty = ctypes.c_char_p(b"")
-        flags = _MOVE_MOUNT_EMPTY_PATH
-        if libc.syscall(_MOVE_MOUNT, tree, empty, _AT_FDCWD, destination, flags) < 0:
-            continue  # a file where a directory is needed, or the reverse: the start reports it
-        flags = _MS_REMOUNT_NODEV | (not mount["rw"]) * _MS_RDONLY
-        _check_result(libc.mount(None, destination, None, flags, None))
-    _check_result(libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
-
-
-def _is_file(path: str) -> bool | None:
-    """None if it is missing. Unlike stat, this does not wait at the root of a hung mount."""
-    try:
-        os.close(os.open(path, os.O_PATH | os.O_DIRECTORY))
-    except FileNotFoundError:
-        return None
-    except NotADirectoryError:
-        return True if os.path.exists(path) else None
-    return False
-
-
-def _create_mount_point(path: str, *, is_file: bool) -> None:
-    """Create a missing mount point in the root, as the container's first start would."""
-    if os.path.exists(path):
-        return
-    try:
-        os.makedirs(posixpath.dirname(path) if is_file else path, exist_ok=True)
-        if is_file:
-            os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o644))
-    except (FileExistsError, NotADirectoryError):
-        return  # the image has a file in the way: the container's start reports it
-
-
-def _check_result(result: int) -> int:
-    if result < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-    return result
 
 
 def stat_path(request: dict[str, Any]) -> dict[str, Any]:
@@ -425,9 +346,12 @@ def main() -> NoReturn:
     request = json.loads(sys.argv[1])
     sys.setrecursionlimit(_MAX_RECURSION)
     tarfile.pwd = tarfile.grp = None  # type: ignore[attr-defined]  # no name service in there
-    "".encode("idna")  # loads the codecs, which are out of reach after the chroot
     try:
-        confine(request["root"], request["mounts"], read_only=request["read_only"])
+        confine(
+            request["root"],
+            request["mounts"],
+            flags=MS_NODEV | request["read_only"] * MS_RDONLY,
+        )
         sys.stderr.write("\n")
         sys.stderr.flush()
         outcome = _OPERATIONS[request["do"]](request)

@@ -22,6 +22,7 @@ from agent.plugins.settings import PluginSettings
 from agent.runtime.oci import rootfs
 from agent.runtime.runtime import Bundle, Runtime
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
+from shoal.common.linux import libc
 from shoal.common.linux.inotify import Inotify
 from shoal.common.linux.mountinfo import mount_points_below
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound
@@ -143,5 +144,5 @@ def _erase(directory: Path) -> None:
     # Outermost first, which takes the inner ones along: a path through them might hang.
     while mounted := mount_points_below(directory.resolve()):
         mount_calls.make_private(min(mounted))
-        mount_calls.detach(min(mounted))
+        libc.detach_mount(min(mounted))
     remove_tree(directory)

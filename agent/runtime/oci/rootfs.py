@@ -15,6 +15,7 @@ from pathlib import Path
 
 from agent.runtime.oci.request import ResolvedDevice, User
 from agent.runtime.oci.users import find_user
+from shoal.common.linux import libc
 from shoal.common.linux.mountinfo import is_mounted, mount_points_below
 from shoal.model.errors import InvalidArgument, NotFound, ResourceExhausted
 
@@ -23,9 +24,6 @@ WORK = "work"
 MERGED = "merged"
 _LINKS = "lower"  # symlinks with short names, so that many layers fit into one mount call
 
-_MNT_DETACH = 2
-_MS_NOSUID, _MS_NODEV, _MS_NOEXEC = 2, 4, 8
-_MS_BIND, _MS_REC = 4096, 16384
 _PAGE = 4096  # maximum length of mount(2)'s options, with the final 0
 _OPENAT2 = 437
 _OPEN_ATTEMPTS = 100_000  # a few microseconds each
@@ -35,7 +33,6 @@ _RESOLVE_NO_SYMLINKS = 0x04
 _RESOLVE_NO_MAGICLINKS = 0x02
 _READ_LIMIT = 8 << 20
 _PER_CONTAINER = {"pts", "shm", "fd", "mqueue"}  # in /dev; each container has its own
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class _OpenHow(ctypes.Structure):
@@ -66,8 +63,7 @@ def mount(directory: Path, layers: Sequence[Path]) -> Path:
             raise ResourceExhausted(
                 f"{len(layers)} layers in {directory} pass the {_PAGE} bytes that a mount takes"
             )
-        done = _libc.mount(b"overlay", os.fsencode(merged), b"overlay", 0, os.fsencode(options))
-        _check(done, f"overlay mount at {merged}")
+        libc.mount("overlay", merged, 0, "overlay", options)
     return merged
 
 
@@ -75,7 +71,7 @@ def unmount(directory: Path) -> None:
     """Unmount the root file system, even if files in it are still open. Idempotent."""
     merged = directory / MERGED
     while os.path.ismount(merged):
-        _check(_libc.umount2(os.fsencode(merged), _MNT_DETACH), f"unmount of {merged}")
+        libc.detach_mount(merged)
     for link in (directory / _LINKS).glob("*"):
         link.unlink()
 
@@ -85,16 +81,14 @@ def mount_shm(mountpoint: Path, size: int) -> None:
     mountpoint.mkdir(exist_ok=True)
     if os.path.ismount(mountpoint):
         return
-    flags = _MS_NOSUID | _MS_NODEV | _MS_NOEXEC
-    options = f"mode=1777,size={size}".encode()
-    done = _libc.mount(b"shm", os.fsencode(mountpoint), b"tmpfs", flags, options)
-    _check(done, f"mount of {mountpoint}")
+    flags = libc.MS_NOSUID | libc.MS_NODEV | libc.MS_NOEXEC
+    libc.mount("shm", mountpoint, flags, "tmpfs", f"mode=1777,size={size}")
 
 
 def unmount_shm(mountpoint: Path) -> None:
     """Unmount a shared /dev/shm; containers that still use it keep it. Idempotent."""
     if os.path.ismount(mountpoint):
-        _check(_libc.umount2(os.fsencode(mountpoint), _MNT_DETACH), f"unmount of {mountpoint}")
+        libc.detach_mount(mountpoint)
 
 
 def unmount_others(parent: Path, keep: Iterable[str]) -> list[Path]:
@@ -107,9 +101,7 @@ def unmount_others(parent: Path, keep: Iterable[str]) -> list[Path]:
     for mountpoint in reversed(mount_points_below(parent)):  # innermost first
         owner = mountpoint.relative_to(parent).parts[0]
         if owner not in kept:
-            _check(
-                _libc.umount2(os.fsencode(mountpoint), _MNT_DETACH), f"unmount of {mountpoint}"
-            )
+            libc.detach_mount(mountpoint)
             ended.append(parent / owner)
     return list(dict.fromkeys(ended))
 
@@ -207,15 +199,13 @@ def _bind_opened(held: int, mountpoint: Path) -> None:
         mountpoint.mkdir(exist_ok=True)
     else:
         mountpoint.touch()
-    source = f"/proc/self/fd/{held}".encode()
-    done = _libc.mount(source, os.fsencode(mountpoint), None, _MS_BIND | _MS_REC, None)
-    _check(done, f"mount at {mountpoint}")
+    libc.mount(f"/proc/self/fd/{held}", mountpoint, libc.MS_BIND | libc.MS_REC)
 
 
 def unmount_subpath(mountpoint: Path) -> None:
     """Unmount all that is mounted at `mountpoint`, and remove it. Idempotent."""
     while is_mounted(mountpoint):
-        _check(_libc.umount2(os.fsencode(mountpoint), _MNT_DETACH), f"unmount of {mountpoint}")
+        libc.detach_mount(mountpoint)
     if mountpoint.is_dir():
         mountpoint.rmdir()  # fails if not empty: never delete the files of a mount
     else:
@@ -227,18 +217,15 @@ def _open_at(directory: Path, path: str, how: _OpenHow) -> int:
     how.resolve |= _RESOLVE_NO_MAGICLINKS
     at = os.open(directory, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        name = os.fsencode(path)
+        name, fd = os.fsencode(path), -1
         # The kernel gives up on `..` if anything on the host is renamed or mounted meanwhile.
         for _ in range(_OPEN_ATTEMPTS):
-            fd = _libc.syscall(_OPENAT2, at, name, ctypes.byref(how), ctypes.sizeof(how))
-            if fd >= 0:
-                return int(fd)
-            if ctypes.get_errno() != errno.EAGAIN:
+            fd = libc.LIBC.syscall(_OPENAT2, at, name, ctypes.byref(how), ctypes.sizeof(how))
+            if fd >= 0 or ctypes.get_errno() != errno.EAGAIN:
                 break
+        return libc.check(fd, path)
     finally:
         os.close(at)
-    number = ctypes.get_errno()
-    raise OSError(number, os.strerror(number), path)
 
 
 def resolve_devices(
@@ -373,9 +360,3 @@ def _read_inside(rootfs: Path, path: str) -> str:
         return os.read(fd, _READ_LIMIT).decode(errors="replace")
     finally:
         os.close(fd)
-
-
-def _check(result: int, what: str) -> None:
-    if result < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, f"{what}: {os.strerror(number)}")

@@ -7,7 +7,6 @@ its own working directory (`CLONE_FS`), which children inherit; that saves an `e
 
 import asyncio
 import contextlib
-import ctypes
 import fcntl
 import os
 import signal
@@ -19,11 +18,10 @@ from typing import Any
 import msgspec
 
 from agent.runtime.oci.cgroups import Hierarchies, OpenCgroup
+from shoal.common.linux import libc
 
-_CLONE_FS = 0x200
 # Pipes are first moved to higher numbers, so that they do not collide with the child's.
 _MIN_DESCRIPTOR = 64
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,9 +73,7 @@ class Spawner:
 
     def _spawn(self, command: Command) -> int:
         if self._open_cgroup is None:
-            if _libc.unshare(_CLONE_FS) != 0:
-                number = ctypes.get_errno()
-                raise OSError(number, os.strerror(number), "unshare")
+            libc.unshare(libc.CLONE_FS)
             self._open_cgroup = OpenCgroup(self._hierarchies, self._cgroup)
         os.chdir(command.directory)
         try:

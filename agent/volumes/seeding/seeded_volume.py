@@ -14,7 +14,6 @@ import structlog
 from msgspec.structs import replace
 
 from agent.disk.tree_removal import remove_tree_if_possible
-from agent.images.blobs import sync_file_system
 from agent.volumes.image_content import is_empty
 from agent.volumes.seeding.entries import ROOT, Entries, Entry, Kind, is_directory
 from agent.volumes.seeding.plan import Action, OtherUsers, Plan, plan_seeding
@@ -31,6 +30,7 @@ from agent.volumes.seeding.record_file import RecordFile
 from agent.volumes.seeding.seed_files import SeedDirectories, copy_entry, copy_times, entry_of
 from agent.volumes.seeding.steps import Result, StepRunner
 from agent.volumes.seeding.volume_files import scan, stamp_of
+from shoal.common.linux.libc import sync_file_system
 from shoal.common.linux.synced_files import sync_directory
 from shoal.model.apps.project_binds import SeedState, content_digest, is_data_image
 

@@ -16,7 +16,6 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from agent.disk import renames
-from agent.images.blobs import sync_file_system
 from agent.volumes.seeding.entries import Kind, is_directory, parent_of, same_content
 from agent.volumes.seeding.plan import Action, Step
 from agent.volumes.seeding.progress import Progress
@@ -29,6 +28,7 @@ from agent.volumes.seeding.volume_files import (
     open_entry,
     reopen,
 )
+from shoal.common.linux.libc import sync_file_system
 
 _MAX_SINGLE_SYNCS = 32
 """For more, syncing the whole file system is quicker, although it waits for other writers."""

@@ -5,7 +5,6 @@ machine's file system, so its files can be read from anywhere. Called by `lifecy
 `exec`.
 """
 
-import ctypes
 import os
 import shutil
 import socket
@@ -17,15 +16,13 @@ from typing import NoReturn
 from shoal.cli.sandbox import cgroups, mounts, network, processes
 from shoal.cli.sandbox.plan import HostPlan, SandboxPlan
 from shoal.common.engine_http.blocking_client import try_get
+from shoal.common.linux import libc
 from shoal.common.outbound.sandbox_uplink import NO_UPLINK
 from shoal.model.errors import FailedPrecondition, Internal, NotFound, Unavailable
 
 PROGRAM_VARIABLE = "SHOAL_SANDBOX_PROGRAM"  # runs this program instead of `shoal`
-_CLONE_NEWUTS = 0x04000000
-_CLONE_NEWNET = 0x40000000
 _KEPT_VARIABLES = ("PATH", "HOME", "LANG", "LC_ALL", "TZ", "SSL_CERT_FILE")
 _PROXIES = ("http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY")
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def program(name: str) -> str:
@@ -95,14 +92,12 @@ def enter(host: HostPlan) -> None:
     """Move this process into the host's control group and namespaces."""
     cgroups.join(host.cgroup, os.getpid())
     with (network.NETNS_DIRECTORY / host.netns).open() as namespace:
-        _check(_libc.setns(namespace.fileno(), _CLONE_NEWNET), "enter the network namespace")
-    _check(_libc.unshare(_CLONE_NEWUTS), "make a UTS namespace")
+        try:
+            libc.setns(namespace.fileno(), libc.CLONE_NEWNET)
+            libc.unshare(libc.CLONE_NEWUTS)
+        except OSError as error:
+            raise Internal(f"cannot enter the namespaces of {host.name}: {error}") from error
     socket.sethostname(host.name)
-
-
-def _check(result: int, doing: str) -> None:
-    if result != 0:
-        raise Internal(f"could not {doing}: {os.strerror(ctypes.get_errno())}")
 
 
 def _environment(plan: SandboxPlan) -> dict[str, str]:

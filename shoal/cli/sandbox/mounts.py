@@ -1,15 +1,11 @@
 """List, create and remove mounts below a directory. Called by `lifecycle` and `boot`."""
 
-import ctypes
 import os
 from pathlib import Path
 
+from shoal.common.linux import libc
 from shoal.common.linux.mountinfo import is_mounted, mounts
 from shoal.model.errors import Internal
-
-_MNT_DETACH = 2
-_MS_NOSUID, _MS_NODEV = 2, 4
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def mounts_below(directory: Path) -> list[Path]:
@@ -23,18 +19,19 @@ def tmpfs(path: Path) -> None:
     path.mkdir(parents=True, exist_ok=True)
     if os.path.ismount(path):
         return
-    flags = _MS_NOSUID | _MS_NODEV
-    if _libc.mount(b"tmpfs", os.fsencode(path), b"tmpfs", flags, b"mode=755") != 0:
-        number = ctypes.get_errno()
-        raise Internal(f"no tmpfs could be mounted on {path}: {os.strerror(number)}")
+    try:
+        libc.mount("tmpfs", path, libc.MS_NOSUID | libc.MS_NODEV, "tmpfs", "mode=755")
+    except OSError as error:
+        raise Internal(f"cannot mount a tmpfs on {path}: {error.strerror}") from error
 
 
 def detach(path: Path) -> None:
     """Unmount immediately, even if a process still uses it."""
-    if _libc.umount2(os.fsencode(path), _MNT_DETACH) != 0:
-        number = ctypes.get_errno()
+    try:
+        libc.detach_mount(path)
+    except OSError as error:
         if is_mounted(path):
-            raise Internal(f"{path} could not be unmounted: {os.strerror(number)}")
+            raise Internal(f"cannot unmount {path}: {error.strerror}") from error
 
 
 def detach_below(directory: Path) -> None:

@@ -10,16 +10,20 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+import shoal
+
 # Python would compile a script at each start, which is a fifth of a short one's time.
 _RUN_FROM_BYTECODE = (
     "import sys; from importlib.machinery import SourceFileLoader; del sys.argv[0];"
+    " sys.path.append(sys.argv.pop(0));"
     " exec(SourceFileLoader(__name__, sys.argv[0]).get_code(__name__))"
 )
 
 
 def isolated_python(script: Path) -> tuple[str, ...]:
-    """Return the command for a script that may import only the standard library."""
-    return sys.executable, "-I", "-S", "-X", "utf8", "-c", _RUN_FROM_BYTECODE, str(script)
+    """Return the command for a script that starts fast; it can import no dependency."""
+    python = sys.executable, "-I", "-S", "-X", "utf8"
+    return *python, "-c", _RUN_FROM_BYTECODE, str(Path(shoal.__file__).parents[1]), str(script)
 
 
 @asynccontextmanager

@@ -14,6 +14,8 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from shoal.common.linux import libc
+
 MODIFY = 0x2
 MOVED_FROM = 0x40
 MOVED_TO = 0x80
@@ -24,7 +26,6 @@ _ADD_TO_MASK = 0x20000000
 _FLAGS = os.O_NONBLOCK | os.O_CLOEXEC
 _HEADER = struct.Struct("iIII")
 _BUFFER = 65536
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class _Watcher(Struct, eq=False):
@@ -59,12 +60,12 @@ class Inotify:
 
     def _add(self, path: Path, watcher: _Watcher) -> int:
         if self._fd < 0:
-            self._fd = _check(_libc.inotify_init1(_FLAGS), "inotify")
+            self._fd = _check(libc.LIBC.inotify_init1(_FLAGS), "inotify")
             asyncio.get_running_loop().add_reader(self._fd, self._read)
         try:
             mask = watcher.mask | _ADD_TO_MASK  # keep the flags of other watches on this path
             name = os.fsencode(path)
-            number = _check(_libc.inotify_add_watch(self._fd, name, mask), os.fspath(path))
+            number = _check(libc.LIBC.inotify_add_watch(self._fd, name, mask), os.fspath(path))
             self._watchers.setdefault(number, set()).add(watcher)
         finally:
             self._close_if_unused()
@@ -76,7 +77,7 @@ class Inotify:
         if not watchers:
             del self._watchers[number]
             # This fails if the path was deleted, which has removed the watch already.
-            _libc.inotify_rm_watch(self._fd, number)
+            libc.LIBC.inotify_rm_watch(self._fd, number)
         self._close_if_unused()
 
     def _close_if_unused(self) -> None:

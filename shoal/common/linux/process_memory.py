@@ -11,6 +11,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from shoal.common.linux import libc
+
 _MADV_DONTNEED = 4
 _M_ARENA_MAX = -8
 _M_TRIM_THRESHOLD = -1
@@ -20,7 +22,6 @@ _LARGE_IN_TRANSFERS = 16 << 20
 STARTUP_SECONDS = 2.0
 """After this time a program has loaded what it needs."""
 
-_libc = ctypes.CDLL(None, use_errno=True)
 _transfers = 0  # of the whole process, like the heap
 _has_started = False
 
@@ -33,7 +34,7 @@ def limit_heap() -> None:
     reuse once a large block was freed, so what the start needed for a moment would stay for
     ever.
     """
-    _libc.mallopt(_M_ARENA_MAX, 1)
+    libc.LIBC.mallopt(_M_ARENA_MAX, 1)
     _return_blocks_from(_LARGE)
 
 
@@ -52,18 +53,18 @@ def bulk_transfer() -> Iterator[None]:
         _transfers -= 1
         if not _transfers:
             _return_blocks_from(_LARGE)
-            _libc.malloc_trim(0)
+            libc.LIBC.malloc_trim(0)
 
 
 def _return_blocks_from(size: int) -> None:
-    _libc.mallopt(_M_MMAP_THRESHOLD, size)
-    _libc.mallopt(_M_TRIM_THRESHOLD, size)
+    libc.LIBC.mallopt(_M_MMAP_THRESHOLD, size)
+    libc.LIBC.mallopt(_M_TRIM_THRESHOLD, size)
 
 
 def return_free_memory() -> None:
     """Collect garbage and return free pages to the kernel, after work that needed many."""
     gc.collect()
-    _libc.malloc_trim(0)
+    libc.LIBC.malloc_trim(0)
 
 
 def freeze_imported() -> None:
@@ -105,9 +106,9 @@ class StartupMemory:
         global _has_started
         _has_started = True
         freeze_imported()
-        _libc.malloc_trim(0)
+        libc.LIBC.malloc_trim(0)
         for begin, size in self._libraries:
-            _libc.madvise(ctypes.c_void_p(begin), ctypes.c_size_t(size), _MADV_DONTNEED)
+            libc.LIBC.madvise(ctypes.c_void_p(begin), ctypes.c_size_t(size), _MADV_DONTNEED)
 
 
 def unchanged_libraries(smaps: Iterable[str]) -> Iterator[tuple[int, int]]:

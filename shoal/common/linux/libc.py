@@ -1,0 +1,92 @@
+"""System calls that Python's `os` lacks. Blocking; they raise OSError.
+
+Imports only the standard library, because isolated programs use it.
+"""
+
+import ctypes
+import os
+import signal
+from typing import Final
+
+LIBC: Final = ctypes.CDLL(None, use_errno=True)
+
+AT_FDCWD: Final = -100
+CLONE_FS: Final = 0x200
+CLONE_NEWNS: Final = 0x20000
+CLONE_NEWUTS: Final = 0x4000000
+CLONE_NEWIPC: Final = 0x8000000
+CLONE_NEWNET: Final = 0x40000000
+MS_RDONLY: Final = 0x1
+MS_NOSUID: Final = 0x2
+MS_NODEV: Final = 0x4
+MS_NOEXEC: Final = 0x8
+MS_REMOUNT: Final = 0x20
+MS_BIND: Final = 0x1000
+MS_REC: Final = 0x4000
+MS_PRIVATE: Final = 0x40000
+MS_SHARED: Final = 0x100000
+_MNT_DETACH: Final = 2
+_PR_SET_PDEATHSIG: Final = 1
+_OPEN_TREE, _MOVE_MOUNT = 428, 429
+_OPEN_TREE_CLONE, _AT_RECURSIVE = 0x1, 0x8000
+_FROM_EMPTY_PATH, _TO_SYMLINKS = 0x4, 0x10
+
+StrPath = str | os.PathLike[str]
+
+
+def check(result: int, subject: StrPath) -> int:
+    """Return the result of a libc call, or raise its errno for the path or call."""
+    if result < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number), os.fspath(subject))
+    return result
+
+
+def mount(
+    source: StrPath | None, target: StrPath, flags: int, kind: str = "", options: str = ""
+) -> None:
+    """Mount a file system of the type `kind`, or change a mount."""
+    device = None if source is None else os.fsencode(source)
+    data = os.fsencode(options) or None
+    check(LIBC.mount(device, os.fsencode(target), kind.encode() or None, flags, data), target)
+
+
+def detach_mount(target: StrPath) -> None:
+    """Unmount now, even if a process still uses the mount."""
+    check(LIBC.umount2(os.fsencode(target), _MNT_DETACH), target)
+
+
+def clone_mount(source: StrPath) -> int:
+    """Return a descriptor of a recursive bind mount that is not attached yet."""
+    flags = _OPEN_TREE_CLONE | _AT_RECURSIVE | os.O_CLOEXEC
+    return check(LIBC.syscall(_OPEN_TREE, AT_FDCWD, os.fsencode(source), flags), source)
+
+
+def attach_mount(clone: int, target: StrPath, *, follow_symlinks: bool) -> None:
+    """Attach a mount from `clone_mount`, also in another mount namespace."""
+    flags = _FROM_EMPTY_PATH | follow_symlinks * _TO_SYMLINKS
+    check(LIBC.syscall(_MOVE_MOUNT, clone, b"", AT_FDCWD, os.fsencode(target), flags), target)
+
+
+def unshare(flags: int) -> None:
+    """Give the calling thread new namespaces."""
+    check(LIBC.unshare(flags), "unshare")
+
+
+def setns(descriptor: int, kind: int) -> None:
+    """Move the calling thread into a namespace."""
+    check(LIBC.setns(descriptor, kind), "setns")
+
+
+def die_with_parent() -> None:
+    """Have the kernel kill this process when its parent exits."""
+    check(LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0), "prctl")
+
+
+def sync_file_system(directory: StrPath) -> None:
+    """Wait until everything written to the directory's file system is on disk."""
+    handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        check(LIBC.syncfs(handle), directory)
+    finally:
+        os.close(handle)
