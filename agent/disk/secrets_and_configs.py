@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.common.linux import libc
+from shoal.common.linux.synced_files import replace_file
 from shoal.model.assignment import AssignedTask, Assignments, Payload
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import TaskID
@@ -164,9 +165,5 @@ def mount_memory(directory: Path, *, executable: bool = False) -> None:
 
 def write_file(file: Path, data: bytes, reference: ReferenceFile) -> None:
     """Write a file with its owner and mode; it appears complete, by a rename."""
-    temporary = file.with_name(file.name + ".new")
-    with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as target:
-        target.write(data)
-        os.fchown(target.fileno(), int(reference.uid or 0), int(reference.gid or 0))
-        os.fchmod(target.fileno(), reference.mode)
-    temporary.rename(file)
+    owner = int(reference.uid or 0), int(reference.gid or 0)
+    replace_file(file, data, reference.mode, sync="none", owner=owner)

@@ -14,7 +14,6 @@ image catalog and the agent's journal.
 """
 
 import asyncio
-import contextlib
 import errno
 import hashlib
 import os
@@ -26,6 +25,7 @@ import msgspec
 import structlog
 
 from agent.disk.tree_removal import remove_tree
+from shoal.common.linux.synced_files import replace_file
 
 _log = structlog.get_logger(__name__)
 
@@ -160,20 +160,8 @@ class StateFiles:
 
 
 def replace(file: Path, content: bytes) -> None:
-    """Replace a file atomically: readers, and a power cut, see the old or the new content."""
-    temporary = file.with_name(f"{file.name}.new")
-    try:
-        with open(
-            os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb"
-        ) as target:
-            target.write(content)
-            target.flush()
-            os.fdatasync(target.fileno())
-        temporary.replace(file)
-    except OSError:
-        with contextlib.suppress(OSError):
-            temporary.unlink()  # an incomplete file would only take space
-        raise
+    """Replace a state file, so that a power cut leaves the old content or the new."""
+    replace_file(file, content, sync="content")
 
 
 def empty(directory: Path) -> None:

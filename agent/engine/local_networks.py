@@ -24,7 +24,7 @@ from agent.network.dns.upstream import is_address
 from agent.network.host_routes import HostRoutes
 from agent.network.local_networks import LocalNetwork, Pool, interface_type
 from shoal.common.clock import Clock
-from shoal.common.linux.synced_files import replace_synced
+from shoal.common.linux.synced_files import replace_file
 from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import Assignments, MeshPart
 from shoal.model.errors import (
@@ -362,7 +362,7 @@ def _file(directory: Path, user_network: UserNetwork) -> Path:
 def _save(directory: Path, user_network: UserNetwork) -> None:
     file = _file(directory, user_network)
     file.parent.mkdir(parents=True, exist_ok=True)
-    replace_synced(file, msgspec.json.encode(user_network))
+    replace_file(file, msgspec.json.encode(user_network))
 
 
 def _load(directory: Path) -> list[UserNetwork]:

@@ -19,6 +19,7 @@ import msgspec
 from msgspec import field
 
 from agent.network.desired_state import BRIDGE, Attachment, Endpoint, Interface, NetworkName
+from shoal.common.linux.synced_files import replace_file
 from shoal.model.container import (
     ContainerConfig,
     EndpointSettings,
@@ -221,9 +222,7 @@ def write(name: Path, line: bytes) -> None:
         if size <= _MAX_FILE_SIZE:
             _append(file, size, line)
             return
-    with open(f"{name}.new", "wb", buffering=0, opener=_open_private) as file:
-        _append(file, 0, line)
-    os.rename(f"{name}.new", name)
+    replace_file(name, line, sync="none")
 
 
 def _open_private(path: str, flags: int) -> int:

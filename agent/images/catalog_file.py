@@ -7,7 +7,7 @@ import structlog
 
 from agent.disk.state_files import StateFiles
 from agent.images.catalog import Catalog, decode_catalog, encode_catalog, with_inferred_origins
-from shoal.common.linux.synced_files import replace_synced
+from shoal.common.linux.synced_files import replace_file
 
 _log = structlog.get_logger(__name__)
 
@@ -43,4 +43,4 @@ class CatalogFile:
         written later.
         """
         save = self._files.keep if frees else self._files.write
-        save(self._path, encode_catalog(catalog), replace_synced)
+        save(self._path, encode_catalog(catalog), replace_file)

@@ -13,7 +13,7 @@ from agent.network.host_routes import read_host_routes
 from agent.network.link_plan import kernel_names
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel
-from shoal.common.linux.synced_files import replace_synced
+from shoal.common.linux.synced_files import replace_file
 from shoal.model.formats.addresses import AnyNetwork
 from shoal.model.subnet_conflicts import find_avoiding_routes
 
@@ -29,7 +29,7 @@ def load_or_choose(state: Path, prefix: str, *, fresh: bool) -> str:
         return file.read_text().strip()
     chosen = choose_subnet(_reachable_subnets(prefix)) if fresh else DEFAULT_SUBNET
     state.mkdir(parents=True, exist_ok=True)
-    replace_synced(file, f"{chosen}\n".encode(), 0o644)
+    replace_file(file, f"{chosen}\n".encode(), 0o644)
     return chosen
 
 

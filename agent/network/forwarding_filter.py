@@ -13,7 +13,7 @@ import structlog
 from agent.network.sysctls import forwarded_families
 from shoal.common.host.config import HostConfig
 from shoal.common.host.new_host import is_new_host
-from shoal.common.linux.synced_files import replace_synced
+from shoal.common.linux.synced_files import replace_file
 
 _log = structlog.get_logger(__name__)
 
@@ -41,7 +41,7 @@ class ForwardingFilter:
         finally:
             if enabled := forwarded_families() - before - self._families:
                 self._families |= enabled
-                replace_synced(self._record, " ".join(sorted(self._families)).encode(), 0o644)
+                replace_file(self._record, " ".join(sorted(self._families)).encode(), 0o644)
 
     def rules(self, physical: Sequence[int]) -> tuple[str, ...]:
         """Return the end of the chain `forward`, which has accepted published ports before.

@@ -22,7 +22,7 @@ from agent.volumes import sources
 from shoal.common.clock import Clock
 from shoal.common.linux.mountinfo import is_mounted
 from shoal.common.linux.programs import run_program
-from shoal.common.linux.synced_files import replace_synced, sync_directory
+from shoal.common.linux.synced_files import replace_file, sync_directory
 from shoal.common.random_values import new_hex_id
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.assignment import AssignedVolumes, OutdatedVolume
@@ -136,7 +136,7 @@ class Volumes:
             if volume.anonymous and not any(Path(volume.mountpoint).iterdir()):
                 return  # there is no data to keep
             self.outdated[mark.name] = mark
-            replace_synced(self._directory / mark.name / _OUTDATED, msgspec.json.encode(mark))
+            replace_file(self._directory / mark.name / _OUTDATED, msgspec.json.encode(mark))
         except OSError as error:  # the managers' record still keeps tasks away
             _log.warning("outdated volume not marked", volume=mark.name, reason=str(error))
 
@@ -242,7 +242,7 @@ class Volumes:
             options=dict(options),
         )
         Path(volume.mountpoint).mkdir(parents=True, mode=0o755, exist_ok=True)
-        replace_synced(self._directory / name / _RECORD, msgspec.json.encode(volume))
+        replace_file(self._directory / name / _RECORD, msgspec.json.encode(volume))
         sync_directory(self._directory)
         return volume
 

@@ -18,7 +18,7 @@ from shoal.common.host.data_key_files import (
     unlocked_key_path,
 )
 from shoal.common.host.restore_request import unfinished_restore_path
-from shoal.common.linux.synced_files import replace_synced
+from shoal.common.linux.synced_files import replace_file
 from shoal.common.pki.unlock_key import parse_unlock_key
 from shoal.model.errors import Internal, NotFound, Unauthenticated, Unavailable
 
@@ -132,4 +132,4 @@ class ManagerFiles:
 def _save(path: Path, data: bytes) -> None:
     """Write the file atomically and to disk, readable only by root."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    replace_synced(path, data)
+    replace_file(path, data)

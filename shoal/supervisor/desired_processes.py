@@ -7,13 +7,12 @@ cluster even if the disk is full.
 """
 
 import contextlib
-import os
 from pathlib import Path
 
 import msgspec
 
 from shoal.common.host.supervisor_messages import Pids
-from shoal.common.linux.synced_files import sync_directory
+from shoal.common.linux.synced_files import replace_file, staged_file
 from shoal.model.errors import FailedPrecondition
 
 _BLOCK_BYTES = 4096
@@ -52,33 +51,15 @@ def load_desired_processes(path: Path) -> DesiredProcesses:
 
 def save_desired_processes(path: Path, desired: DesiredProcesses) -> None:
     """Save the record; it is durable when this returns."""
-    _replace(path, msgspec.json.encode(desired).ljust(_BLOCK_BYTES), durable=True)
+    replace_file(path, msgspec.json.encode(desired).ljust(_BLOCK_BYTES))
     reserve_disk_space(path)
 
 
 def reserve_disk_space(path: Path) -> None:
     """Create the file that will replace this one, if the disk has room for it."""
     with contextlib.suppress(OSError):
-        _next_file(path).write_bytes(bytes(_BLOCK_BYTES))
+        staged_file(path).write_bytes(bytes(_BLOCK_BYTES))
 
 
 def save_pids(path: Path, pids: Pids) -> None:
-    _replace(path, msgspec.json.encode(pids), durable=False)
-
-
-def _next_file(path: Path) -> Path:
-    return path.with_name(path.name + ".new")
-
-
-def _replace(path: Path, content: bytes, *, durable: bool) -> None:
-    next_file = _next_file(path)
-    descriptor = os.open(next_file, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    with open(descriptor, "wb") as file:
-        file.write(content)
-        file.truncate()
-        file.flush()
-        if durable:
-            os.fsync(file.fileno())
-    next_file.replace(path)
-    if durable:
-        sync_directory(path.parent)
+    replace_file(path, msgspec.json.encode(pids), sync="none")

@@ -19,7 +19,7 @@ from agent.images.catalog import Catalog, ImageRecord
 from agent.images.trust.judge import find_objection, needs_signatures
 from agent.images.trust.policy import Policy, Reject, Rule, find_rule, parse_policy
 from agent.images.trust.signatures import Evidence, Signature
-from shoal.common.linux.synced_files import replace_synced
+from shoal.common.linux.synced_files import replace_file
 from shoal.model.apps.project_binds import is_uploaded
 from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied
 from shoal.model.formats.image_reference import Reference, parse_reference
@@ -130,7 +130,7 @@ class ImageTrust:
         if not evidence.signatures or evidence == self.evidence_for(image_id):
             return
         file = self._blobs.signatures_path(image_id)
-        replace_synced(file, msgspec.json.encode(evidence))
+        replace_file(file, msgspec.json.encode(evidence))
         if not self._blobs.has(image_id):  # the image was removed meanwhile
             file.unlink(missing_ok=True)
 

@@ -21,6 +21,7 @@ from agent.logs.lines import LogLine, instant
 from agent.logs.query import LogQuery
 from agent.logs.reader import LogReader
 from shoal.common.aio.backoff import Backoff, RandomSource
+from shoal.common.linux.synced_files import replace_file
 
 _log = structlog.get_logger(__name__)
 
@@ -87,11 +88,9 @@ class SavedPosition:
         self._saving = None
         if self._is_removed():
             return
-        temporary = self._file.with_suffix(".new")
         # If the disk is full, the next agent only sends some lines twice.
         with contextlib.suppress(OSError):
-            temporary.write_bytes(msgspec.json.encode(self._position))
-            temporary.replace(self._file)
+            replace_file(self._file, msgspec.json.encode(self._position), sync="none")
 
 
 class Forwarder:

@@ -23,7 +23,7 @@ from agent.plugins.managed.process import PluginProcesses
 from agent.plugins.managed.record import Content, PluginRecord
 from agent.plugins.registry import Installed
 from shoal.common.aio.backoff import Backoff
-from shoal.common.linux.synced_files import replace_synced, sync_directory
+from shoal.common.linux.synced_files import replace_file, sync_directory
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import AlreadyExists, ClusterError, Conflict, InvalidArgument, NotFound
 from shoal.model.logs.options import DRIVERS
@@ -223,7 +223,7 @@ class ManagedPlugins:
         def write() -> None:
             directory = self._settings.state / record.id
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)  # settings hold passwords
-            save(directory / _RECORD, msgspec.json.encode(record), replace_synced)
+            save(directory / _RECORD, msgspec.json.encode(record), replace_file)
             sync_directory(self._settings.state)
 
         await asyncio.to_thread(write)

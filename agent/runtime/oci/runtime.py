@@ -38,6 +38,7 @@ from agent.runtime.runtime import AdoptedContainer, Bundle, ExecSpec, Exit, Stat
 from shoal.common.aio.background import TaskOwner
 from shoal.common.clock import Clock
 from shoal.common.host import oci_runtimes
+from shoal.common.linux.synced_files import replace_file
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import AlreadyExists, Conflict, NotFound
 
@@ -477,9 +478,7 @@ def _write_state(tracked: _Container) -> None:
     if tracked.init is None or tracked.conmon is None:
         raise tracked.program.create_failure("the container ended while it was created", {})
     state = _State(boot=boot_id(), init=tracked.init.identity, conmon=tracked.conmon.identity)
-    temporary = tracked.directory / f"{conmon.STATE}.new"
-    temporary.write_bytes(msgspec.json.encode(state))
-    temporary.rename(tracked.directory / conmon.STATE)
+    replace_file(tracked.directory / conmon.STATE, msgspec.json.encode(state), sync="none")
 
 
 def _open_pid(pid: int) -> Process | None:

@@ -11,6 +11,7 @@ from pathlib import Path
 from shoal.cli.install.layout import PACKAGE_COMMAND, is_packaged, own_program
 from shoal.cli.install.steps import Step
 from shoal.common.host.systemd_unit import UNIT, start_command
+from shoal.common.linux.synced_files import replace_file
 
 TEMPLATE = Path(__file__).with_name(UNIT)
 LOCAL_UNIT = Path("/etc/systemd/system", UNIT)
@@ -85,6 +86,4 @@ def _read(file: Path) -> str:
 
 def _write(file: Path, text: str) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)
-    fresh = file.with_name(f"{file.name}.new")
-    fresh.write_text(text, "utf-8")
-    fresh.replace(file)
+    replace_file(file, text.encode(), 0o644)

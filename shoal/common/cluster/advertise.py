@@ -24,7 +24,7 @@ from shoal.common.cluster.host_addresses import (
 from shoal.common.cluster.join_wire import DEFAULT_MANAGER_PORT, split_address
 from shoal.common.host.config import HostConfig
 from shoal.common.host.swarm_ports import BESIDE_SWARM, USUAL, beside_swarm, is_swarm_here
-from shoal.common.linux.synced_files import replace_synced
+from shoal.common.linux.synced_files import replace_file
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _FILE = "advertise.json"
@@ -173,7 +173,7 @@ def with_interface(
 
 def save_choice(config: HostConfig, chosen: Advertised) -> None:
     """Store the chosen addresses for every program of this host."""
-    replace_synced(_file_path(config), msgspec.json.encode(chosen), 0o644)
+    replace_file(_file_path(config), msgspec.json.encode(chosen), 0o644)
 
 
 def _check_request(config: HostConfig, wanted: RequestedAddresses) -> Advertised:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.common.linux.synced_files import replace_synced
+from shoal.common.linux.synced_files import replace_file
 
 _FILE = "managers.json"
 
@@ -23,7 +23,7 @@ def save_managers(state: str, managers: Sequence[str]) -> None:
         return
     path = Path(state) / _FILE
     path.parent.mkdir(parents=True, exist_ok=True)
-    replace_synced(path, msgspec.json.encode(tuple(managers)), 0o644)
+    replace_file(path, msgspec.json.encode(tuple(managers)), 0o644)
 
 
 def load_managers(state: str) -> tuple[str, ...]:

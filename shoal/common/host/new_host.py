@@ -8,7 +8,7 @@ keys that they do not know.
 from pathlib import Path
 
 from shoal.common.host.config import HostConfig
-from shoal.common.linux.synced_files import replace_synced
+from shoal.common.linux.synced_files import replace_file
 
 _MARKER = "new-since-0.3"
 
@@ -18,7 +18,7 @@ def record_new_host(config: HostConfig) -> None:
     state = Path(config.state)
     if _has_never_run(state):
         state.mkdir(parents=True, exist_ok=True)
-        replace_synced(state / _MARKER, b"", 0o644)
+        replace_file(state / _MARKER, b"", 0o644)
 
 
 def is_new_host(config: HostConfig) -> bool:

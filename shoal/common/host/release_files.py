@@ -14,6 +14,7 @@ import msgspec
 from shoal import __version__
 from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_programs import choose_etcd, is_etcd_configured
+from shoal.common.linux.synced_files import replace_file
 from shoal.model.errors import FailedPrecondition
 from shoal.model.releases import STATE_FORMAT, Format, MemberFormat, check_format, check_step
 
@@ -87,10 +88,8 @@ def _load(path: Path, kind: type[T]) -> T | None:
 
 def _save(path: Path, record: msgspec.Struct) -> None:
     """Replace the file. A host with a full disk must start without it."""
-    fresh = path.with_suffix(".new")
     try:
-        fresh.write_bytes(msgspec.json.encode(record))
-        fresh.replace(path)
+        replace_file(path, msgspec.json.encode(record), 0o644, sync="none")
     except OSError as error:
         import structlog  # slow to load, and the commands that only read do without
 

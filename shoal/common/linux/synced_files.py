@@ -1,7 +1,9 @@
 """Writes files so that a power cut leaves none of them empty or half written. Blocking."""
 
+import contextlib
 import os
 from pathlib import Path
+from typing import Literal
 
 
 def write_synced(file: Path, content: bytes, mode: int = 0o600) -> None:
@@ -12,12 +14,42 @@ def write_synced(file: Path, content: bytes, mode: int = 0o600) -> None:
         os.fsync(target.fileno())
 
 
-def replace_synced(file: Path, content: bytes, mode: int = 0o600) -> None:
-    """Replace a file atomically: after a crash it has the old content or the new."""
-    fresh = file.with_name(file.name + ".new")
-    write_synced(fresh, content, mode)
-    fresh.rename(file)
-    sync_directory(file.parent)
+def replace_file(
+    file: Path,
+    content: bytes,
+    mode: int = 0o600,
+    *,
+    sync: Literal["all", "content", "none"] = "all",
+    owner: tuple[int, int] | None = None,
+) -> None:
+    """Replace a file atomically: readers see the old content or the new.
+
+    With `sync="all"` the new content is on disk when this returns. With `"content"` a power cut
+    leaves the old or the new content, and with `"none"` it may leave an empty file.
+    """
+    staged = staged_file(file)
+    try:
+        # Without O_TRUNC, so that blocks which the caller has reserved are used on a full disk.
+        with open(os.open(staged, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as target:
+            target.write(content)
+            target.truncate()
+            if owner is not None:
+                os.fchown(target.fileno(), *owner)
+            os.fchmod(target.fileno(), mode)
+            if sync != "none":
+                os.fsync(target.fileno())
+        staged.replace(file)
+    except OSError:
+        with contextlib.suppress(OSError):
+            staged.unlink()  # an incomplete file would only take space
+        raise
+    if sync == "all":
+        sync_directory(file.parent)
+
+
+def staged_file(file: Path) -> Path:
+    """Return the file that `replace_file` writes before it renames it."""
+    return file.with_name(f"{file.name}.new")
 
 
 def sync_directory(directory: Path) -> None:
