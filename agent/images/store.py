@@ -12,20 +12,17 @@ blobs and layers without a record, and `open` removes them. The runtime mounts i
 
 import asyncio
 import builtins  # the class has a method `list`
-import tempfile
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager
-from functools import partial
 from pathlib import Path
 
 import msgspec
 
-from agent.disk.state_files import StateFiles, empty
+from agent.disk.state_files import StateFiles
 from agent.disk.tree_removal import temporary_directory
 from agent.images import archive_writer
 from agent.images import manifest as documents
 from agent.images.archive_reader import DecompressingWriter, IncomingImage, read_archive
-from agent.images.blobs import BlobStore
 from agent.images.catalog import (
     Catalog,
     ImageRecord,
@@ -35,24 +32,22 @@ from agent.images.catalog import (
     without_names,
 )
 from agent.images.catalog_file import CatalogFile
+from agent.images.content import ImageContent, OnLayer
 from agent.images.downloads import Downloads
 from agent.images.from_records import (
     LoadResult,
     history_rows,
     images_of,
     load_results,
-    make_image,
     merge_record,
     with_parents,
     with_registry_names,
 )
 from agent.images.image import HistoryRow, Image, Origin, Progress
-from agent.images.in_use import ImagesInUse, Leases
-from agent.images.layers import LayerStore
+from agent.images.in_use import ImagesInUse
 from agent.images.name_guard import NameGuard
 from agent.images.other_hosts import OtherHosts
 from agent.images.platforms import Platform
-from agent.images.progress import run_concurrently
 from agent.images.pull import Puller, platform_mismatch
 from agent.images.registry.endpoints import NO_PEERS, Peers
 from agent.images.removal import decide_removal
@@ -60,11 +55,9 @@ from agent.images.settings import ImageSettings
 from agent.images.trust.image_trust import ImageTrust
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.errors import NotFound
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
-
-OnLayer = Callable[[documents.Descriptor, int], None]  # with the bytes that are unpacked
 
 
 class ImageStore:
@@ -81,15 +74,8 @@ class ImageStore:
         self._file = CatalogFile(root / "catalog.json", files or StateFiles(root / "unwritten"))
         self._root = root
         self._clock = clock
-        self._tmp = root / "tmp"
-        self._blobs = BlobStore(root / "blobs")
-        self._layers = LayerStore(
-            root / "layers",
-            self._tmp,
-            self._blobs,
-            self._settings.layers,
-            self._settings.parallel_layers,
-        )
+        self._content = ImageContent(root, self._settings)
+        self._blobs, self._tmp = self._content.blobs, self._content.tmp
         self._downloads = Downloads(
             self._tmp / "downloads", self._blobs.find, clock, self._settings.retry_seconds
         )
@@ -101,7 +87,6 @@ class ImageStore:
         self._catalog = Catalog({})
         self._images: dict[str, Image] = {}
         self._in_use = ImagesInUse()
-        self._leases = Leases()
         self.other_hosts = OtherHosts()
         self.names = NameGuard(lambda: self._catalog)
 
@@ -111,12 +96,10 @@ class ImageStore:
 
     def _open(self) -> None:
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
-        empty(self._tmp)
-        self._blobs.prepare()
-        self._layers.prepare()
+        self._content.prepare()
         self._catalog = self._file.read(self._blobs.has)
         self._images = self._make_images(self._catalog)
-        self._sweep(self._blobs.digests() | self._layers.diff_ids())
+        self._sweep(self._blobs.digests() | self._content.layers.diff_ids())
 
     # -- queries -----------------------------------------------------------------------------
 
@@ -146,7 +129,7 @@ class ImageStore:
     def manifest_and_config(self, image_id: str) -> tuple[documents.Manifest, bytes]:
         """Return an image's manifest, and its configuration as stored."""
         record, _ = self._catalog.find(image_id)
-        return self._manifest(record.manifest), self._blobs.read(record.id)
+        return self._content.manifest(record.manifest), self._blobs.read(record.id)
 
     def has_blob(self, digest: str) -> bool:
         return self._blobs.has(digest)
@@ -169,11 +152,11 @@ class ImageStore:
                 needed = [
                     digest for each in selected for digest in self._digests_of(each.record)
                 ]
-                kept.enter_context(self._leases.lease(needed))
+                kept.enter_context(self._content.leases.lease(needed))
             contents = [
                 archive_writer.ImageContent(
                     each,
-                    self._manifest(each.record.manifest),
+                    self._content.manifest(each.record.manifest),
                     self._blobs.size(each.record.manifest),
                     documents.media_type_of(self._blobs.read(each.record.manifest)),
                     self._images[each.record.id].created,
@@ -273,11 +256,13 @@ class ImageStore:
         record = self._catalog.records.get(image_id)
         if record is None:
             raise NotFound(f"No such image: {image_id}")
-        manifest = self._manifest(record.manifest)
+        manifest = self._content.manifest(record.manifest)
         diff_ids = self._images[image_id].layers
-        await self._unpack(manifest, diff_ids)
+        await self._content.unpack(manifest, diff_ids)
         # Overlay refuses the same directory twice. The upper one hides the lower one anyway.
-        return tuple(self._layers.path(one) for one in dict.fromkeys(reversed(diff_ids)))
+        return tuple(
+            self._content.layers.path(one) for one in dict.fromkeys(reversed(diff_ids))
+        )
 
     # -- load and pull -----------------------------------------------------------------------
 
@@ -358,10 +343,8 @@ class ImageStore:
         try:
             with ExitStack() as kept:
                 async with self._lock:  # waits for a removal that has begun
-                    kept.enter_context(self._leases.lease(touched))
-                await uninterrupted(asyncio.to_thread(self._add_blobs, incoming))
-                await self._layers.adopt(incoming.written)
-                await self._unpack(incoming.manifest, diff_ids, on_unpacked)
+                    kept.enter_context(self._content.leases.lease(touched))
+                await self._content.add(incoming, diff_ids, on_unpacked)
                 async with self._lock:
                     former = self._catalog.records.get(incoming.manifest.config.digest)
                     record = merge_record(former, incoming, self._now())
@@ -370,32 +353,6 @@ class ImageStore:
         finally:
             async with self._lock:  # delete what a failure has left
                 await asyncio.to_thread(self._sweep, touched)
-
-    def _add_blobs(self, incoming: IncomingImage) -> None:
-        with tempfile.TemporaryDirectory(dir=self._tmp) as staging:
-            for content in incoming.documents.values():
-                self._blobs.write(content, Path(staging))
-        for digest, file in incoming.staged.items():
-            self._blobs.add_file(file, digest)
-        for layer in incoming.manifest.layers:
-            if not self._blobs.has(layer.digest):
-                raise InvalidArgument(f"layer {layer.digest} is missing from the image")
-
-    async def _unpack(
-        self,
-        manifest: documents.Manifest,
-        diff_ids: tuple[str, ...],
-        on_unpacked: OnLayer = lambda *_: None,
-    ) -> None:
-        async def unpack(diff_id: str, layer: documents.Descriptor) -> None:
-            await self._layers.ensure_unpacked(
-                diff_id, layer.digest, partial(on_unpacked, layer)
-            )
-            on_unpacked(layer, layer.size)
-
-        pairs = zip(diff_ids, manifest.layers, strict=True)
-        missing = {one: layer for one, layer in pairs if not self._layers.has(one)}
-        await run_concurrently(unpack(*pair) for pair in missing.items())
 
     async def write_decompressed(self, archive: AsyncIterable[bytes], file: Path) -> None:
         """Write an archive to a file, decompressed."""
@@ -413,12 +370,7 @@ class ImageStore:
         await uninterrupted(write())  # or blobs that only the file names would be swept
 
     def _make_images(self, catalog: Catalog) -> dict[str, Image]:
-        return images_of(catalog, self._images, self._read_image)
-
-    def _read_image(self, record: ImageRecord) -> Image:
-        document = documents.parse_config(self._blobs.read(record.id))
-        sizes = [self._layers.size(diff_id) for diff_id in document.rootfs.diff_ids or ()]
-        return make_image(record, document, sizes)
+        return images_of(catalog, self._images, self._content.read_image)
 
     async def _delete(
         self, record: ImageRecord, *, prune_parents: bool = True
@@ -457,32 +409,13 @@ class ImageStore:
             return self._images[image_id]
 
     def _sweep(self, candidates: set[str]) -> set[str]:
-        """Delete those blobs and layers that no image uses and nobody has leased."""
-        records = [*self._catalog.records.values()]
-        while candidates and records:  # from the end: an image that was just added needs all
-            candidates = candidates - self._digests_of(records.pop())
-        freed = set()
-        for digest in candidates:
-            if digest in self._leases:
-                continue
-            self._blobs.delete(digest)
-            if self._layers.has(digest):
-                freed.add(digest)
-            self._layers.delete(digest)
-        return freed
+        """Delete the blobs and layers among the candidates that no image uses."""
+        records = [*self._catalog.records.values()] if candidates else []
+        # Newest first: an image that was just added needs all candidates.
+        return self._content.sweep(candidates, map(self._digests_of, reversed(records)))
 
     def _digests_of(self, record: ImageRecord) -> set[str]:
-        """Return the digests of all that an image consists of, and its diff ids."""
-        present = filter(self._blobs.has, record.manifests)  # older versions keep only one
-        blobs = {one.digest for each in present for one in self._manifest(each).layers}
-        layers = self._images[record.id].layers
-        return {*record.manifests, record.id, *record.indexes, *blobs, *layers}
-
-    def _manifest(self, digest: str) -> documents.Manifest:
-        parsed = documents.parse_manifest(self._blobs.read(digest))
-        if isinstance(parsed, documents.Index):
-            raise InvalidArgument(f"{digest} is an index, not an image's manifest")
-        return parsed
+        return self._content.digests_of(record, self._images[record.id])
 
     def platform(self, text: str | None) -> Platform:
         """Parse a platform. Missing parts are taken from this host's default."""

@@ -307,7 +307,7 @@ async def test_a_crash_leaves_what_open_removes(store: ImageStore, tmp_path: Pat
 
 async def test_a_missing_layer_is_unpacked_on_demand(store: ImageStore, tmp_path: Path) -> None:
     [loaded] = await store.load(pieces(docker_archive(BASE)))
-    store._layers.delete(sha(BASE))
+    store._content.layers.delete(sha(BASE))
     again = await opened(tmp_path / "images")
     [path] = await again.layers(loaded.image.id)
     assert (path / "etc/a").read_bytes() == b"lower"

@@ -1,0 +1,107 @@
+"""The content of images on disk: blobs and unpacked layers, and deleting unused ones."""
+
+import asyncio
+import tempfile
+from collections.abc import Callable, Iterable
+from functools import partial
+from pathlib import Path
+
+from agent.disk.state_files import empty
+from agent.images import manifest as documents
+from agent.images.archive_reader import IncomingImage
+from agent.images.blobs import BlobStore
+from agent.images.catalog import ImageRecord
+from agent.images.from_records import make_image
+from agent.images.image import Image
+from agent.images.in_use import Leases
+from agent.images.layers import LayerStore
+from agent.images.progress import run_concurrently
+from agent.images.settings import ImageSettings
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.model.errors import InvalidArgument
+
+OnLayer = Callable[[documents.Descriptor, int], None]  # with the bytes that are unpacked
+
+
+class ImageContent:
+    """Blobs and layers by digest. `ImageStore` has the names, the records and the lock."""
+
+    def __init__(self, root: Path, settings: ImageSettings) -> None:
+        self.tmp = root / "tmp"
+        self.blobs = BlobStore(root / "blobs")
+        self.layers = LayerStore(
+            root / "layers", self.tmp, self.blobs, settings.layers, settings.parallel_layers
+        )
+        self.leases = Leases()
+
+    def prepare(self) -> None:
+        """Create the directories, and delete unfinished work. Blocking."""
+        empty(self.tmp)
+        self.blobs.prepare()
+        self.layers.prepare()
+
+    async def add(
+        self, incoming: IncomingImage, diff_ids: tuple[str, ...], on_unpacked: OnLayer
+    ) -> None:
+        """Store an image's blobs, then unpack its layers. The caller holds a lease on them."""
+        await uninterrupted(asyncio.to_thread(self._add_blobs, incoming))
+        await self.layers.adopt(incoming.written)
+        await self.unpack(incoming.manifest, diff_ids, on_unpacked)
+
+    def _add_blobs(self, incoming: IncomingImage) -> None:
+        with tempfile.TemporaryDirectory(dir=self.tmp) as staging:
+            for content in incoming.documents.values():
+                self.blobs.write(content, Path(staging))
+        for digest, file in incoming.staged.items():
+            self.blobs.add_file(file, digest)
+        for layer in incoming.manifest.layers:
+            if not self.blobs.has(layer.digest):
+                raise InvalidArgument(f"layer {layer.digest} is missing from the image")
+
+    async def unpack(
+        self,
+        manifest: documents.Manifest,
+        diff_ids: tuple[str, ...],
+        on_unpacked: OnLayer = lambda *_: None,
+    ) -> None:
+        async def unpack(diff_id: str, layer: documents.Descriptor) -> None:
+            await self.layers.ensure_unpacked(
+                diff_id, layer.digest, partial(on_unpacked, layer)
+            )
+            on_unpacked(layer, layer.size)
+
+        pairs = zip(diff_ids, manifest.layers, strict=True)
+        missing = {one: layer for one, layer in pairs if not self.layers.has(one)}
+        await run_concurrently(unpack(*pair) for pair in missing.items())
+
+    def read_image(self, record: ImageRecord) -> Image:
+        document = documents.parse_config(self.blobs.read(record.id))
+        sizes = [self.layers.size(diff_id) for diff_id in document.rootfs.diff_ids or ()]
+        return make_image(record, document, sizes)
+
+    def manifest(self, digest: str) -> documents.Manifest:
+        parsed = documents.parse_manifest(self.blobs.read(digest))
+        if isinstance(parsed, documents.Index):
+            raise InvalidArgument(f"{digest} is an index, not an image's manifest")
+        return parsed
+
+    def sweep(self, candidates: set[str], needed: Iterable[set[str]]) -> set[str]:
+        """Delete candidates that are neither needed nor leased; return the deleted layers."""
+        for digests in needed:
+            if not (candidates := candidates - digests):
+                break
+        freed = set()
+        for digest in candidates:
+            if digest in self.leases:
+                continue
+            self.blobs.delete(digest)
+            if self.layers.has(digest):
+                freed.add(digest)
+            self.layers.delete(digest)
+        return freed
+
+    def digests_of(self, record: ImageRecord, image: Image) -> set[str]:
+        """Return the digests of an image's blobs, and its diff ids."""
+        present = filter(self.blobs.has, record.manifests)  # older versions keep only one
+        blobs = {layer.digest for digest in present for layer in self.manifest(digest).layers}
+        return {*record.manifests, record.id, *record.indexes, *blobs, *image.layers}
