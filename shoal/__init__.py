@@ -10,3 +10,8 @@ if not (
     from shoal import asyncio_timeout_fix
 
     asyncio_timeout_fix.patch_asyncio_timeout()  # before anything of Shoal waits
+
+if sys.argv[:1] == ["-c"] and sys.argv[-2:] == ["agent.__main__", "manager.__main__"]:
+    from shoal import upgrade_check
+
+    upgrade_check.accept_moved_modules(sys.argv[1:-2])

@@ -64,7 +64,10 @@ class Processes:
         self.etcd_extra_flags: tuple[str, ...] = ()
         self._config = config
         self._loaded_modules = LoadedModules()
-        self._modules = (*programs.shared, programs.agent, programs.manager)
+        self._modules = (
+            programs.agent,
+            programs.manager,
+        )  # a later version may move the others
         self._locks = locks
         self._private_descriptors = private_descriptors
         self.agent = Child("agent", lambda: self._fork("agent", programs.agent), clock)

@@ -89,7 +89,7 @@ def test_a_server_may_take_a_minute_to_wake_up(monkeypatch: pytest.MonkeyPatch) 
 def test_such_a_password_reaches_the_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
     libc = Mock()
     libc.mount.return_value = 0
-    monkeypatch.setattr(sources, "_libc", libc)
+    monkeypatch.setattr("shoal.common.linux.libc.LIBC", libc)
     options = {"type": "cifs", "device": "//192.0.2.7/a", "o": "ro,pass=a,,b,nodev"}
     sources.mount("v", options, Path("/v"))
     libc.mount.assert_called_once_with(
