@@ -8,7 +8,7 @@ aetcd has no type annotations, so its messages are `Any` here.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Any, Self
@@ -147,7 +147,7 @@ class EtcdKV:
         )
         request = rpc.WatchRequest(create_request=create)
         with closing(await self._open("Watch/Watch", request)) as stream:
-            watch = EtcdWatch(stream, start_revision, self.status)
+            watch = EtcdWatch(stream, start_revision)
             await watch.confirmed()
             yield watch
 
@@ -291,12 +291,9 @@ class EtcdKV:
 class EtcdWatch:
     """A watch on a stream of its own, so that no other watch can delay or end it."""
 
-    def __init__(
-        self, stream: Stream, start_revision: int, status: Callable[[], Awaitable[kv.Status]]
-    ) -> None:
+    def __init__(self, stream: Stream, start_revision: int) -> None:
         self._stream = stream
         self._reached = start_revision - 1
-        self._status = status
 
     async def confirmed(self) -> None:
         """Wait until the server has created the watch."""
@@ -323,16 +320,6 @@ class EtcdWatch:
                 self._reached = max(self._reached, message.header.revision)
             return kv.WatchResponse(self._reached, tuple(events))
 
-    async def request_progress(self) -> None:
-        version = (await self._status()).version
-        if not has_reliable_progress(version):
-            raise errors.Unimplemented(
-                f"etcd {version} answers a request for watch progress before it has sent all "
-                "events: use 3.4.25 or 3.5.8, or watch the whole keyspace"
-            )
-        request = rpc.WatchRequest(progress_request=rpc.WatchProgressRequest())
-        self._stream.send(request.SerializeToString())
-
     async def _read(self) -> Any:
         message = await _receive(self._stream, rpc.WatchResponse)
         if message.compact_revision:
@@ -341,12 +328,6 @@ class EtcdWatch:
             reason = message.cancel_reason or "no reason given"
             raise errors.Unavailable(f"the store cancelled a watch: {reason}")
         return message
-
-
-def has_reliable_progress(version: str) -> bool:
-    """Whether this etcd answers a progress request only after all earlier events."""
-    numbers = tuple(int(part) for part in version.split("-")[0].split("."))
-    return numbers >= (3, 5, 8) or (3, 4, 25) <= numbers < (3, 5)
 
 
 async def _receive(stream: Stream, kind: Any) -> Any:

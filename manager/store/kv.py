@@ -266,15 +266,6 @@ class Watch(Protocol):
 
     async def __anext__(self) -> WatchResponse: ...
 
-    async def request_progress(self) -> None:
-        """Ask for a response without events that says how far this watch has come.
-
-        Do not depend on it. There may be no answer while the watch is catching up, and before
-        etcd 3.4.25 and 3.5.8 the answer can overtake events (measured; etcd issue 15220); then
-        this raises `Unimplemented`. Watch all keys instead: then each revision brings an event.
-        """
-        ...
-
 
 class KV(Protocol):
     """A linearizable store of bytes, with one revision counter for all keys.

@@ -173,10 +173,6 @@ class Memory(Tables):
         """Return the record of a key, with its revision."""
         return self._parts.get(key)
 
-    def keys_with_prefix(self, prefix: str) -> list[str]:
-        """Return the known keys with a prefix, sorted. Slow; meant for checks."""
-        return sorted(key for key in self._parts if key.startswith(prefix))
-
     # -- for the feed --------------------------------------------------------------------------
 
     def apply(self, entries: Iterable[Entry], revision: int) -> tuple[Event, ...]:

@@ -439,7 +439,6 @@ class SimulatedWatch:
         self._reached = start - 1
         self._prev = prev
         self._woken = asyncio.Event()
-        self._progress_wanted = False
 
     def wake(self) -> None:
         self._woken.set()
@@ -454,18 +453,9 @@ class SimulatedWatch:
                 response = await self._read()
                 if response is not None:
                     return response
-            elif self._progress_wanted:
-                self._progress_wanted = False
-                self._reached = max(self._reached, self._server.state.revision)
-                return kv.WatchResponse(self._reached)
             else:
                 self._woken.clear()
                 await self._woken.wait()
-
-    async def request_progress(self) -> None:
-        self._raise_if_ended()
-        self._progress_wanted = True
-        self.wake()
 
     def _raise_if_ended(self) -> None:
         if not (self._server.quorum and self._client.reachable):

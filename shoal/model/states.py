@@ -1,4 +1,4 @@
-"""States of tasks, nodes and updates, and which component may set a task state.
+"""States of tasks, nodes and updates.
 
 Task states are ordered, with gaps as in Swarm, and only increase. So of two reports the one
 with the higher state is the newer. A task is never reused and never moves to another node.
@@ -41,47 +41,6 @@ EXIT_CODE_LOST = "the exit code was lost"
 def is_terminal(state: TaskState) -> bool:
     """Whether the task has ended and will not run again."""
     return state >= FIRST_TERMINAL_STATE
-
-
-class Actor(StrEnum):
-    """The components that set task states."""
-
-    ORCHESTRATOR = "orchestrator"
-    ALLOCATOR = "allocator"
-    SCHEDULER = "scheduler"
-    AGENT = "agent"
-    LEADER = "leader"
-
-
-# Who may set each observed state. The leader sets ORPHANED for tasks of a node that has been
-# down too long. REJECTED is set by an agent or, before a task is assigned, by the enforcer.
-OWNER_OF_STATE: dict[TaskState, frozenset[Actor]] = {
-    TaskState.NEW: frozenset({Actor.ORCHESTRATOR}),
-    TaskState.PENDING: frozenset({Actor.ALLOCATOR}),
-    TaskState.ASSIGNED: frozenset({Actor.SCHEDULER}),
-    TaskState.ACCEPTED: frozenset({Actor.AGENT}),
-    TaskState.PREPARING: frozenset({Actor.AGENT}),
-    TaskState.READY: frozenset({Actor.AGENT}),
-    TaskState.STARTING: frozenset({Actor.AGENT}),
-    TaskState.RUNNING: frozenset({Actor.AGENT}),
-    TaskState.COMPLETE: frozenset({Actor.AGENT}),
-    TaskState.SHUTDOWN: frozenset({Actor.AGENT, Actor.LEADER}),
-    TaskState.FAILED: frozenset({Actor.AGENT}),
-    TaskState.REJECTED: frozenset({Actor.AGENT, Actor.LEADER}),
-    TaskState.REMOVE: frozenset(),
-    TaskState.ORPHANED: frozenset({Actor.LEADER}),
-}
-
-# The states that a task's desired state may have.
-DESIRED_STATES = frozenset(
-    {
-        TaskState.READY,
-        TaskState.RUNNING,
-        TaskState.COMPLETE,
-        TaskState.SHUTDOWN,
-        TaskState.REMOVE,
-    }
-)
 
 
 class RotationStep(StrEnum):

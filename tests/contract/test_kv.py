@@ -279,21 +279,6 @@ async def test_only_a_member_can_lead_or_be_disarmed(store: kv.KV, root: bytes) 
         await store.move_leader(12345)
 
 
-async def test_progress_is_given_or_refused(store: kv.KV, root: bytes) -> None:
-    present = await put(store, root + b"a")
-    async with store.watch(root + b"unchanged", start_revision=present + 1) as watch:
-        present = await put(store, root + b"b")
-        try:
-            await watch.request_progress()
-        except errors.Unimplemented:
-            version = (await store.status()).version
-            assert version < "3.4.25"
-            return
-        async with asyncio.timeout(20):
-            response = await anext(aiter(watch))
-        assert response == kv.WatchResponse(present)
-
-
 async def test_lease_expiry_deletes_its_keys_at_once(store: kv.KV, root: bytes) -> None:
     lease = await store.lease_grant(1)
     assert lease.ttl == 1

@@ -18,7 +18,6 @@ from shoal.model.container import HealthConfig
 Status = Literal["starting", "healthy", "unhealthy"]
 
 LOG_LENGTH = 5
-OUTPUT_LIMIT = 4096
 _SECOND = 1_000_000_000
 _INTERVAL, _TIMEOUT, _RETRIES, _START_INTERVAL = 30 * _SECOND, 30 * _SECOND, 3, 5 * _SECOND
 _SHELL = ("/bin/sh", "-c")

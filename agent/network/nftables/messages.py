@@ -95,12 +95,6 @@ def add_base_chain(table: str, chain: str, kind: str, hook: int, priority: int) 
     return Request(f"chain {chain}", _NEW_CHAIN, CREATE, body + text(7, kind))
 
 
-def delete_chain(table: str, chain: str) -> Request:
-    """Delete a chain, which no rule may lead to any more."""
-    body = _NFGENMSG + text(1, table) + text(3, chain)
-    return Request(f"delete chain {chain}", _DELETE_CHAIN, 0, body)
-
-
 def add_rule(table: str, chain: str, expressions: Sequence[bytes]) -> Request:
     """Add a rule at the end of a chain."""
     listed = nested(4, *(nested(1, each) for each in expressions))

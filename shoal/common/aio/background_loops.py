@@ -1,14 +1,12 @@
-"""Keep background loops running, and stop them in order.
+"""Keep background loops running.
 
 `LoopSupervisor` restarts a loop that failed or ended, with growing delays. `StoppableGroup` is
-a TaskGroup that can be stopped (Python 3.11 has no `TaskGroup.cancel`). `shut_down` runs the
-last steps of a program, each with a time limit. Used by the programs' main modules and by the
-leader.
+a TaskGroup that can be stopped (Python 3.11 has no `TaskGroup.cancel`).
 """
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any, NoReturn, TypeVar
 
@@ -17,7 +15,7 @@ from msgspec import Struct
 
 from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import Clock
-from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.errors import Unavailable
 
 _log = structlog.get_logger(__name__)
 
@@ -177,34 +175,3 @@ async def stoppable_group() -> AsyncIterator[StoppableGroup]:
             stoppable.body_has_ended = True
     except* _Stop:
         _log.debug("group stopped")
-
-
-class ShutdownStage(Struct, frozen=True, kw_only=True):
-    """One step of a shutdown and the seconds it may take."""
-
-    name: str
-    stop: Callable[[], Awaitable[None]]
-    limit: float
-
-
-async def shut_down(stages: Sequence[ShutdownStage]) -> tuple[str, ...]:
-    """Run the stages in order, each with its own time limit; return the names of failed ones.
-
-    After a stage that fails or takes too long the next one still runs: the store must be closed
-    even if draining hangs.
-    """
-    failed = []
-    for stage in stages:
-        try:
-            async with asyncio.timeout(stage.limit):
-                await stage.stop()
-        except TimeoutError:
-            _log.warning("shutdown stage timed out", stage=stage.name, limit=stage.limit)
-            failed.append(stage.name)
-        except (ClusterError, OSError) as error:
-            _log.warning("shutdown stage failed", stage=stage.name, reason=str(error))
-            failed.append(stage.name)
-        except Exception:  # noqa: BLE001 - the next stage must run
-            _log.exception("shutdown stage failed", stage=stage.name)
-            failed.append(stage.name)
-    return tuple(failed)

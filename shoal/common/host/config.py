@@ -1,8 +1,7 @@
 """The configuration of one host: `host.toml` and the flags of `shoal host`.
 
-The supervisor loads it and gives it to agent and manager: as an object to those that it forks,
-as JSON (`encode_config`) to programs that are started separately. It contains no secrets (see
-`identity`) and no settings of the cluster (see the store).
+The supervisor loads it and passes it to agent and manager. It contains no secrets (see
+`identity`) and no cluster settings (see the store).
 """
 
 import hashlib
@@ -164,15 +163,6 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 def host_and_port(address: str, port: int) -> str:
     """Return `address:port`, with brackets around an IPv6 address."""
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
-
-
-def encode_config(config: HostConfig) -> str:
-    """Encode the configuration as JSON, for a program that the supervisor does not fork."""
-    return msgspec.json.encode(config).decode()
-
-
-def decode_config(text: str) -> HostConfig:
-    return msgspec.json.decode(text, type=HostConfig)
 
 
 def load_config(file: Path | None, flags: Mapping[str, object]) -> HostConfig:

@@ -12,13 +12,16 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from shoal.common.host.config import HostConfig, encode_config
+import msgspec
+
+from shoal.common.host.config import HostConfig
 
 TRIVIAL = "tests.integration.supervisor.programs.trivial"
 _ROOT = Path(__file__).parents[3]
 _START = """
 import sys
-from shoal.common.host.config import decode_config
+import msgspec
+from shoal.common.host.config import HostConfig
 from shoal.common.log import set_up_logging
 from shoal.supervisor.processes import Programs
 from shoal.supervisor.run import run_supervisor
@@ -26,7 +29,7 @@ from shoal.model.errors import ClusterError
 set_up_logging("host", as_json=True)
 try:
     programs = Programs(agent=sys.argv[2], manager=sys.argv[3], shared=tuple(sys.argv[4:]))
-    run_supervisor(decode_config(sys.argv[1]), programs)
+    run_supervisor(msgspec.json.decode(sys.argv[1], type=HostConfig), programs)
 except ClusterError as error:
     sys.exit(f"shoal: {error}")
 """
@@ -44,7 +47,14 @@ class RunningHost:
     ) -> None:
         self.config = config
         self.log = Path(config.run).with_name("host.log")
-        command = [sys.executable, "-c", _START, encode_config(config), agent, manager]
+        command = [
+            sys.executable,
+            "-c",
+            _START,
+            msgspec.json.encode(config).decode(),
+            agent,
+            manager,
+        ]
         command += shared
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(command, cwd=_ROOT, stderr=log)

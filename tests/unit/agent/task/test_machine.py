@@ -8,8 +8,8 @@ from agent.runtime.task_controller import ContainerState
 from agent.task.machine import Outcome, Step, accepted, begin, finish, step
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.spec.service import PortConfig
-from shoal.model.states import DESIRED_STATES, is_terminal
 from shoal.model.states import TaskState as S
+from shoal.model.states import is_terminal
 from tests.builders import at
 
 STEPS = {
@@ -146,7 +146,11 @@ def test_no_step_lowers_a_status(state: S, done: Step, retryable: bool, error: s
         assert after.state is state
 
 
-@given(st.sampled_from(sorted(DESIRED_STATES)))
+@given(
+    st.sampled_from(
+        [TaskState[name] for name in ("READY", "RUNNING", "COMPLETE", "SHUTDOWN", "REMOVE")]
+    )
+)
 def test_well_done_steps_bring_a_task_to_where_it_is_desired(desired: S) -> None:
     found = accepted(at(0))
     for _ in range(6):

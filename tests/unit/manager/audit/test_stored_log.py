@@ -46,7 +46,7 @@ async def test_an_entry_is_written_with_its_change_or_not_at_all() -> None:
         assert sorted(one.mod_revision for one in stored.kvs) == sorted(
             one.version for one in made.memory.services()
         )
-        assert not made.memory.keys_with_prefix(keys.AUDIT)
+        assert not any(key.startswith(keys.AUDIT) for key in made.memory._parts)
 
 
 @pytest.mark.looptime

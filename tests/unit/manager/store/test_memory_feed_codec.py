@@ -146,12 +146,7 @@ def test_specs_services_and_the_cluster() -> None:
 def test_keys_of_other_kinds_are_passed_over() -> None:
     made = memory(Entry(keys.name_key("service", "web"), b"s1", 5))
     assert made.part(keys.name_key("service", "web")) is None
-    assert made.keys_with_prefix("shoal/") == []
-
-
-def test_keys_are_listed_in_order() -> None:
-    made = memory(entry(make_task("t2"), 5), entry(make_task("t1"), 5), SPEC)
-    assert made.keys_with_prefix("shoal/task/") == ["shoal/task/t1", "shoal/task/t2"]
+    assert not made._parts
 
 
 # -- events and waiting ------------------------------------------------------------------------
@@ -316,7 +311,7 @@ def test_step_by_step_and_all_at_once_come_to_the_same(
     assert list(by_step.pending_tasks()) == list(at_once.pending_tasks())
     assert by_step.totals(NodeID("na")) == at_once.totals(NodeID("na"))
     assert by_step.tasks_of_node(NodeID("na")) == at_once.tasks_of_node(NodeID("na"))
-    assert by_step.keys_with_prefix("") == at_once.keys_with_prefix("")
+    assert by_step._parts.keys() == at_once._parts.keys()
 
 
 # -- the feed ----------------------------------------------------------------------------------

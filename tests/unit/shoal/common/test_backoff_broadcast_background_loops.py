@@ -14,8 +14,6 @@ from shoal.common.aio.background_loops import (
     LoopFailure,
     LoopSupervisor,
     RestartPolicy,
-    ShutdownStage,
-    shut_down,
     stoppable_group,
 )
 from shoal.common.aio.backoff import Backoff
@@ -181,34 +179,6 @@ async def test_group_can_be_cancelled_from_outside() -> None:
         await entered.wait()
         task.cancel()
     assert task.cancelled()
-
-
-async def test_shutdown_runs_every_stage_in_order_within_its_limit() -> None:
-    done: list[str] = []
-
-    def stage(name: str, error: Exception | None = None) -> ShutdownStage:
-        async def stop() -> None:
-            done.append(name)
-            if error is not None:
-                raise error
-
-        return ShutdownStage(name=name, stop=stop, limit=1.0)
-
-    async def hang() -> None:
-        done.append("hang")
-        await asyncio.Event().wait()
-
-    failed = await shut_down(
-        [
-            stage("intake"),
-            ShutdownStage(name="drain", stop=hang, limit=0.01),
-            stage("sessions", Conflict("no")),
-            stage("odd", ValueError("no")),
-            stage("store"),
-        ]
-    )
-    assert done == ["intake", "hang", "sessions", "odd", "store"]
-    assert failed == ("drain", "sessions", "odd")
 
 
 def test_rate_limit_refills_and_forgets() -> None:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.common.host.config import HostConfig, decode_config, encode_config, load_config
+from shoal.common.host.config import load_config
 from shoal.common.host.tcp_hosts import TcpHost, parse_host
 from shoal.model.errors import InvalidArgument
 
@@ -76,11 +76,6 @@ def test_a_file_in_a_code_page(tmp_path: Path) -> None:
 def test_a_named_file_must_exist(tmp_path: Path) -> None:
     with pytest.raises(InvalidArgument, match="does not exist"):
         load_config(tmp_path / "absent.toml", {})
-
-
-def test_json_round_trip() -> None:
-    config = HostConfig(address="10.0.0.1", hostname="h")
-    assert decode_config(encode_config(config)) == config
 
 
 def test_the_api_on_tcp(tmp_path: Path) -> None:
