@@ -7,17 +7,19 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
+from msgspec import convert
 from msgspec.structs import replace
 
 from shoal.cli.apps.bind_files import BindFiles
 from shoal.cli.apps.bind_notices import code_notices
 from shoal.cli.apps.builds import build_images
+from shoal.cli.apps.deploy_options import DeployOptions
 from shoal.cli.apps.deploy_request import deploy_request, last_exposed_ports, services_to_deploy
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.domain_flag import parse_domain_flags, remembered_domains, with_domains
 from shoal.cli.apps.listings import print_changes
 from shoal.cli.apps.report import report
-from shoal.cli.apps.rollout import Rollout, add_rollout_arguments
+from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import find_target, list_replicas
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.client.api import Client
@@ -101,11 +103,12 @@ def run(arguments: argparse.Namespace) -> int:
     )
     for warning in project.warnings:
         say(f"warning: {warning}")
-    return run_with_client(arguments, partial(_main, project))
+    options = convert(arguments, DeployOptions, from_attributes=True)
+    return run_with_client(arguments, lambda client, _: _main(project, client, options))
 
 
-async def _main(project: Project, client: Client, arguments: argparse.Namespace) -> int:
-    domains = parse_domain_flags(project, arguments.domain, arguments.services)
+async def _main(project: Project, client: Client, options: DeployOptions) -> int:
+    domains = parse_domain_flags(project, options.domain, options.services)
     for service, domain in (await remembered_domains(client, project)).items():
         if service not in domains:
             say(
@@ -114,30 +117,30 @@ async def _main(project: Project, client: Client, arguments: argparse.Namespace)
             )
             domains[service] = domain
     project = with_domains(project, domains)
-    if not arguments.watch:
-        for notice in code_notices(project, services_to_deploy(project, arguments)):
+    if not options.watch:
+        for notice in code_notices(project, services_to_deploy(project, options)):
             say(notice)
-    if arguments.dry_run:
-        return await _dry_run(client, project, arguments)
-    if arguments.watch:
-        return await _deploy_and_watch(client, project, arguments)
-    return await _deploy(client, project, arguments)
+    if options.dry_run:
+        return await _dry_run(client, project, options)
+    if options.watch:
+        return await _deploy_and_watch(client, project, options)
+    return await _deploy(client, project, options)
 
 
-async def _deploy(client: Client, project: Project, arguments: argparse.Namespace) -> int:
-    rollout = Rollout(client, project.name, yes=arguments.yes)
-    status = await report(rollout, _build_and_apply(rollout, project, arguments))
-    if arguments.domain and not rollout.has_begun:
+async def _deploy(client: Client, project: Project, options: DeployOptions) -> int:
+    rollout = RolloutClient(client, project.name, yes=options.yes)
+    status = await report(rollout, _build_and_apply(rollout, project, options))
+    if options.domain and not rollout.has_begun:
         say("--domain was not saved. Pass it again with the next deploy.")
     return status
 
 
 async def _build_and_apply(
-    rollout: Rollout, project: Project, arguments: argparse.Namespace
+    rollout: RolloutClient, project: Project, options: DeployOptions
 ) -> Verdict:
-    names = services_to_deploy(project, arguments)
-    request = await deploy_request(project, arguments, say)
-    with open_display(f"Deploying {project.name}", arguments.progress) as display:
+    names = services_to_deploy(project, options)
+    request = await deploy_request(project, options, say)
+    with open_display(f"Deploying {project.name}", options.progress) as display:
         files = BindFiles(rollout.client, project, display)
         request = replace(request, binds=await files.read(request))
         if request.unbuilt or files.needs_upload:  # validate before the slow build and upload
@@ -148,8 +151,8 @@ async def _build_and_apply(
             project,
             names,
             display,
-            no_cache=arguments.no_cache,
-            pull=arguments.pull,
+            no_cache=options.no_cache,
+            pull=options.pull,
         )
         if _publishes_exposed_ports(project):
             exposed = built[implied_project.SERVICE].exposed_ports
@@ -159,7 +162,7 @@ async def _build_and_apply(
         images = {service: image.name for service, image in built.items()}
         request = replace(request, document=project.document, images=images, unbuilt=())
         request = replace(request, binds=await files.upload())
-        return await rollout.run(request, display, names, arguments.email)
+        return await rollout.run(request, display, names, options.email)
 
 
 def _publishes_exposed_ports(project: Project) -> bool:
@@ -173,12 +176,12 @@ async def _plan(client: Client, project: Project, request: DeployRequest) -> Pla
     return await client.call("POST", f"{APPS_PATH}/{project.name}/plan", Plan, body=request)
 
 
-async def _dry_run(client: Client, project: Project, arguments: argparse.Namespace) -> int:
+async def _dry_run(client: Client, project: Project, options: DeployOptions) -> int:
     if _publishes_exposed_ports(project):
         exposed = await last_exposed_ports(client, project)
         project = implied_project.with_published_ports(project, exposed)
-    request = await deploy_request(project, arguments, say)
-    with open_display(f"Reading {project.name}", arguments.progress) as display:
+    request = await deploy_request(project, options, say)
+    with open_display(f"Reading {project.name}", options.progress) as display:
         binds = await BindFiles(client, project, display).read(request)
     plan = await _plan(client, project, replace(request, binds=binds))
     for notice in plan.notices:
@@ -193,17 +196,16 @@ async def _dry_run(client: Client, project: Project, arguments: argparse.Namespa
     return 1 if any(change.unplaced or change.obstacles for change in plan.changes) else 0
 
 
-async def _deploy_and_watch(
-    client: Client, project: Project, arguments: argparse.Namespace
-) -> int:
-    rules = watch_rules(project, services_to_deploy(project, arguments))
-    if status := await _deploy(client, project, arguments):
+async def _deploy_and_watch(client: Client, project: Project, options: DeployOptions) -> int:
+    rules = watch_rules(project, services_to_deploy(project, options))
+    if status := await _deploy(client, project, options):
         return status
 
     async def redeploy(changed: Project, services: Sequence[str]) -> None:
-        only = {"services": services, "no_deps": True}
-        once = {"no_cache": False, "email": "", "domain": []}
-        await _deploy(client, changed, argparse.Namespace(**vars(arguments) | only | once))
+        again = replace(
+            options, services=services, no_deps=True, no_cache=False, email="", domain=()
+        )
+        await _deploy(client, changed, again)
 
     async def running(service: str) -> Running:
         target = await find_target(client, f"{project.name}/{service}")

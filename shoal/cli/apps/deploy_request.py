@@ -1,12 +1,12 @@
 """Builds a deploy request from a project and the command line."""
 
-import argparse
 import asyncio
 import contextlib
 import os
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from shoal.cli.apps.deploy_options import DeployOptions
 from shoal.cli.client.api import Client
 from shoal.cli.client.docker_config import DockerConfig
 from shoal.cli.compose import implied_project
@@ -18,10 +18,10 @@ from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
 
 
-def services_to_deploy(project: Project, arguments: argparse.Namespace) -> list[str]:
+def services_to_deploy(project: Project, options: DeployOptions) -> list[str]:
     """Return the named services and their dependencies, or all services."""
-    names = list(dict.fromkeys(arguments.services or project.services))
-    pending = [] if arguments.no_deps else names.copy()
+    names = list(dict.fromkeys(options.services or project.services))
+    pending = [] if options.no_deps else names.copy()
     while pending:
         for needed in project.services[pending.pop()].get("depends_on") or ():
             if needed in project.services and needed not in names:
@@ -31,10 +31,10 @@ def services_to_deploy(project: Project, arguments: argparse.Namespace) -> list[
 
 
 async def deploy_request(
-    project: Project, arguments: argparse.Namespace, warn: Callable[[str], None]
+    project: Project, options: DeployOptions, warn: Callable[[str], None]
 ) -> DeployRequest:
     """Return the deploy request, without built images yet."""
-    services = {name: project.services[name] for name in services_to_deploy(project, arguments)}
+    services = {name: project.services[name] for name in services_to_deploy(project, options)}
     images = [str(service["image"]) for service in services.values() if "image" in service]
     return DeployRequest(
         document=project.document,
@@ -42,12 +42,12 @@ async def deploy_request(
         written=project.written,
         unbuilt=tuple(name for name, service in services.items() if "build" in service),
         credentials=await credentials_for(images, warn),
-        services=tuple(arguments.services),
-        no_deps=arguments.no_deps,
+        services=tuple(options.services),
+        no_deps=options.no_deps,
         inactive_services=tuple(project.inactive_services),
-        remove_orphans=arguments.remove_orphans,
-        force_recreate=arguments.force_recreate,
-        timeout=arguments.timeout,
+        remove_orphans=options.remove_orphans,
+        force_recreate=options.force_recreate,
+        timeout=options.timeout,
         origin=await asyncio.to_thread(project_origin, project.directory),
     )
 

@@ -8,7 +8,7 @@ from typing import Any
 from shoal.cli.apps.display import say
 from shoal.cli.apps.listings import print_services
 from shoal.cli.apps.log_reader import read_log
-from shoal.cli.apps.rollout import Rollout
+from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.apps.targets import Target, app_status, list_replicas
 from shoal.cli.build.events import BuildFailed
 from shoal.cli.client.api import Client
@@ -21,7 +21,7 @@ _LOG_LINES = 20
 _QUERY_SECONDS = 30
 
 
-async def report(rollout: Rollout, work: Awaitable[Verdict]) -> int:
+async def report(rollout: RolloutClient, work: Awaitable[Verdict]) -> int:
     """Await the rollout, report its result (even if cancelled), return the status."""
     try:
         with first_error():
@@ -67,7 +67,7 @@ def _print_status(status: AppStatus) -> None:
         sys.stdout.flush()
 
 
-async def _print_current_state(rollout: Rollout) -> None:
+async def _print_current_state(rollout: RolloutClient) -> None:
     if not rollout.has_begun:
         say(f"Nothing of {rollout.app} was changed.")
         return

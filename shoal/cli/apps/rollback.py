@@ -5,7 +5,7 @@ import argparse
 from shoal.cli.apps.deploy_request import credentials_for
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.report import report
-from shoal.cli.apps.rollout import Rollout, add_rollout_arguments
+from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import app_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -39,11 +39,11 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _main(client: Client, arguments: argparse.Namespace) -> int:
-    rollout = Rollout(client, arguments.app, yes=arguments.yes)
+    rollout = RolloutClient(client, arguments.app, yes=arguments.yes)
     return await report(rollout, _roll_back(rollout, arguments))
 
 
-async def _roll_back(rollout: Rollout, arguments: argparse.Namespace) -> Verdict:
+async def _roll_back(rollout: RolloutClient, arguments: argparse.Namespace) -> Verdict:
     history = await rollout.client.get(f"{APPS_PATH}/{rollout.app}/history", list[HistoryEntry])
     meant = (entry for entry in history if arguments.version in (0, entry.version))
     logins = await credentials_for(

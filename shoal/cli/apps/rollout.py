@@ -56,7 +56,7 @@ def _seconds(text: str) -> int:
         raise argparse.ArgumentTypeError(str(error)) from error
 
 
-class Rollout:
+class RolloutClient:
     """One deploy or rollback of an app.
 
     Attributes:
