@@ -8,8 +8,8 @@ from agent.runtime.task_controller import ContainerState
 from agent.task.machine import Outcome, Step, accepted, begin, finish, step
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.spec.service import PortConfig
+from shoal.model.states import TaskState, is_terminal
 from shoal.model.states import TaskState as S
-from shoal.model.states import is_terminal
 from tests.builders import at
 
 STEPS = {
