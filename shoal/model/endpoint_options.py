@@ -27,7 +27,7 @@ _INTERFACE = re.compile(r"\w[\w.-]{0,14}", re.ASCII)
 
 @lru_cache(maxsize=4096)
 def parse_option(name: str, text: str) -> str:
-    """Return the value in its canonical spelling. Raises `ValueError` with a correction."""
+    """Normalize an option's value. Raises `ValueError` with a hint."""
     if name == MAC_ADDRESS:
         mac = text.lower().replace("-", ":")
         if not _MAC.fullmatch(mac) or mac == "00:00:00:00:00:00":
@@ -86,9 +86,9 @@ def fixed_addresses(template: TaskSpec, network: str) -> tuple[str, ...]:
 
 
 def fixed_mac(template: TaskSpec, network: str) -> str:
-    """Return the MAC address on a network; empty if it follows from the IPv4 address.
+    """Return the MAC address on a network; empty if derived from the IPv4 address.
 
-    A fixed IPv6 address needs one that stays too, or neighbours keep sending to the old task.
+    A fixed IPv6 address needs a stable MAC too, or neighbours keep sending to the old task.
     """
     options = options_on(template, network)
     mac, ipv6 = option_of(options, MAC_ADDRESS), option_of(options, IPV6_ADDRESS)

@@ -25,19 +25,19 @@ from typing import Self
 
 
 class ClusterError(Exception):
-    """Base class of all errors that a caller may see. `str()` is the sentence for the user."""
+    """Base class of all errors that a caller may see. `str()` is the user-facing message."""
 
     field = ""
     """The path of the request's field that caused it, if there is one."""
 
 
 class InvalidArgument(ClusterError):
-    """The request itself is wrong.
+    """The request is invalid.
 
     Attributes:
         field: path of the wrong field, spelled as in the request, e.g.
             `TaskTemplate.ContainerSpec.Image`.
-        refusals: a sentence for each fault, if the request was checked for all of them.
+        refusals: one message per fault, if the request was checked for all of them.
     """
 
     def __init__(self, sentence: str, *, field: str = "") -> None:
@@ -54,7 +54,7 @@ class InvalidArgument(ClusterError):
 
 
 class NotFound(ClusterError):
-    """No such object. The sentence follows Docker's form: `service web not found`."""
+    """No such object. The message follows Docker's form: `service web not found`."""
 
 
 class AlreadyExists(ClusterError):
@@ -66,7 +66,10 @@ class Conflict(ClusterError):
 
 
 class OutOfSequence(Conflict):
-    """An update of an old version. A class of its own because Docker answers it with 500."""
+    """An update based on a stale version.
+
+    A separate class because Docker returns 500 for it.
+    """
 
 
 class FailedPrecondition(ClusterError):
@@ -82,11 +85,11 @@ class Unauthenticated(ClusterError):
 
 
 class ResourceExhausted(ClusterError):
-    """A pool or limit is used up."""
+    """A pool or limit is exhausted."""
 
 
 class Unavailable(ClusterError):
-    """Not possible now. `retry_after` is in seconds; None if there is no estimate."""
+    """Temporarily unavailable. `retry_after` is in seconds; None if there is no estimate."""
 
     def __init__(self, sentence: str, *, retry_after: float | None = None) -> None:
         super().__init__(sentence)
@@ -94,12 +97,12 @@ class Unavailable(ClusterError):
 
 
 class Throttled(Unavailable):
-    """The caller has tried too often."""
+    """The caller is rate-limited."""
 
 
 class Unimplemented(ClusterError):
-    """Not supported. The sentence says what is missing and what to use instead, if anything."""
+    """Not supported. The message says what is missing and any alternative."""
 
 
 class Internal(ClusterError):
-    """A fault of Shoal itself. The log has the details, the sentence is for the user."""
+    """A bug in Shoal. The log has the details; the message is for the user."""

@@ -1,4 +1,4 @@
-"""What a service needs of its host: paths, devices, the API socket, loopback ports. Pure."""
+"""A service's host dependencies: paths, devices, the API socket, loopback ports. Pure."""
 
 import posixpath
 from ipaddress import ip_address
@@ -30,15 +30,15 @@ API_SOCKETS = {
         ("/run/shoal", "docker-readonly.sock"),
     )
 }
-"""Sources of binds that stand for a socket in the agent's run directory, with its name."""
+"""Maps bind sources to the name of a socket in the agent's run directory."""
 API_SOCKET_LABEL = "shoal.api-socket"
-"""On a task's container: its binds of `API_SOCKETS` lead to the agent of its node."""
+"""On a task's container: its binds of `API_SOCKETS` point to its node's agent."""
 
 
 class HostPath(NamedTuple):
     """A path that a service binds, or a device.
 
-    `always_created`: the spec itself tells every node to create it.
+    `always_created`: the spec requires every node to create it.
     """
 
     path: str
@@ -48,7 +48,7 @@ class HostPath(NamedTuple):
 
 
 def bind_source(mount: Mount) -> str:
-    """Return a bind's path in its shortest form; "" for other mounts and for templates."""
+    """Return a bind's normalized path; "" for other mounts and for templates."""
     if mount.type != "bind" or not mount.source.startswith("/") or "{{" in mount.source:
         return ""
     return posixpath.normpath("/" + mount.source.lstrip("/"))
@@ -79,7 +79,7 @@ def is_within(path: str, directory: str) -> bool:
 
 
 def api_sockets(spec: ServiceSpec) -> list[str]:
-    """Return the sources by which a service binds the Engine API's socket."""
+    """Return the service's bind sources that are the Engine API socket."""
     return [path for mount in mounts_in(spec) if (path := bind_source(mount)) in API_SOCKETS]
 
 
@@ -93,7 +93,7 @@ def concurrent_tasks(spec: ServiceSpec) -> int:
 
 
 def is_spread(spec: ServiceSpec) -> bool:
-    """Whether the spec itself asks for tasks on several nodes."""
+    """Whether the spec itself requires tasks on several nodes."""
     if is_global(spec):
         return True
     placement, tasks = spec.task_template.placement or Placement(), concurrent_tasks(spec)

@@ -1,6 +1,6 @@
-"""The unit's file: written for what pip has installed, taken over by the Debian package.
+"""The systemd unit file: written for a pip install, replaced by the Debian package.
 
-A unit in /etc hides the package's. What an operator has added to it moves to a drop-in.
+A unit in /etc overrides the package's. An operator's additions to it move to a drop-in.
 """
 
 import re

@@ -16,7 +16,7 @@ AnyNetwork = IPv4Network | IPv6Network
 def without_prefix(address: str) -> str:
     """Return an address without its prefix length.
 
-    >>> bare("10.0.1.5/24"), bare("fd00::5")
+    >>> without_prefix("10.0.1.5/24"), without_prefix("fd00::5")
     ('10.0.1.5', 'fd00::5')
     """
     return address.partition("/")[0]
@@ -41,7 +41,7 @@ def family_of(address: str) -> int:
 
 
 def int_to_address(number: int, family: int) -> str:
-    """Return the address that a number stands for."""
+    """Convert a number to an IP address."""
     return str(IPv4Address(number) if family == 4 else IPv6Address(number))
 
 

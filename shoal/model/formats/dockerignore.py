@@ -1,8 +1,7 @@
-"""`.dockerignore` and `--exclude`: patterns for files that are left out. Pure.
+"""`.dockerignore` and `--exclude`: patterns for ignored files. Pure.
 
-Clients apply `.dockerignore` themselves before they send a context. They must send the
-Dockerfile and `.dockerignore` all the same, so the builder removes these two if a pattern
-matches them.
+Clients apply `.dockerignore` before they send a context. They always send the Dockerfile and
+`.dockerignore`, so the builder removes these two if a pattern matches them.
 """
 
 import posixpath
@@ -13,11 +12,11 @@ from shoal.model.formats.path_patterns import PathPattern
 
 _MAX_PATTERN_LENGTH = 1024
 Matched = tuple[bool, ...]
-"""For each pattern, whether it matches a path or a directory above it."""
+"""For each pattern, whether it matches a path or one of its parents."""
 
 
 def clean_patterns(lines: Iterable[str]) -> list[str]:
-    """Return the patterns of some lines as relative paths: buildx matches no others."""
+    """Normalize lines to relative path patterns, the only kind buildx matches."""
     found = []
     for line in lines:
         text = line.strip()
@@ -30,7 +29,7 @@ def clean_patterns(lines: Iterable[str]) -> list[str]:
 
 
 class IgnorePatterns:
-    """The patterns of some lines. The last matching one decides; `!` includes a path again."""
+    """A list of ignore patterns. The last match wins; `!` re-includes a path."""
 
     def __init__(self, lines: Iterable[str]) -> None:
         self._patterns: list[tuple[PathPattern, bool]] = []
@@ -52,21 +51,21 @@ class IgnorePatterns:
         )
 
     def is_ignored(self, matched: Matched) -> bool:
-        """Whether a path with this result is left out."""
+        """Whether a path with this match result is ignored."""
         found = zip(reversed(matched), reversed(self._patterns), strict=True)
         return next((not is_exception for hit, (_, is_exception) in found if hit), False)
 
     def has_exceptions_below(self, directory: str) -> bool:
-        """Whether a `!` may include something in a directory that is left out."""
+        """Whether a `!` pattern may re-include something in an ignored directory."""
         exceptions = (pattern for pattern, is_exception in self._patterns if is_exception)
         return any(pattern.may_match_below(directory) for pattern in exceptions)
 
 
 def is_ignored(path: str, lines: Iterable[str]) -> bool:
-    """Whether the lines of a `.dockerignore` leave a file out."""
+    """Whether the lines of a `.dockerignore` exclude a file."""
     paths = list(accumulate(path.split("/"), "{}/{}".format))
-    for text in reversed(clean_patterns(lines)):  # one at a time: all of them may be large
+    for text in reversed(clean_patterns(lines)):  # one at a time: the whole list may be large
         pattern = IgnorePatterns([text])
-        if any(any(pattern.match(each)) for each in paths):
+        if any(any(pattern.match(prefix)) for prefix in paths):
             return not pattern.has_exceptions
     return False

@@ -75,7 +75,7 @@ class Reference(msgspec.Struct, frozen=True, kw_only=True):
         return tag + (f"@{self.digest}" if self.digest is not None else "")
 
 
-@lru_cache(maxsize=256)  # managers go through the images of all services again and again
+@lru_cache(maxsize=256)  # managers repeatedly parse the images of all services
 def parse_reference(text: str) -> Reference:
     """Parse an image name in any form that Docker accepts. Adds no tag; see `Reference.tagged`.
 
@@ -106,7 +106,7 @@ def parse_reference(text: str) -> Reference:
 
 
 def with_tag(name: str, tag: str) -> str:
-    """Return a name with the tag or digest that a client sends beside it, in place of its own.
+    """Replace a name's tag with the tag or digest that a client sent separately.
 
     >>> with_tag("r.example:5000/app:1", "2"), with_tag("app:1", "")
     ('r.example:5000/app:2', 'app:1')

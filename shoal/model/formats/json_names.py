@@ -1,4 +1,4 @@
-"""Spell JSON keys as Docker does, and convert request bodies to that spelling.
+"""Spells JSON keys as Docker does, and converts request bodies to that spelling.
 
 Go's JSON decoder ignores the case of keys, ignores unknown keys, and treats null as absent.
 msgspec only ignores unknown keys. So each request body goes through `fold_keys` before it is
@@ -49,12 +49,12 @@ _WHOLE_NAMES = {
     "external_cas": "ExternalCAs",
 }
 STRING_OR_LIST = frozenset({"CapAdd", "CapDrop", "Shell"})
-"""Lists for which Docker takes a single string, too: docker-py passes on `cap_add="KILL"`."""
+"""Lists that Docker also accepts as a single string: docker-py passes on `cap_add="KILL"`."""
 
 
 @lru_cache(maxsize=4096)
 def docker_name(name: str) -> str:
-    """Return the JSON key of a snake_case field, as the swarm half of the API spells it.
+    """Return the Swarm API's JSON key for a snake_case field.
 
     >>> docker_name("nano_cpus"), docker_name("service_id"), docker_name("dns_config")
     ('NanoCPUs', 'ServiceID', 'DNSConfig')
@@ -67,7 +67,7 @@ def docker_name(name: str) -> str:
 class SwarmJSON(
     msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename=docker_name
 ):
-    """Base class of JSON objects in the swarm half of the API.
+    """Base class of JSON objects in the Swarm API.
 
     Fields with their default value are left out of the JSON. For a field that Docker always
     writes, even if it is zero, the default is `always(value)`.
@@ -75,7 +75,7 @@ class SwarmJSON(
 
 
 class FullJSON(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
-    """Base class of JSON objects whose readers can rely on every field being written."""
+    """Base class of JSON objects that always include every field."""
 
 
 T = TypeVar("T")
@@ -121,7 +121,7 @@ def _folder(model: Any) -> Folder:
 
 
 def _zero_of(kind: Any) -> object:
-    """Return what null means in a map. Go keeps its key: `{"80/tcp": null}` is a port."""
+    """Return the value for null in a map. Go keeps its key: `{"80/tcp": null}` is a port."""
     origin = get_origin(kind) or kind
     if type(None) in get_args(kind):
         return None
@@ -164,7 +164,7 @@ def _struct_folder(model: type[msgspec.Struct]) -> Folder:
             if name in STRING_OR_LIST and isinstance(item, str):
                 item = [item]
             folder = ready.get(name)
-            if folder is None:  # on first use, because types may contain themselves
+            if folder is None:  # lazily, because types may be recursive
                 folder = ready[name] = _folder(inner)
             out[name] = folder(item)
         return out

@@ -15,7 +15,7 @@ def parse_integer(text: str) -> int | None:
     `int()` would also accept spaces, signs, underscores and digits of other scripts, and fails
     on thousands of digits.
 
-    >>> whole("080"), whole("-1"), whole("1_0"), whole("9" * 5000)
+    >>> tuple(map(parse_integer, ("080", "-1", "1_0", "9" * 5000)))
     (80, None, None, None)
     """
     return int(text) if _INTEGER.fullmatch(text) else None
@@ -30,7 +30,7 @@ def parse_integer_in_range(text: str, least: int, most: int) -> int | None:
 def parse_bool(text: str) -> bool | None:
     """Parse a boolean like Go's `ParseBool`, which Docker uses; None for any other text.
 
-    >>> truth("true"), truth("F"), truth("yes")
+    >>> parse_bool("true"), parse_bool("F"), parse_bool("yes")
     (True, False, None)
     """
     return _BOOLS.get(text)

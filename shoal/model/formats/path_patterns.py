@@ -1,10 +1,10 @@
 """Shell patterns for paths: sources of ADD and COPY, `--exclude`, `.dockerignore`. Pure.
 
 `*` and `?` match no slash, `**` also matches slashes, and `**/` also matches nothing. `[a-c]`
-is a class, `[^a-c]` or `[!a-c]` its opposite. A backslash takes the next character as it is.
+is a class, `[^a-c]` or `[!a-c]` its negation. A backslash escapes the next character.
 
-All possible matches are followed at once, each as a bit of a number, so that no pattern can
-make the matcher take exponential time.
+All possible matches are tracked at once as a bit set, so no pattern can make the matcher take
+exponential time.
 """
 
 from collections.abc import Callable
@@ -15,7 +15,7 @@ _Accepts = Callable[[str], bool]
 
 
 class PathPattern:
-    """A pattern that was read."""
+    """A compiled path pattern."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -39,7 +39,7 @@ class PathPattern:
         return bool(self._follow(f"{directory}/"))
 
     def _follow(self, path: str) -> int:
-        """Return a bit for each position in the pattern that the path leads to."""
+        """Return the bit set of pattern positions reachable with the path."""
         reached = self._skip(1)
         for char in path:
             moving = reached & self._tokens_for(char)
@@ -55,7 +55,7 @@ class PathPattern:
             if not text.startswith("/", at + 2):
                 self._add_repeated(_anything)
                 return at + 2
-            if not text.endswith("**/", 0, at):  # the same twice means nothing more
+            if not text.endswith("**/", 0, at):  # a repeated `**/` adds nothing
                 self._optional_directories |= 1 << len(self._accepts)
                 self._add(_nothing)
                 self._add_repeated(_anything)
@@ -80,7 +80,7 @@ class PathPattern:
         self._accepts.append(accepts)
 
     def _add_repeated(self, accepts: _Accepts) -> None:
-        """Add a token that matches any number of characters; of two in a row, one is enough."""
+        """Add a token that matches any number of characters, merging adjacent ones."""
         count = len(self._accepts)
         if not count or not self._repeated >> (count - 1) & 1:
             self._repeated |= 1 << count
@@ -96,7 +96,7 @@ class PathPattern:
         return self._tokens_by_char[char]
 
     def _skip(self, reached: int) -> int:
-        """Add the positions behind tokens that match nothing."""
+        """Add the positions after tokens that can match the empty string."""
         while True:
             directories = reached & self._optional_directories
             more = (
@@ -127,7 +127,7 @@ def _literal(wanted: str) -> _Accepts:
 
 
 def _read_class(text: str, at: int) -> tuple[_Accepts, int] | None:
-    """Return the class behind a `[` and the position after its `]`; None if that is missing."""
+    """Parse the class after a `[`; return it and its end, or None without `]`."""
     is_opposite = text[at : at + 1] in {"^", "!"}
     at += is_opposite
     start = at

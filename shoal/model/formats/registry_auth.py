@@ -52,12 +52,12 @@ class RegistryAuth(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
 
 def bind_auth(header: str, registry: str) -> str:
-    """Return a stored header with the registry that its credentials are for."""
+    """Add to a stored header the registry that its credentials are for."""
     return _encode(_stored_fields(header) | {_BOUND_TO: registry})
 
 
 def unbind_auth(header: str, registry: str) -> str:
-    """Return a stored header as it was given; empty if it is for another registry."""
+    """Return a stored header's original value; empty if it is for another registry."""
     fields = _stored_fields(header)
     return _encode(fields) if fields.pop(_BOUND_TO, registry) == registry else ""
 
@@ -104,7 +104,7 @@ def auth_for(domain: str, auths: Mapping[str, RegistryAuth]) -> RegistryAuth | N
 
 
 def registry_of(address: str) -> str:
-    """Return the registry that an address of `docker login` means; `docker.io` for Docker Hub.
+    """Return the registry of a `docker login` address; `docker.io` for Docker Hub.
 
     >>> registry_of("https://index.docker.io/v1/"), registry_of("r.example:5000")
     ('docker.io', 'r.example:5000')

@@ -1,7 +1,7 @@
 """Decode text files that users have written, whatever encoding their editor uses. Pure.
 
-PowerShell's `>` writes UTF-16, and Notepad adds a byte order mark to UTF-8. A text with such a
-mark is decoded accordingly. A code page such as Windows-1252 cannot be detected, so the file is
+PowerShell's `>` writes UTF-16, and Notepad adds a byte order mark (BOM) to UTF-8. Text with a
+BOM is decoded accordingly. A code page such as Windows-1252 cannot be detected, so the file is
 refused with a hint to save it as UTF-8.
 """
 
@@ -28,14 +28,14 @@ def decode_text(content: bytes, name: str, *, replace: bool = False) -> str:
     `replace`: invalid bytes become U+FFFD, for files in which Docker accepts them.
 
     Raises:
-        InvalidArgument: says which encoding seems to be used, and in which line.
+        InvalidArgument: names the likely encoding and the line.
     """
     text = _decode(content, name, replace)
     return text if "\n" in text else text.replace("\r", "\n")  # from old editors
 
 
 def no_break_space_hint(text: str) -> str:
-    """Return an addition to an error message if the text has a no-break space, else ""."""
+    """Return an error message hint if the text has a no-break space, else ""."""
     return " (it has a no-break space, which only looks like a blank)" * ("\u00a0" in text)
 
 
@@ -46,7 +46,7 @@ def _decode(content: bytes, name: str, replace: bool) -> str:
                 return content.decode(encoding)
             except UnicodeDecodeError as error:
                 raise InvalidArgument(
-                    f"{name} is marked as {called} and is no such text: save it as UTF-8"
+                    f"{name} is marked as {called} but cannot be decoded: save it as UTF-8"
                 ) from error
     if (found := _guess_utf16(content)) is not None:
         return content.decode(found, errors="replace")
@@ -61,7 +61,7 @@ def _decode(content: bytes, name: str, replace: bool) -> str:
 
 
 def _guess_utf16(content: bytes) -> str | None:
-    """Return the encoding of UTF-16 without a mark: of the first two bytes one is zero."""
+    """Detect UTF-16 without a BOM: exactly one of the first two bytes is zero."""
     head = content[:2]
     if len(head) < 2 or head.count(0) != 1:
         return None

@@ -38,7 +38,7 @@ def parse_duration(text: str) -> int:
     As in Go, the maximum is 292 years, so that it fits in 64 bits.
 
     Raises:
-        ValueError: not a duration, or a longer one; the message is for the user.
+        ValueError: not a duration, or too long; the message is for the user.
     """
     if text == "0":
         return 0

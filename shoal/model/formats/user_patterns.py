@@ -1,8 +1,8 @@
 """Regular expressions that users give in filters and log options. Pure.
 
-RE2 matches them where it can: it has the syntax of Go, as Docker does, and takes linear time.
-Other patterns, such as `^(?!SECRET)`, need backtracking, which can take years. `regex` matches
-those, because unlike Python's `re` it has a timeout.
+RE2 is used where possible: it has Go's syntax, like Docker, and runs in linear time. Other
+patterns, such as `^(?!SECRET)`, need backtracking, which can take years. `regex` matches those,
+because unlike Python's `re` it has a timeout.
 """
 
 import math
@@ -35,10 +35,10 @@ class TooCostly(ValueError):
 
 
 class Patterns:
-    """Some patterns, of which one has to match. Invalid ones match nothing.
+    """A set of patterns, any of which may match. Invalid patterns match nothing.
 
     Raises:
-        TooCostly: they are too large together.
+        TooCostly: their combined size is too large.
     """
 
     def __init__(self, patterns: Iterable[str]) -> None:
@@ -89,13 +89,13 @@ def patterns_of(*patterns: str) -> Patterns:
 
 
 def _linear_size(pattern: str) -> int:
-    """RE2 writes out counts and Unicode's classes before it finds a pattern too large."""
+    """Estimate RE2's cost: it expands counts and Unicode classes before checking size."""
     classes = pattern.lower().count("\\p") * _UNICODE_CLASS_SIZE
     return len(pattern) + classes + sum(map(int, _COUNT.findall(pattern)))
 
 
 def _unrolled_size(pattern: str) -> int:
-    """`regex` keeps a copy of a repeated part for each repetition that is required."""
+    """Estimate the size in `regex`, which unrolls required repetitions."""
     if _HIDING_SYNTAX.search(pattern):  # assume that each repetition contains all others
         counts = (
             10 ** min(len(digits), 9) for digits in _DIGITS.findall(pattern.partition("{")[2])
@@ -118,7 +118,7 @@ def _unrolled_size(pattern: str) -> int:
 
 
 def _compile_linear(pattern: str) -> Any:
-    """Return None if RE2 does not know the syntax, or finds the pattern too large."""
+    """Compile with RE2; None if the syntax is unsupported or the pattern too large."""
     import re2
 
     options = re2.Options()
@@ -132,7 +132,7 @@ def _compile_linear(pattern: str) -> Any:
 
 
 def _compile_backtracking(pattern: str) -> Any:
-    """Return None for an invalid pattern."""
+    """Compile with `regex`; None for an invalid pattern."""
     import regex
 
     try:

@@ -15,15 +15,15 @@ INGRESS_PATH = "/shoal/v1/ingress"
 class IngressSpec(
     msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename=docker_name
 ):
-    """What `shoal ingress on` sets.
+    """The settings of `shoal ingress on`.
 
     Attributes:
-        acme_directory: URL of the authority; with an email, Let's Encrypt by default.
+        acme_directory: URL of the ACME CA; Let's Encrypt by default if an email is set.
         acme_ca: PEM certificates to trust when calling that URL.
         dns_hook: absolute path of a program on the managers, for DNS-01.
         node_label: `KEY=VALUE`; only nodes with it run Traefik.
         traefik: where the program comes from, see `traefik_source`.
-        traefik_arguments: more of Traefik's own flags.
+        traefik_arguments: additional Traefik flags.
     """
 
     email: str = ""
@@ -36,7 +36,7 @@ class IngressSpec(
 
 
 class IngressHost(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
-    """A host; `state` is `running`, `starting`, `failed`, `down`, or `forwarding` to others."""
+    """A node; `state` is `running`, `starting`, `failed`, `down`, or `forwarding` to others."""
 
     name: str
     address: str
@@ -45,7 +45,7 @@ class IngressHost(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name)
 
 
 class RouteStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
-    """An address (or a rule without a host name), and how many tasks get its requests."""
+    """A route's URL (or its rule, if it has no domain), and how many tasks serve it."""
 
     url: str
     service: str
@@ -60,7 +60,10 @@ class RouteProblem(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name
 
 
 class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
-    """What `shoal ingress status` shows. `configured`: it has been on, and its spec is kept."""
+    """The output of `shoal ingress status`.
+
+    `configured`: it has been on, and its spec is stored.
+    """
 
     on: bool
     configured: bool = False

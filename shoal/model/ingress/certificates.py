@@ -1,8 +1,8 @@
-"""Certificates of the ingress: what is stored, what ingress hosts get, and what the API says.
+"""Ingress certificates: stored records, deliveries to nodes, and API types.
 
-A *name* is a host name in lower-case ASCII, a wildcard (`*.example.com`) or an IP address.
-Every `sealed_key` is a private key in PEM, encrypted with the cluster's data key and bound to
-the id of its object.
+A *name* is a domain in lower-case ASCII, a wildcard (`*.example.com`) or an IP address. Every
+`sealed_key` is a private key in PEM, encrypted with the cluster's data key and bound to the ID
+of its object.
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,7 @@ MAX_PEM_BYTES = 64 * 1024
 
 
 class Source(StrEnum):
-    """Where a certificate comes from. Of two valid ones, the later source here is served."""
+    """A certificate's source. If two are valid, the one listed later here is served."""
 
     CLUSTER = "cluster"
     ACME = "acme"
@@ -33,7 +33,7 @@ class Certificate(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         directory: the ACME directory that it was ordered from.
-        expired: set by the leader, so that what is delivered depends on the store alone.
+        expired: set by the leader, so that deliveries depend only on the store.
     """
 
     table = "certificate"
@@ -50,18 +50,18 @@ class Certificate(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class CertificateOrder(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The work on one name with an ACME authority, until its certificate is stored.
+    """A pending ACME order for one name, kept until its certificate is stored.
 
     Attributes:
-        settings: a digest of the settings of the last try; other settings end the back-off.
+        settings: a digest of the last attempt's settings; a change resets the back-off.
         url: the open order at the authority, whose certificate will be for `sealed_key`.
-        challenges: what ingress hosts answer below `CHALLENGE_PATH`, by token.
+        challenges: the responses that ingress nodes serve under `CHALLENGE_PATH`, by token.
         dns_value: a TXT record that the hook may have set and has not removed.
         placed: when the latest orders were placed or validated, for the limit per hour.
-        failures: tries in a row that failed, apart from `failed_checks`.
-        failed_checks: tries in a row in which an ingress host did not answer.
-        retry_at: the end of the back-off, which users can cut short.
-        retry_after: the time that the authority asked to wait for, which they cannot.
+        failures: consecutive failed attempts, excluding `failed_checks`.
+        failed_checks: consecutive attempts in which an ingress node did not respond.
+        retry_at: the end of the back-off, which users can reset.
+        retry_after: the wait that the CA requested, which users cannot reset.
     """
 
     table = "certificate-order"
@@ -82,10 +82,10 @@ class CertificateOrder(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class CertificateRenewal(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """When the authority wants a certificate renewed.
+    """The renewal time that the ACME CA suggests for a certificate.
 
     Attributes:
-        chain_digest: of the certificate that this is about; its successor has the same id.
+        chain_digest: identifies the certificate, since its successor has the same ID.
         not_before: the earliest `renew_at`, whatever the authority asks for.
     """
 
@@ -99,7 +99,7 @@ class CertificateRenewal(KeyedObject, frozen=True, kw_only=True, gc=False):
 class AcmeAccount(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The cluster's account with one authority. `url` is empty until it is registered.
 
-    `retry_after`: the authority has asked not to be called until then, for any name.
+    `retry_after`: the CA has requested no calls until then, for any name.
     """
 
     table = "acme-account"
@@ -128,14 +128,14 @@ class KeyPair(Struct, frozen=True, kw_only=True):
 
 
 class CertificateDelivery(Struct, frozen=True, kw_only=True):
-    """What every ingress host needs: certificates, and HTTP-01 responses by token."""
+    """The data that every ingress node needs: certificates, and HTTP-01 responses by token."""
 
     certificates: tuple[KeyPair, ...] = ()
     challenges: Mapping[str, str] = field(default_factory=dict)
 
 
 class CertificateState(StrEnum):
-    """How things stand for a name; docs/certificates.md explains each value."""
+    """The state of a name's certificate; docs/certificates.md explains each value."""
 
     READY = "ready"
     PENDING = "pending"
@@ -147,7 +147,7 @@ class CertificateState(StrEnum):
 class CertificateStatus(Struct, frozen=True, kw_only=True, rename=docker_name):
     """A name and the certificate that is served for it now, if there is one.
 
-    `message` is the last error, or else what users should know about the certificate.
+    `message` is the last error, or else a notice about the certificate.
     """
 
     name: str
@@ -166,7 +166,7 @@ class OwnCertificate(Struct, frozen=True, kw_only=True, rename=docker_name):
 
 
 class AddedCertificate(Struct, frozen=True, kw_only=True, rename=docker_name):
-    """The answer to an `OwnCertificate`."""
+    """The response to adding an `OwnCertificate`."""
 
     names: tuple[str, ...]
     not_after: datetime

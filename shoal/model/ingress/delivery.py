@@ -1,8 +1,8 @@
-"""What managers send to a host that runs Traefik. Pure.
+"""The configuration that managers send to a node that runs Traefik. Pure.
 
-It travels among the host's secrets: those are sent as differences, are never written to disk,
-and mean nothing to agents of earlier versions. Each certificate is a secret of its own, so that
-a change of routes does not send them again.
+It is sent as part of the node's secrets, which are sent incrementally, never written to disk,
+and ignored by older agents. Each certificate is a separate secret, so a route change does not
+resend them.
 """
 
 import msgspec
@@ -22,7 +22,7 @@ class Routing(msgspec.Struct, frozen=True, kw_only=True):
         http: the section `http` of Traefik's dynamic configuration.
         backends: the addresses and ports on the gateway network that Traefik may connect to.
         certificates: ids of the secrets that each have a `KeyPair`.
-        default_certificate: which of them is for clients that send no host name.
+        default_certificate: the index of the one for clients that send no server name.
         challenges: responses to HTTP-01 challenges, by token.
         held: backends without a task whose requests wait for one, each with its URL scheme.
             Agents before 0.3 answer 503.

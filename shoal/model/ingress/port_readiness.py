@@ -1,20 +1,20 @@
 """A routed task is ready when its routed ports accept connections. Pure.
 
-While it waits, its agent puts one of the sentences below into the task's error. Managers tell
-them apart by their words, since the stored status has no field for the cause.
+While it waits, its agent puts one of the messages below into the task's error. Managers match
+their text, since the stored status has no field for the cause.
 """
 
 from collections.abc import Collection, Sequence
 from enum import Enum
 
 IMAGE_PORT = 0
-"""Stands for the port of a route that names none, which only the image can tell."""
+"""Placeholder for a route without a port; the image determines it."""
 _HTTP_PORT = 80
 _PREFIX = "waiting for port "
 
 
 class ClosedPort(Enum):
-    """Why a routed port accepts no connection; the values are part of the sentences."""
+    """Why a routed port accepts no connections. The values are part of the messages."""
 
     NOT_LISTENING = "the program does not listen yet"
     OTHER_PORT = "the program listens on other ports"
@@ -22,12 +22,12 @@ class ClosedPort(Enum):
 
 
 def default_port(ports: Collection[int]) -> int:
-    """Return which of the published or exposed ports a route takes; 0 if there is none."""
+    """Choose a route's port from the published or exposed ones; 0 if none."""
     return _HTTP_PORT if _HTTP_PORT in ports else min(ports, default=0)
 
 
 def closed_port_message(port: int, cause: ClosedPort, listeners: Sequence[str]) -> str:
-    """Say why a task waits, and what to do."""
+    """Return the task error for a closed port, with advice."""
     found = ", ".join(listeners)
     detail = {
         ClosedPort.NOT_LISTENING: "",

@@ -1,7 +1,7 @@
-"""The routes that a service's labels ask for: `shoal.ingress.host` and `traefik.*`. Pure.
+"""Parses a service's routes from its labels: `shoal.ingress.host` and `traefik.*`. Pure.
 
-A wrong label never raises. It is listed in `problems`, and what it belongs to is left out or
-closed, so that a mistake in a password's label does not open a site. References to other
+An invalid label never raises. It is listed in `problems`, and the affected object is omitted or
+closed, so that a typo in an authentication label does not expose a site. References to other
 services' middlewares are resolved by `manager.ingress`.
 """
 
@@ -26,7 +26,7 @@ HTTP, HTTPS = "http", "https"
 NO_SERVICE = "noop@internal"
 """Traefik's service for routers that only redirect."""
 OWN_TLS = "own-tls:"
-"""With a domain, the name of the transport to a port that has a certificate of its own."""
+"""Prefix of the transport name, followed by a domain, for a port that serves its own TLS."""
 _ENTRY_POINTS = {
     HTTP: re.compile(r"(web|http|insecure|unsecured?|plain|public|external|port|80)+"),
     HTTPS: re.compile(r"(web|https?|secured?|ssl|tls|public|external|port|443)+"),
@@ -34,10 +34,10 @@ _ENTRY_POINTS = {
 
 
 class Router(msgspec.Struct, frozen=True, kw_only=True):
-    """Requests that match a rule, and where they go.
+    """A rule that matches requests, and their backend.
 
     Attributes:
-        backend: the name of a Traefik service; "" if a wrong label has closed the router.
+        backend: the name of a Traefik service; "" if an invalid label closed the router.
         domains: names to get certificates for, besides those of the rule.
     """
 
@@ -57,11 +57,11 @@ class Router(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Routes(msgspec.Struct, frozen=True, kw_only=True):
-    """What one service defines. It is cached: do not change the options.
+    """The routes that one service defines. It is cached: do not mutate the options.
 
     Attributes:
-        backends: options of load balancers, by the name of their Traefik service. Here and in
-            `middlewares`, None stands for one with a wrong label.
+        backends: load balancer options, by Traefik service name. Here and in `middlewares`,
+            None marks an entry with an invalid label.
     """
 
     routers: tuple[Router, ...] = ()
@@ -71,7 +71,9 @@ class Routes(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def hosts(self) -> tuple[str, ...]:
-        return tuple(dict.fromkeys(host for each in self.routers for host in each.rule.hosts))
+        return tuple(
+            dict.fromkeys(host for router in self.routers for host in router.rule.hosts)
+        )
 
 
 NO_ROUTES = Routes()
@@ -90,16 +92,16 @@ def routes_of(spec: ServiceSpec) -> Routes:
 
 
 def urls_of(spec: ServiceSpec) -> tuple[str, ...]:
-    """Return the addresses of a service; with `http` only those that have no `https`."""
+    """Return a service's URLs; `http` ones only if they have no `https` version."""
     urls = dict.fromkeys(url for router in routes_of(spec).routers for url in router.urls)
     return tuple(url for url in urls if HTTPS + url.removeprefix(HTTP) not in urls)
 
 
 def certificate_names(spec: ServiceSpec) -> tuple[str, ...]:
-    """Return the host names and wildcards that a service needs certificates for."""
-    routers = [each for each in routes_of(spec).routers if HTTPS in each.schemes]
-    domains = {name for each in routers for name in each.domains}
-    hosts = {host for each in routers for host in each.rule.hosts}
+    """Return the domains and wildcards that a service needs certificates for."""
+    routers = [router for router in routes_of(spec).routers if HTTPS in router.schemes]
+    domains = {name for router in routers for name in router.domains}
+    hosts = {host for router in routers for host in router.rule.hosts}
     return tuple(sorted(domains | hosts))
 
 
@@ -107,7 +109,7 @@ def reference(text: str) -> str:
     """Return the name of the middleware or Traefik service that a label refers to.
 
     Raises:
-        ValueError: it is not one that labels define.
+        ValueError: it belongs to a provider other than labels.
     """
     name, _, provider = text.lower().partition("@")
     if text == NO_SERVICE:
@@ -164,7 +166,7 @@ class _LabelReader:
         return dict(options.get("http", {}))
 
     def _section(self, kind: str) -> dict[str, Options | None]:
-        wrong = sorted(each[1] for each in self._wrong if each[:1] == (kind,))
+        wrong = sorted(key[1] for key in self._wrong if key[:1] == (kind,))
         return {**self._http.get(kind, {}), **dict.fromkeys(wrong)}
 
     def routes(self) -> Routes:
@@ -182,7 +184,7 @@ class _LabelReader:
         )
 
     def _routers(self) -> Iterator[Router]:
-        """Yield all routers. Those without a rule get the host label's, like a default rule."""
+        """Yield all routers. The domain label provides the default rule."""
         given = self._http.get("routers", {})
         routers = {name: given.get(name, {}) for name in self._section("routers")}
         if self._hosts and all("rule" in options for options in routers.values()):
@@ -192,7 +194,9 @@ class _LabelReader:
                 if "rule" in options:
                     yield self._router(name, options)
                 elif self._hosts:
-                    yield from (self._host_router(name, options, each) for each in self._hosts)
+                    yield from (
+                        self._host_router(name, options, route) for route in self._hosts
+                    )
                 else:
                     self._problems.append(
                         f"router {name} has no rule: add the label"
@@ -206,7 +210,7 @@ class _LabelReader:
         if route.path:
             rule += f" && (Path(`{route.path}`) || PathPrefix(`{route.path}/`))"
             usual += f" && PathPrefix(`{route.path}`)"
-        # Longer rules win. A router with the same address goes first, a wildcard last.
+        # Longer rules win. An explicit router for the same URL goes first, a wildcard last.
         priority = len(usual) - 1 - route.host.count("*")
         defaults: Options = {"rule": rule, "priority": priority}
         if "entryPoints" not in options:
@@ -223,7 +227,7 @@ class _LabelReader:
             schemes=_schemes(options),
             backend="",
             domains=tuple(
-                name for each in domains for names in each.values() for name in names
+                name for domain in domains for names in domain.values() for name in names
             ),
             observability=options.get("observability"),
         )
@@ -246,7 +250,7 @@ class _LabelReader:
             name = self._declared[0]
         if not name and self._declared and not port:
             raise ValueError(
-                f"it could lead to {' or '.join(self._declared)}: name one in the label"
+                f"it could route to {' or '.join(self._declared)}: name one in the label"
                 " traefik.http.routers.NAME.service"
             )
         if route is None or (name and not port):
@@ -274,13 +278,13 @@ def _middleware_problem(options: Options) -> str:
 
 
 def _schemes(options: Options) -> tuple[str, ...]:
-    """Return what a router listens to, whatever its entry points were called before."""
+    """Return a router's schemes, inferred from its entry point names."""
     named = {_scheme(name) for name in options.get("entryPoints", ())}
     return (HTTPS,) if "tls" in options else tuple(sorted(named)) or (HTTP, HTTPS)
 
 
 def _scheme(entry_point: str) -> str:
-    # No guess for other names: `internal` or `admin` must not become public.
+    # Do not guess for other names: `internal` or `admin` must not become public.
     for scheme, names in _ENTRY_POINTS.items():
         if names.fullmatch(re.sub(r"[-_]", "", entry_point.lower())):
             return scheme

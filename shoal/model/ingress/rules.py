@@ -1,7 +1,7 @@
-"""Parses the rules of Traefik's routers, to know which host names they claim. Pure.
+"""Parses Traefik router rules to find the domains that they claim. Pure.
 
-A rule is written anew from what was parsed, so Traefik reads what was checked. Matchers with
-several values, as Traefik 2 had them, become those of Traefik 3.
+A rule is regenerated from the parse result, so Traefik reads exactly what was validated.
+Traefik 2 matchers with several values are converted to Traefik 3 syntax.
 """
 
 import re
@@ -26,7 +26,7 @@ _PLACEHOLDER = re.compile(r"(?<!\\[pPx])\{[A-Za-z]\w*[:}]")
 
 
 class Rule(msgspec.Struct, frozen=True):
-    """A rule, and the host name and path of each of its alternatives; "" stands for any."""
+    """A rule, and the domain and path of each of its alternatives; "" matches any."""
 
     text: str
     targets: tuple[tuple[str, str], ...] = (("", ""),)
@@ -37,7 +37,7 @@ class Rule(msgspec.Struct, frozen=True):
 
     @property
     def matches_other_hosts(self) -> bool:
-        """Whether it may match host names that it does not spell out."""
+        """Whether it may match domains that it does not list."""
         return any(not host or host.startswith("*") for host, _ in self.targets)
 
 
@@ -53,7 +53,7 @@ def parse_rule(text: str) -> Rule:
 
 
 def host_rule(name: str) -> Rule:
-    """Return the rule for a checked host name or wildcard."""
+    """Return the rule for a validated domain or wildcard."""
     if name.startswith("*"):
         return Rule(f"HostRegexp(`^[^.]+{re.escape(name[1:])}$`)", ((name, ""),))
     return Rule(f"Host(`{name}`)", ((name, ""),))

@@ -1,4 +1,4 @@
-"""What the store keeps for the ingress, besides certificates and Traefik's service."""
+"""Stored ingress records, other than certificates and Traefik's service."""
 
 from collections.abc import Mapping
 
@@ -10,7 +10,7 @@ SETTINGS = "settings"
 
 
 class IngressSettings(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """What `shoal ingress on` was given last; kept while the ingress is off."""
+    """The last settings of `shoal ingress on`; kept while the ingress is off."""
 
     table = "ingress"
     spec: IngressSpec = IngressSpec()

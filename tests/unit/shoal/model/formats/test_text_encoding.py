@@ -38,7 +38,7 @@ def test_a_code_page_is_named_not_guessed() -> None:
 
 
 def test_half_a_character() -> None:
-    with pytest.raises(InvalidArgument, match="f is marked as UTF-16 and is no such text"):
+    with pytest.raises(InvalidArgument, match="f is marked as UTF-16 but cannot be decoded"):
         decode_text("a".encode("utf-16") + b"\0", "f")
 
 
