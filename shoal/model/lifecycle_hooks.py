@@ -17,7 +17,7 @@ PRE_STOP = "pre-stop"
 class Hook(
     msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True
 ):
-    """One command; what is left out is as for the container's first process."""
+    """One hook command. Unset fields default to those of the container's main process."""
 
     command: Annotated[tuple[str, ...], msgspec.Meta(min_length=1)]
     user: str = ""

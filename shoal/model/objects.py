@@ -42,7 +42,7 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Object(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """What every stored object has. Only the store sets `version` and `guard`."""
+    """The fields of every stored object. Only the store sets `version` and `guard`."""
 
     version: int = 0
     guard: int = 0
@@ -115,7 +115,7 @@ class TakenPort(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
 
     @override
     def __str__(self) -> str:
-        """Return the beginning of a sentence about one host."""
+        """Return the start of a message about this port."""
         return f"port {self.port}/{self.protocol} is taken ({self.reason})"
 
 
@@ -135,7 +135,7 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, 
 
 
 class NodeSession(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """The manager that the node's agent is connected to."""
+    """An agent's session, and the manager that it is connected to."""
 
     manager: NodeID
     session: str
@@ -143,7 +143,7 @@ class NodeSession(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
 
 
 class Applied(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """What a manager reports about stopping tasks to the managers of other nodes.
+    """A manager's report to other managers about which stopping tasks are drained.
 
     `tasks`: as of `revision`, no node connected to this manager sends them new requests.
     """
@@ -161,15 +161,15 @@ class ManagerInfo(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
 
 
 class Node(Object, frozen=True, kw_only=True, gc=False):
-    """A host of the cluster. Its certificate has its `role`; `spec.role` is the desired one.
+    """A member of the cluster. `role` is in its certificate; `spec.role` is the desired role.
 
     Attributes:
-        lost_since: since when it has had no valid session. It is down after a grace period
-            without any.
-        answered_at: when its host last answered a connection to the agent's port, as it does
-            while only the daemons are away. This extends the grace period.
-        doubted: a session that is not valid because its manager does not answer.
-        shares_images: its agent gets images from other hosts, not from registries only.
+        lost_since: when it lost its last valid session. It is down after a grace period without
+            one.
+        answered_at: when its host last responded on the agent's port, as it does while only the
+            daemons are down. This extends the grace period.
+        doubted: a session that is invalid because its manager does not respond.
+        shares_images: its agent can pull images from other nodes, not only from registries.
         spec_since: the revision since which the spec is unchanged, as far as this manager
             remembers. Not stored.
     """
@@ -212,7 +212,7 @@ class Node(Object, frozen=True, kw_only=True, gc=False):
 
     @property
     def assigned_role(self) -> NodeRole:
-        """The role to act in: manager until its etcd member has left the cluster."""
+        """The effective role: manager until its etcd member has left the cluster."""
         wanted = self.spec.role == NodeRole.MANAGER.value
         return NodeRole.MANAGER if wanted or self.manager is not None else NodeRole.WORKER
 
@@ -257,7 +257,7 @@ class UpdatedSlot(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
 
 
 class UpdateProgress(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """What the updater has to remember between its steps.
+    """The updater's state between its steps.
 
     Attributes:
         spec_version: the version that the tasks are updated to.
@@ -313,10 +313,10 @@ class ContainerStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
 
 
 class TaskStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """What was observed of a task.
+    """The observed status of a task.
 
-    `message` says what happens or what it waits for, `err` why it failed. `addresses` are those
-    that other hosts can reach; `ports` are the host-mode ports that it got.
+    `message` says what the task is doing or waiting for, `err` why it failed. `addresses` are
+    reachable from other hosts; `ports` are its host-mode ports.
     """
 
     state: TaskState = TaskState.NEW
@@ -341,8 +341,8 @@ class NetworkAttachment(
 class UserContainer(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """A container that a user started on a node, to be attached to a cluster network.
 
-    `addresses` are those that it requests, without prefix length. Of an IP version without one,
-    it gets any.
+    `addresses` are the IP addresses that it requests, without prefix length. For an IP version
+    without one, it gets any free address.
     """
 
     network_id: NetworkID
@@ -359,12 +359,12 @@ class Task(Object, frozen=True, kw_only=True, gc=False):
         service_spec: shared by all tasks of the same service and `spec_version`.
         slot: from 1 for replicated services; 0 for global ones, which have one task per node.
         start_after: if the desired state is READY, the task is not started before this time.
-        replaces: the previous task of the slot. This one waits for its end if it is to stop;
-            with start-first, it is stopped once this one runs.
+        replaces: the previous task of the slot. With stop-first, this task waits for it to
+            stop; with start-first, it is stopped once this task runs.
         reason: why the leader created it, or why it is to stop.
         attached: it only represents a container that a user started. Its node creates the task
             and deletes it.
-        moves: why another node would be better for its slot; a task there will replace it.
+        moves: why the task should move to another node; a task there will replace it.
         log_driver: the cluster's default when it was created, if its service sets none.
     """
 
@@ -433,9 +433,9 @@ class NetworkPool(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True,
 class Network(Object, frozen=True, kw_only=True, gc=False):
     """A cluster network. The allocator sets `vni` and `pools`, one pool per IP version.
 
-    The network `ingress` stands for the gateway network, which connects all nodes; the nodes'
-    subnets come from its pool. `pending_delete`: users do not see it any more; it is deleted
-    after its last task has ended.
+    The network `ingress` represents the gateway network, which connects all nodes; the nodes'
+    subnets come from its pool. `pending_delete`: it is hidden from users, and is deleted after
+    its last task has ended.
     """
 
     id: NetworkID
@@ -481,7 +481,7 @@ class Config(Object, frozen=True, kw_only=True, gc=False):
 
 
 class KeyedObject(Object, frozen=True, kw_only=True, gc=False):
-    """An object whose id is its one key in the store: `<table>/<name>`."""
+    """An object stored under a single key, which is its id: `<table>/<name>`."""
 
     table: ClassVar[str]
     id: str

@@ -1,7 +1,7 @@
-"""What managers and agents tell each other about plugins. Pure.
+"""The plugin information that managers and agents exchange. Pure.
 
-A node's description lists its plugins as (type, name), as in Swarm. Entries whose type begins
-with `shoal.` are notes for managers: every version stores them, and the API leaves them out.
+A node's description lists its plugins as (type, name), as in Swarm. Entries whose type starts
+with `shoal.` are notes for managers: every version stores them, and the API hides them.
 """
 
 import re
@@ -13,7 +13,7 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject, Node
 
 LABEL = "shoal.plugins"
-"""Of a manager's node: which of its plugins every host gets."""
+"""A label on a manager node that lists the plugins to install on every node."""
 COPIES_PATH = "/shoal/plugins/copies"
 
 VOLUME, LOG = "Volume", "Log"
@@ -21,7 +21,7 @@ NOTE = "shoal."
 SHARED = "shoal.shared"
 """The plugin's volumes have the scope `global`."""
 REVISION = "shoal.revision"
-"""Of an enabled managed plugin; it changes with the digest and the settings."""
+"""The revision of an enabled managed plugin; it changes with the digest and the settings."""
 COPIED = "shoal.copied"
 """The host has the plugin only because of the label."""
 PROBLEM = "shoal.problem"
@@ -32,7 +32,7 @@ _NAME = re.compile(r"[A-Za-z0-9_\[][A-Za-z0-9_.:/@+\[\]-]{0,399}")
 
 
 class Privilege(Struct, frozen=True, rename="pascal"):
-    """Something of the host that a plugin asks for."""
+    """A host privilege that a plugin requests."""
 
     name: str = ""
     description: str = ""
@@ -40,7 +40,7 @@ class Privilege(Struct, frozen=True, rename="pascal"):
 
 
 class PluginCopy(Struct, frozen=True, kw_only=True):
-    """All that a host needs to run a plugin as another one does.
+    """Everything that a node needs to install the same plugin as another node.
 
     Attributes:
         reference: where it came from; with `digest` it names the content.
@@ -58,7 +58,7 @@ class PluginCopy(Struct, frozen=True, kw_only=True):
 
 
 class ClusterPlugin(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """A plugin that every host gets; `sealed` is its encrypted `PluginCopy`."""
+    """A plugin installed on every node; `sealed` is its encrypted `PluginCopy`."""
 
     table = "cluster-plugin"
     name: str
@@ -76,13 +76,13 @@ def is_volume_plugin(driver: str) -> bool:
 
 
 def short_name(name: str) -> str:
-    """Return the spelling by which names of plugins are compared."""
+    """Normalize a plugin name for comparison."""
     return name.removeprefix("docker.io/").removeprefix("library/").removesuffix(":latest")
 
 
 def labelled(labels: Mapping[str, str]) -> list[str]:
     """Return the plugins that a node's label names."""
-    return [short_name(each) for each in labels.get(LABEL, "").replace(",", " ").split()]
+    return [short_name(name) for name in labels.get(LABEL, "").replace(",", " ").split()]
 
 
 def note(kind: str, plugin: str, text: str = "") -> Entry:
@@ -90,7 +90,7 @@ def note(kind: str, plugin: str, text: str = "") -> Entry:
 
 
 def reported(node: Node, *kinds: str) -> dict[str, str]:
-    """Return a node's entries of these types: the plugin's short name, and a note's text."""
+    """Return a node's plugin entries of these types, as note text by short name."""
     entries = node.description.engine.plugins if node.description is not None else ()
     found = (text.partition(" ") for kind, text in entries if kind in kinds)
     return {short_name(name): text for name, _, text in found}

@@ -1,4 +1,4 @@
-"""Versions of Shoal, formats of the store, and which of them go together. Pure.
+"""Shoal versions, store formats, and their compatibility. Pure.
 
 See docs/design/versions.md.
 """
@@ -15,7 +15,7 @@ STATE_FORMAT = 1
 """The newest format of stored records that this version reads."""
 
 FIRST_VERSION = "0.1.0"
-"""The version of a manager that names none."""
+"""The version of a manager that reports none."""
 
 UPGRADE_PATH = "/shoal/v1/upgrade"
 FINISH_PATH = "/shoal/v1/upgrade/finish"
@@ -35,15 +35,15 @@ class Format(Struct, frozen=True):
         return f"{self.state}, etcd {'.'.join(map(str, self.etcd)) or 'unknown'}"
 
     def reads(self, other: "Format") -> bool:
-        """Whether programs that know this format open data of the other."""
+        """Whether software that supports this format can open data of the other."""
         return self.state >= other.state and (not self.etcd or self.etcd >= other.etcd)
 
 
 class ClusterFormat(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The format to which the cluster has risen; there is none before the first rise.
+    """The format to which the cluster was upgraded; absent before the first format upgrade.
 
-    Managers of 0.1 know no formats. They take this record for a `Cluster` because of its key,
-    fail at `rotation`, and log its value.
+    Managers of 0.1 do not know formats. They parse this record as a `Cluster` because of its
+    key, fail at `rotation`, and log its value.
     """
 
     table = "format"
@@ -60,14 +60,14 @@ class MemberFormat(Struct, frozen=True, kw_only=True):
 
 
 class HostRelease(Struct, frozen=True, kw_only=True):
-    """What an agent knows: the version of its session's manager, and its own host's member."""
+    """An agent's report: its manager's version, and the format of its own etcd member."""
 
     manager_version: str = ""
     member: MemberFormat | None = None
 
 
 class NodeRelease(Struct, frozen=True, kw_only=True):
-    """What a node runs; `version` is empty if it does not answer."""
+    """A node's Shoal version; `version` is empty if the node does not respond."""
 
     id: str
     hostname: str
@@ -80,7 +80,7 @@ class UpgradeStatus(Struct, frozen=True, kw_only=True):
     """The nodes' versions, and the cluster's format.
 
     Attributes:
-        rises_to: a newer format that every manager has.
+        rises_to: a newer format that every manager supports.
         obstacles: why an upgrade cannot be finished now.
     """
 
@@ -110,7 +110,7 @@ def are_adjacent(one: str, other: str) -> bool:
 
 
 def check_step(present: str, wanted: str) -> None:
-    """Raise FailedPrecondition unless a host may go from one version to the other."""
+    """Raise FailedPrecondition unless a host may switch between these versions."""
     if are_adjacent(present, wanted):
         return
     major, minor = series(present)
@@ -125,7 +125,7 @@ def check_step(present: str, wanted: str) -> None:
 
 
 def check_peer(present: str, wanted: str, peer: str, peer_version: str) -> None:
-    """Raise FailedPrecondition if the step takes a host too far from another one."""
+    """Raise FailedPrecondition if the new version is too far from a peer's."""
     low, high = sorted((series(present), series(peer_version)))
     comes_closer = low <= series(wanted) <= high
     if not comes_closer and not are_adjacent(wanted, peer_version):
@@ -157,7 +157,7 @@ def admission_refusal(own: str, stored: Format, version: str, newest: Format) ->
 
 
 def upgrade_status(nodes: Sequence[NodeRelease], risen: Format) -> UpgradeStatus:
-    """Judge whether the format can rise, from what the nodes run and the last rise."""
+    """Decide whether the format can be upgraded, given the nodes' versions."""
     managers = [node for node in nodes if node.is_manager]
     members = [node.member for node in managers if node.member is not None]
     latest = max((node.version for node in managers if node.version), key=series, default="")

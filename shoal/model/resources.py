@@ -23,7 +23,7 @@ NOTHING_RESERVED = Resources()
 
 
 class FreeResources(msgspec.Struct, kw_only=True):
-    """What no task on a node has reserved. `named` has the free names of each kind, sorted."""
+    """A node's unreserved resources. `named` has the free names of each kind, sorted."""
 
     nano_cpus: int = 0
     memory_bytes: int = 0
@@ -55,7 +55,8 @@ def parse_generic_resources(texts: Sequence[str]) -> tuple[GenericResource, ...]
             or counted.setdefault(kind, count is not None) != (count is not None)
         ):
             raise InvalidArgument(
-                f"generic_resources: {text!r} is not KIND=NAME or KIND=COUNT, one form a kind",
+                f"generic_resources: {text!r} is not KIND=NAME or KIND=COUNT, with one form"
+                " per kind",
                 field="generic_resources",
             )
         if count is None:
@@ -70,8 +71,8 @@ def parse_generic_resources(texts: Sequence[str]) -> tuple[GenericResource, ...]
 def resource_environment(claimed: Iterable[GenericResource]) -> tuple[str, ...]:
     """Return a task's resources as variables: `DOCKER_RESOURCE_GPU=UUID1,UUID2`."""
     values: dict[str, list[str]] = {}
-    for one in claimed:
-        spec = one.named_resource_spec or one.discrete_resource_spec
+    for resource in claimed:
+        spec = resource.named_resource_spec or resource.discrete_resource_spec
         if spec is not None:
             values.setdefault(spec.kind, []).append(str(spec.value))
     return tuple(f"DOCKER_RESOURCE_{k.upper()}={','.join(v)}" for k, v in values.items())
@@ -84,12 +85,15 @@ def free_generic_resources(
 ) -> FreeResources:
     """Return the generic resources of a node that no task uses."""
     free = FreeResources()
-    for one in has:
-        if one.discrete_resource_spec is not None:
-            kind, count = one.discrete_resource_spec.kind, one.discrete_resource_spec.value
+    for resource in has:
+        if resource.discrete_resource_spec is not None:
+            kind, count = (
+                resource.discrete_resource_spec.kind,
+                resource.discrete_resource_spec.value,
+            )
             free.discrete[kind] = free.discrete.get(kind, 0) + count
-        if one.named_resource_spec is not None:
-            named = one.named_resource_spec
+        if resource.named_resource_spec is not None:
+            named = resource.named_resource_spec
             if not used_named.get((named.kind, named.value)):
                 free.named.setdefault(named.kind, []).append(named.value)
     for kind, used in used_discrete.items():
@@ -125,15 +129,15 @@ def _claim(
     discrete = dict(free.discrete)
     named = {kind: list(names) for kind, names in free.named.items()}
     claimed: list[GenericResource] = []
-    for one in wanted:
+    for resource in wanted:
         got: list[GenericResource] | None = []
         kind = ""
-        if one.named_resource_spec is not None:
-            kind = one.named_resource_spec.kind
-            got = _claim_name(kind, one.named_resource_spec.value, named)
-        elif one.discrete_resource_spec is not None:
-            kind = one.discrete_resource_spec.kind
-            got = _claim_count(kind, one.discrete_resource_spec.value, discrete, named)
+        if resource.named_resource_spec is not None:
+            kind = resource.named_resource_spec.kind
+            got = _claim_name(kind, resource.named_resource_spec.value, named)
+        elif resource.discrete_resource_spec is not None:
+            kind = resource.discrete_resource_spec.kind
+            got = _claim_count(kind, resource.discrete_resource_spec.value, discrete, named)
         if got is None:
             return [], f"not enough {kind}"
         claimed.extend(got)
@@ -152,7 +156,7 @@ def _claim_name(
 def _claim_count(
     kind: str, count: int, discrete: dict[str, int], named: dict[str, list[str]]
 ) -> list[GenericResource] | None:
-    """Take some names of this kind if the node has names, else reduce its count.
+    """Claim `count` named resources of a kind, or reduce its discrete count.
 
     A count of 0 fits on every node.
     """

@@ -34,7 +34,7 @@ PUBLISH = "publish"
 NETWORK = "network"
 AFTER_HEALTHY = "after-healthy"
 SERVICE_MODE = "service:"
-"""Begins the value of a namespace that is another service's: see `shoal.model.sidecars`."""
+"""The prefix of a value that names another service's namespace: see `shoal.model.sidecars`."""
 _SERVICE_NAME = re.compile(r"[a-zA-Z0-9][\w-]*", re.ASCII)
 _PORT = re.compile(r"\[?([0-9a-fA-F.:]+)\]?:(\d{0,5}):(\d{1,5})(?:/(tcp|udp|sctp))?", re.ASCII)
 _DOMAIN = re.compile(r"[\w.-]{1,64}", re.ASCII)
@@ -48,8 +48,8 @@ Change = Callable[[HostConfig, str], HostConfig]
 class AddressPort(msgspec.Struct, frozen=True):
     """A port that is published on one address of a task's host; `published` 0 is a free one.
 
-    It is no part of the endpoint spec, so whatever loses or ignores the label closes the port
-    instead of opening it on all addresses.
+    It is not part of the endpoint spec, so anything that drops or ignores the label closes the
+    port instead of opening it on all addresses.
     """
 
     address: str
@@ -89,7 +89,7 @@ def address_ports(labels: Mapping[str, str]) -> tuple[AddressPort, ...]:
 
 def join_values(values: Sequence[str]) -> str:
     """Return the value of a label for a flag that is given several times."""
-    if any("," in one or one.startswith('["') for one in values):
+    if any("," in value or value.startswith('["') for value in values):
         return msgspec.json.encode(values).decode()
     return ",".join(values)
 
@@ -104,7 +104,7 @@ def _split_values(value: str) -> list[str]:
 
 
 def _outside_host_config(check: Callable[[str], object]) -> Change:
-    """Return a function that only checks a flag, which the agent reads by its name."""
+    """Return a handler that only validates a flag; the agent reads it by name."""
 
     def change(host: HostConfig, value: str) -> HostConfig:
         check(value)
@@ -160,7 +160,7 @@ def _number_flag(name: str, read: Callable[[str], int | None]) -> Change:
         except ValueError:
             number = None
         if number is None or number <= 0:
-            raise InvalidArgument(f"{value!r} is no such number")
+            raise InvalidArgument(f"{value!r} is not a valid positive number")
         return replace(host, **{name: number})
 
     return change
@@ -171,7 +171,9 @@ def _list_flag(name: str, read: Callable[[str], Any]) -> Change:
 
     def change(host: HostConfig, value: str) -> HostConfig:
         present: Iterable[Any] = getattr(host, name) or ()
-        return replace(host, **{name: (*present, *(read(one) for one in _split_values(value)))})
+        return replace(
+            host, **{name: (*present, *(read(item) for item in _split_values(value)))}
+        )
 
     return change
 
@@ -179,10 +181,10 @@ def _list_flag(name: str, read: Callable[[str], Any]) -> Change:
 def _devices(host: HostConfig, value: str) -> HostConfig:
     """Add devices given by path, or by their CDI name (`vendor.com/kind=name`)."""
     named = tuple(
-        one.strip() for one in _split_values(value) if _CDI_DEVICE.fullmatch(one.strip())
+        item.strip() for item in _split_values(value) if _CDI_DEVICE.fullmatch(item.strip())
     )
-    plain = [one for one in _split_values(value) if one.strip() not in named]
-    mapped = (*host.devices, *(_device(one) for one in plain))
+    plain = [item for item in _split_values(value) if item.strip() not in named]
+    mapped = (*host.devices, *(_device(item) for item in plain))
     asked = host.device_requests
     if named:
         asked = (*(asked or ()), DeviceRequest(driver="cdi", device_ids=named))
@@ -199,7 +201,8 @@ def _device(text: str) -> DeviceMapping:
     is_valid = path.startswith("/") and inside.startswith("/") and not rest
     if not is_valid or not permissions or set(permissions) - set("rwm"):
         raise InvalidArgument(
-            f"{text!r} is no device: give /dev/x, /dev/x:/dev/y:rw or vendor.com/kind=name"
+            f"{text!r} is not a valid device: give /dev/x, /dev/x:/dev/y:rw or"
+            " vendor.com/kind=name"
         )
     return DeviceMapping(
         path_on_host=path, path_in_container=inside, cgroup_permissions=permissions
@@ -224,7 +227,9 @@ def _publish(host: HostConfig, value: str) -> HostConfig:
 
 
 def _address_port(text: str) -> AddressPort:
-    sentence = f"{text!r} is no port of an address: give 127.0.0.1:8080:80 or [::1]:53:53/udp"
+    sentence = (
+        f"{text!r} is not a valid port mapping: give 127.0.0.1:8080:80 or [::1]:53:53/udp"
+    )
     found = _PORT.fullmatch(text.strip())
     if found is None or int(found[2] or 0) > _MAX_PORT or not 0 < int(found[3]) <= _MAX_PORT:
         raise InvalidArgument(sentence)
@@ -236,13 +241,13 @@ def _address_port(text: str) -> AddressPort:
 
 
 def _annotations(host: HostConfig, value: str) -> HostConfig:
-    pairs = (one.partition("=") for one in _split_values(value))
+    pairs = (item.partition("=") for item in _split_values(value))
     return replace(host, annotations={_non_empty(name): text for name, _, text in pairs})
 
 
 def _throttle(text: str) -> ThrottleDevice:
     path, _, rate = text.strip().rpartition(":")
-    sentence = f"{text!r} is no device with a number: give /dev/sda:500"
+    sentence = f"{text!r} is not a device with a rate: give /dev/sda:500"
     if not path.startswith("/"):
         raise InvalidArgument(sentence)
     try:

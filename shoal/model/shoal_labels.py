@@ -1,4 +1,4 @@
-"""Labels `shoal.*` that configure what Docker's specs have no field for. Pure.
+"""The `shoal.*` labels, for settings that Docker's specs have no field for. Pure.
 
 Labels work with the stock CLI and in stack files. Only Shoal uses this prefix, so a misspelled
 label is refused instead of ignored. `validate.service` checks which service modes support a
@@ -39,7 +39,7 @@ SHARE_VOLUMES = "shoal.volumes.share"
 
 
 def update_deadline(labels: Mapping[str, str]) -> timedelta | None:
-    """Return how long a new task may take to run; None if no valid label says so."""
+    """Return how long a new task may take to start; None without a valid label."""
     try:
         nanoseconds = parse_duration(labels.get(UPDATE_DEADLINE, "").strip())
     except ValueError:
@@ -48,7 +48,7 @@ def update_deadline(labels: Mapping[str, str]) -> timedelta | None:
 
 
 def aliases(labels: Mapping[str, str]) -> list[str]:
-    """Return further names of a service on all its networks.
+    """Return a service's additional DNS names on all its networks.
 
     Unlike the aliases in its task template, they change without a restart.
     """
@@ -63,7 +63,7 @@ def is_on(labels: Mapping[str, str], name: str, *, default: bool = False) -> boo
 def flag_domains(labels: Mapping[str, str]) -> str:
     """Return the domains that `--domain` gave a service; empty if it gave none.
 
-    They are without the port that the Compose file supplied, which the next deploy may change.
+    They omit the port that the Compose file supplied, which the next deploy may change.
     """
     if not is_on(labels, DOMAIN_FROM_FLAG):
         return ""
@@ -74,7 +74,7 @@ def flag_domains(labels: Mapping[str, str]) -> str:
 
 
 def abandoned_hosts(labels: Mapping[str, str]) -> list[str]:
-    """Return the names or ids, in lower case, of hosts whose volumes may be left behind."""
+    """Return the lower-case names or ids of nodes whose volumes may be abandoned."""
     return labels.get(ABANDON_VOLUMES, "").lower().replace(",", " ").split()
 
 
@@ -130,7 +130,7 @@ def _port_correction(_: str, text: str) -> str:
 
 
 Check = Callable[[str, str], str]
-"""Takes a label's name and value; returns the correction to show, or "" if valid."""
+"""Takes a label's name and value; returns an error message, or "" if valid."""
 
 OF_SERVICES: Mapping[str, Check] = {
     DOMAIN_LABEL: _domain_correction,
@@ -148,15 +148,15 @@ OF_SERVICES: Mapping[str, Check] = {
     PIN_VOLUMES: _bool_correction,
     SHARE_VOLUMES: _bool_correction,
 }
-"""Labels of services. A name that ends with a dot stands for all labels that start with it."""
+"""Service labels. A name that ends with a dot matches all labels that start with it."""
 OF_PAYLOADS: Mapping[str, Check] = {REPLACE: _bool_correction}
 """Labels of secrets and configs."""
 
 
 def label_correction(name: str, value: str, known: Mapping[str, Check]) -> str:
-    """Return the correction to show for a `shoal.` label, or "" if the label is valid."""
-    for one, check in known.items():
-        if name == one or (one.endswith(".") and name.startswith(one)):
+    """Return the error message for a `shoal.` label, or "" if it is valid."""
+    for pattern, check in known.items():
+        if name == pattern or (pattern.endswith(".") and name.startswith(pattern)):
             return check(name, value)
-    names = (f"{one}FLAG" if one.endswith(".") else one for one in known)
+    names = (f"{label}FLAG" if label.endswith(".") else label for label in known)
     return f"there is no such label: {', '.join(names)}"

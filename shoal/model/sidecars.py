@@ -14,12 +14,12 @@ from shoal.model.spec.service import ServiceSpec
 COMPOSE_KEYS = {NETWORK: "network_mode", "pid": "pid", "ipc": "ipc"}
 """The namespaces that a service can join, with their elements in a Compose file."""
 WAITS_FOR_OWNER = "waits for service "
-"""Begins the error of a sidecar's task that has no owner to join yet."""
+"""The prefix of the error of a sidecar task that has no owner to join yet."""
 _LABELS = {namespace: PREFIX + namespace for namespace in COMPOSE_KEYS}
 
 
 class NamespaceOwners(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The tasks whose namespaces a sidecar's task joins; its name is that task's id.
+    """The tasks whose namespaces a sidecar task joins, keyed by the sidecar task's id.
 
     The scheduler writes it together with the task's node, and it never changes.
     """

@@ -46,38 +46,38 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     """Settings of one host; keys of `host.toml` and flags of `shoal host` have these names.
 
     Attributes:
-        state: directory of what must survive a reboot: identity, etcd, images, tasks.
+        state: directory for persistent data: identity, etcd, images, tasks.
         run: directory of sockets, pids and mounts; empty after a reboot.
         address: the IP address at which other hosts reach this one.
         address_guessed: the address was detected, not configured. If it is ambiguous, `swarm
-            init` and `join` ask for one.
+            init` and `join` require an explicit one.
         local_address: the host's own address, if `address` is a public one behind 1:1 NAT.
         hostname: the node's name in `docker node ls`.
         instance: prefix of the names of all kernel objects, so that several hosts can share a
             machine.
         data_path_address: address for VXLAN traffic; empty: `address`.
         listen_address: address on which the manager listens; empty: all.
-        mtu: of bridge networks that set none; 0: that of the default route, up to 1500.
+        mtu: the default MTU of bridge networks; 0: the default route's MTU, up to 1500.
         filter_forwarding: whether to drop packets that other machines route through this host.
             None: on new hosts, if the agent has turned IP forwarding on.
         etcd: the etcd program: a name on PATH or a path.
         labels: `name=value` each; constraints see them as `engine.labels.NAME`.
-        generic_resources: what tasks can reserve on this host: `KIND=NAME` each for named
-            resources, `KIND=COUNT` for a number of them.
-        reclaim_images_at: percentage of disk use above which old build caches are removed, and
-            images that no container needs and a registry still has; 0: never.
-        log_max_size: how much of its log a new container keeps unless it sets `max-size`, such
-            as `1g`; `0`: no limit. Empty: see `log_limit`.
+        generic_resources: resources that tasks can reserve: `KIND=NAME` for a named resource,
+            `KIND=COUNT` for a quantity.
+        reclaim_images_at: disk usage (%) above which Shoal removes old build caches, and unused
+            images that a registry still has; 0: never.
+        log_max_size: the log size limit of new containers that set no `max-size`, such as `1g`;
+            `0`: no limit. Empty: see `log_limit`.
         insecure_registries: `HOST[:PORT]` or networks whose registries may use plain HTTP or a
             certificate of an unknown authority. Registries on this machine always may.
         registry_mirrors: `http[s]://HOST[:PORT][/PATH]` each, tried first for Docker Hub.
-        credential_helpers: `docker-credential-*` programs by registry, for pulls without
-            credentials of their own; `default` for all other registries.
-        signature_policy: file that says which images are accepted, in the format of containers'
+        credential_helpers: `docker-credential-*` programs by registry, for pulls that have no
+            credentials; `default` for all other registries.
+        signature_policy: the image signature policy, in the format of containers'
             `policy.json`. Empty: /etc/containers/policy.json if it exists.
         store_quota: maximum size of the etcd database on this host, such as `8g`. The smallest
             value of all managers counts. At least 32m.
-        default_runtime: `runc` or `crun`, for containers that ask for none. Empty: crun if it
+        default_runtime: `runc` or `crun`, for containers that specify none. Empty: crun if it
             is installed and the host has cgroup v2 only, else runc.
         hosts: `tcp://ADDRESS[:PORT]` each, where the Engine API is served besides its unix
             socket.
@@ -85,7 +85,8 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         tlscert: PEM file of the certificate that this host presents there.
         tlskey: PEM file of that certificate's key.
         tlsverify: accepted because dockerd has it; client certificates are always required.
-        metrics_address: `ADDRESS:PORT` where `GET /metrics` is served to anybody, without TLS.
+        metrics_address: `ADDRESS:PORT` where `GET /metrics` is served without authentication or
+            TLS.
     """
 
     state: str = "/var/lib/shoal"
@@ -124,7 +125,7 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
     @property
     def manager_address(self) -> str:
-        """The `host:port` of this host's manager for gRPC, while it is one."""
+        """The gRPC `host:port` of this host's manager."""
         return host_and_port(self.address, self.port)
 
     @property
@@ -133,25 +134,25 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         return self.local_address or self.address
 
     def direct(self, address: str) -> str:
-        """Return where this host connects for `IP` or `IP:port`: to itself not through NAT."""
+        """Return the address to dial for `IP` or `IP:port`, bypassing NAT to this host."""
         host, colon, port = address.partition(":")
         return f"{self.own_address}{colon}{port}" if host == self.address else address
 
     @property
     def manager_secrets(self) -> Path:
-        """Directory of what only a manager has: etcd's certificate, the data key."""
+        """The directory of a manager's secrets: etcd's certificate and the data key."""
         return Path(self.state) / "manager"
 
     @property
     def link_prefix(self) -> str:
-        """Prefix for names of this host's network links; the kernel allows 15 bytes in all."""
+        """The prefix of this host's network interface names (15 bytes at most in all)."""
         if len(self.instance) <= _MAX_LINK_PREFIX:
             return self.instance
         return self.instance[:3] + hashlib.sha256(self.instance.encode()).hexdigest()[:3]
 
     @property
     def tls_files(self) -> Mapping[str, str]:
-        """The paths of the TLS files by the names of their settings."""
+        """The paths of the TLS files, by setting name."""
         return {name: getattr(self, name) for name in ("tlscacert", "tlscert", "tlskey")}
 
     @property
@@ -222,7 +223,7 @@ def _fill_in_defaults(config: HostConfig) -> HostConfig:
 def _outgoing_address() -> str:
     """Return the address that the kernel would use to reach the internet; no packet is sent.
 
-    A host without a default route gets the loopback address until `swarm init` or `join` names
+    A host without a default route uses the loopback address until `swarm init` or `join` sets
     one.
     """
     for family, probe in ((socket.AF_INET, "192.0.2.1"), (socket.AF_INET6, "2001:db8::1")):
@@ -280,7 +281,9 @@ def _check_ports(config: HostConfig) -> None:
         raise InvalidArgument(f"two services share one port: {tcp}", field="port")
     for host in config.hosts:
         if parse_host(host).port in tcp.values():
-            raise InvalidArgument(f"hosts: {host} has a port of this: {tcp}", field="hosts")
+            raise InvalidArgument(
+                f"hosts: {host} uses a port that is already assigned: {tcp}", field="hosts"
+            )
 
 
 def _check_registries(config: HostConfig) -> None:
@@ -344,7 +347,7 @@ def _check_runtime(name: str) -> None:
 
 
 def label_map(labels: Sequence[str]) -> Mapping[str, str]:
-    """Return the host's labels by name; InvalidArgument for one that is not `name=value`."""
+    """Parse `name=value` labels; raise InvalidArgument for any other form."""
     found: dict[str, str] = {}
     for label in labels:
         name, equals, value = label.partition("=")

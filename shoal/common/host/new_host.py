@@ -1,8 +1,8 @@
-"""Tells hosts that were set up with version 0.3 or later from upgraded ones. Blocking.
+"""Distinguishes hosts installed with version 0.3 or later from upgraded ones. Blocking.
 
-Defaults that would surprise on an upgraded host apply to new hosts only. A file in the state
-directory marks them. `host.toml` is never written for this, because earlier versions refuse
-keys that they do not know.
+Defaults that would be surprising on an upgraded host apply to new hosts only, which a file in
+the state directory marks. `host.toml` is not used for this, because earlier versions reject
+unknown keys.
 """
 
 from pathlib import Path
@@ -14,7 +14,7 @@ _MARKER = "new-since-0.3"
 
 
 def record_new_host(config: HostConfig) -> None:
-    """Mark a host that has never run. Call it before the agent's first start ends."""
+    """Mark a host that has never run. Call before the agent's first start completes."""
     state = Path(config.state)
     if _has_never_run(state):
         state.mkdir(parents=True, exist_ok=True)

@@ -1,7 +1,7 @@
 """Which version ran on this host last, and the format of its etcd member's data. Blocking.
 
-With these two files a version is refused before it opens anything. The second one is in etcd's
-directory, so it goes when the host stops being a manager.
+These two files let Shoal reject an incompatible version before it opens any data. The second is
+in etcd's directory, so it is deleted when the node is demoted.
 """
 
 import os
@@ -21,7 +21,8 @@ from shoal.model.releases import STATE_FORMAT, Format, MemberFormat, check_forma
 T = TypeVar("T")
 
 REFUSED_STATUS = os.EX_CONFIG
-"""The exit status for a refused version; the unit and the package's `preinst` know it."""
+"""The exit status for an incompatible version; the unit and the package's `preinst` check it.
+"""
 
 
 class LastStart(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,7 +62,7 @@ def newest_format(config: HostConfig) -> Format:
 def check_release(
     config: HostConfig, version: str = __version__, newest: Format | None = None
 ) -> None:
-    """Raise FailedPrecondition if a version, by default this one, must not start here."""
+    """Raise FailedPrecondition if a version (default: this one) cannot start here."""
     if not (hasattr(os, "pidfd_open") and hasattr(os, "memfd_create")):
         raise FailedPrecondition(
             f"the Python in {sys.base_prefix} was built for old kernels, as conda's is, and"
@@ -87,11 +88,11 @@ def _load(path: Path, kind: type[T]) -> T | None:
 
 
 def _save(path: Path, record: msgspec.Struct) -> None:
-    """Replace the file. A host with a full disk must start without it."""
+    """Replace the file, ignoring errors: a host must start even with a full disk."""
     try:
         replace_file(path, msgspec.json.encode(record), 0o644, sync="none")
     except OSError as error:
-        import structlog  # slow to load, and the commands that only read do without
+        import structlog  # slow to import, and read-only commands do not need it
 
         structlog.get_logger(__name__).warning(
             "file not written", path=str(path), reason=str(error)

@@ -1,7 +1,7 @@
 """The options that `traefik.http.*` labels may set, and their types. Pure.
 
-Traefik refuses a whole configuration file for one unknown option or one value of a wrong type.
-So nothing gets into the file that is not in these tables; a test gives all of them to Traefik.
+Traefik rejects a whole configuration file for one unknown option or one wrongly typed value. So
+only options in these tables are written to the file; a test passes all of them to Traefik.
 """
 
 import re
@@ -17,10 +17,10 @@ Options = dict[str, Any]
 """Part of Traefik's dynamic configuration, as in its files."""
 Parse = Callable[[str], object]
 Schema = Mapping[str, "Parse | Schema | str"]
-"""Option -> its parser, the options below it, or the sentence that refuses it."""
+"""Maps an option to its parser, its nested options, or an error message that rejects it."""
 
 ANY_NAME = "NAME"
-"""In a schema: the user chooses the key, such as a header's name."""
+"""A schema key that the user chooses, such as a header name."""
 MAX_VALUE = 65536
 _KEY = re.compile(r"[A-Za-z0-9_-]{1,200}")
 _DOMAIN = re.compile(r"domains\[([0-9]{1,3})\]", re.IGNORECASE)
@@ -42,23 +42,23 @@ def integer(text: str) -> int:
 
 
 def duration(text: str) -> str:
-    """Parse a duration; a plain number counts seconds."""
+    """Parse a duration; a plain number means seconds."""
     text = text.strip()
     return f"{parse_duration(text + 's' if text.isdigit() else text)}ns"
 
 
 def _flush_interval(text: str) -> str:
-    """Parse a duration that may be negative, for "at once"."""
+    """Parse a duration; a negative one means "flush immediately"."""
     amount = text.strip().removeprefix("-")
     return text.strip().removesuffix(amount) + duration(amount)
 
 
 def _networks(text: str) -> list[str]:
-    return [str(ip_network(each, strict=False)) for each in strings(text)]
+    return [str(ip_network(cidr, strict=False)) for cidr in strings(text)]
 
 
 def strings(text: str) -> list[str]:
-    found = [each.strip() for each in text.split(",") if each.strip()]
+    found = [item.strip() for item in text.split(",") if item.strip()]
     if not found:
         raise ValueError("give at least one value, or remove the label")
     return found
@@ -74,7 +74,7 @@ def _users(text: str) -> list[str]:
 
 
 def _domains(text: str) -> list[str]:
-    return [parse_domain(each) for each in strings(text)]
+    return [parse_domain(name) for name in strings(text)]
 
 
 def _one_of(*words: str) -> Parse:
@@ -91,7 +91,7 @@ def _all(parse: Parse, names: str) -> dict[str, Parse]:
 
 
 _HEADERS: Schema = {ANY_NAME: str}
-_NO_FILES = "the ingress has no files of yours"
+_NO_FILES = "the ingress cannot read your files"
 _AUTH: Schema = {
     **_all(str, "realm headerField"),
     "removeHeader": boolean,
@@ -141,7 +141,7 @@ _LOAD_BALANCER: Schema = {
         "headers": _HEADERS,
     },
     "passiveHealthCheck": {"failureWindow": duration, "maxFailedAttempts": integer},
-    "serversTransport": f"{_NO_FILES} that could define one: remove the label",
+    "serversTransport": f"{_NO_FILES} to define one: remove the label",
 }
 _HEADERS_MIDDLEWARE: Schema = {
     "customRequestHeaders": _HEADERS,
@@ -221,7 +221,8 @@ _MIDDLEWARE: Schema = {
 }
 REQUIRED = {
     "addPrefix": "prefix",
-    "basicAuth": "users",  # without, Traefik 3.7.1 panics and loads no configuration ever again
+    # without it, Traefik 3.7.1 panics and never loads another configuration
+    "basicAuth": "users",
     "circuitBreaker": "expression",
     "digestAuth": "users",
     "errors": "service",
@@ -232,10 +233,10 @@ REQUIRED = {
     "redirectScheme": "scheme",
     "retry": "attempts",
 }
-"""The option that a middleware cannot do without."""
+"""The required option of each middleware."""
 _HTTP_ONLY = "the ingress routes HTTP only: publish the port instead"
 _PROVIDER: Schema = {"network": str, "lbswarm": boolean}
-"""How Traefik's own providers reach tasks. The ingress needs neither network nor virtual IP."""
+"""Settings of Traefik's own providers. The ingress needs neither a network nor a virtual IP."""
 
 LABELS: Schema = {
     "enable": boolean,
@@ -251,11 +252,11 @@ LABELS: Schema = {
         "middlewares": {ANY_NAME: _MIDDLEWARE},
     },
 }
-"""What may follow `traefik.`. Traefik leaves other words there to users, for constraints."""
+"""The labels under `traefik.`. Traefik leaves other names there to users, for constraints."""
 
 
 def set_option(options: Options, words: Sequence[str], text: str) -> None:
-    """Set what a label says; `words` are the parts of its name after `traefik`.
+    """Apply one label; `words` are the parts of its name after `traefik`.
 
     Raises:
         ValueError: the message is for the user, and `options` are unchanged.
@@ -263,12 +264,12 @@ def set_option(options: Options, words: Sequence[str], text: str) -> None:
     if len(text) > MAX_VALUE:
         raise ValueError(f"a value may have {MAX_VALUE} characters, not {len(text)}")
     if "║" in text:
-        raise ValueError("Traefik uses the character ║ for itself: remove it")
+        raise ValueError("the character ║ is reserved by Traefik: remove it")
     path, entry = _look_up(_DOMAIN.sub(r"domains.\1", ".".join(words)).split("."))
     if callable(entry):
         value = entry(text)
     elif path[-1] not in _SWITCHES or len(path) < 4 or path[-2] == "forwardAuth":
-        raise ValueError(f"the label's name must go on with one of {_choices(entry)}")
+        raise ValueError(f"the label's name must continue with one of {_choices(entry)}")
     elif text.strip() and not boolean(text):
         return
     else:
@@ -279,17 +280,19 @@ def set_option(options: Options, words: Sequence[str], text: str) -> None:
 
 
 def _look_up(words: Sequence[str]) -> tuple[list[str], Parse | Schema]:
-    """Return the words as Traefik's files spell them, and what the schema has there."""
+    """Return a label's path in Traefik's spelling, and its schema entry."""
     path: list[str] = []
     entry: Parse | Schema = LABELS
     for word in words:
         if callable(entry):
             raise ValueError(f"the label's name must end with {path[-1].lower()}")  # noqa: TRY004
-        key = next((each for each in entry if each.lower() == word.lower()), ANY_NAME)
+        key = next((option for option in entry if option.lower() == word.lower()), ANY_NAME)
         if key not in entry:
             raise ValueError(f"there is no option {word!r} here: use one of {_choices(entry)}")
         if not _KEY.fullmatch(word):
-            raise ValueError(f"{word!r} is no name: use up to 200 letters, digits, - and _")
+            raise ValueError(
+                f"{word!r} is not a valid name: use up to 200 letters, digits, - and _"
+            )
         below = entry[key]
         if isinstance(below, str):
             raise ValueError(below)  # noqa: TRY004

@@ -1,4 +1,4 @@
-"""Where an ingress host gets Traefik, and how its agent recognises Traefik's task. Pure."""
+"""Where an ingress node gets Traefik, and how its agent recognises Traefik's task. Pure."""
 
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
@@ -7,7 +7,7 @@ from shoal.model.spec.task import ContainerSpec
 AUTO, IMAGE, HOST, PYPI = "auto", "image", "host", "pypi"
 OFFICIAL_IMAGE = "traefik:v3.7"
 OLDEST_VERSION = (3, 7)
-"""Earlier ones lack some of `traefik_options`, and would refuse a file that has one."""
+"""Earlier versions lack some of `traefik_options`, and would reject a file that uses one."""
 
 PROXY_SERVICE = "shoal-ingress"
 SOURCE_LABEL = "shoal.ingress.traefik"
@@ -17,7 +17,7 @@ CAPABLE_LABEL = "shoal.ingress.capable"
 
 
 def is_proxy(service: str, container: ContainerSpec | None) -> bool:
-    """Whether a service is the ingress's own, and not a user's of the same name."""
+    """Whether this is the ingress service, not a user's service of the same name."""
     return (
         service == PROXY_SERVICE and container is not None and SOURCE_LABEL in container.labels
     )
@@ -27,7 +27,7 @@ def traefik_image(source: str) -> str:
     """Return the image that a source names; the official one for all other sources.
 
     Raises:
-        InvalidArgument: it is no source.
+        InvalidArgument: the source is invalid.
     """
     if source in (AUTO, IMAGE, HOST, PYPI) or source.startswith("/"):
         return OFFICIAL_IMAGE

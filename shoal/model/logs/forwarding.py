@@ -1,8 +1,8 @@
-"""Log drivers that send lines to a log server: where to, and which options are valid. Pure.
+"""Log drivers that forward lines to a log server: addresses and valid options. Pure.
 
-Names and defaults are those of Docker's drivers `fluentd`, `gelf`, `journald` and `syslog`. The
-agent also keeps every line on the host until it has been sent, so a container starts and runs
-while its log server is away. Options for retries and buffers ask for just that; so they are
+Names and defaults match Docker's drivers `fluentd`, `gelf`, `journald` and `syslog`. The agent
+keeps every line on the host until it has been sent, so a container starts and runs while its
+log server is unreachable. That is what the retry and buffer options ask for, so they are
 accepted and have no effect.
 """
 
@@ -77,11 +77,11 @@ def _parse_address(
         url = urlsplit(text)
         port = url.port
     except ValueError as error:
-        raise InvalidOption(f"{text!r} is no address: {error}") from error
+        raise InvalidOption(f"{text!r} is not a valid address: {error}") from error
     if url.scheme in sockets and url.path.strip("/"):
         return Address(url.scheme, path=url.path)
     if url.scheme not in ports or not _has_no_path(url):
-        raise InvalidOption(f"{text!r} is no address such as {kinds}")
+        raise InvalidOption(f"{text!r} is not an address such as {kinds}")
     port = port or ports[url.scheme]
     if not url.hostname or not port:
         raise InvalidOption(f"{text!r} must have a host and a port")
@@ -98,7 +98,7 @@ Check = Callable[[str], str]
 
 def _one_of(*allowed: str) -> Check:
     valid = ", ".join(filter(None, allowed))
-    return lambda value: "" if value in allowed else f"{value!r} is none of {valid}"
+    return lambda value: "" if value in allowed else f"{value!r} is not one of {valid}"
 
 
 def _check_bool(value: str) -> str:
@@ -114,14 +114,14 @@ def _check_duration(value: str) -> str:
 
 
 def _check_integer(value: str) -> str:
-    return "" if parse_integer(value) is not None else f"{value!r} is no number"
+    return "" if parse_integer(value) is not None else f"{value!r} is not a number"
 
 
 def _check_size(value: str) -> str:
     try:
         parse_size(value)
     except ValueError:
-        return f"{value!r} is no size such as 1m"
+        return f"{value!r} is not a size such as 1m"
     return ""
 
 
@@ -193,7 +193,7 @@ def options_of_driver(driver: str) -> frozenset[str]:
 
 
 def first_invalid_option(driver: str, options: Mapping[str, str]) -> tuple[str, str] | None:
-    """Return the first invalid option of those that belong to the driver, and what is wrong."""
+    """Return the first invalid driver-specific option, and its error."""
     own = FORWARDING_DRIVERS[driver]
     try:
         address = own.address(options)
@@ -204,5 +204,5 @@ def first_invalid_option(driver: str, options: Mapping[str, str]) -> tuple[str, 
             return option, fault
         for prefix, kind in (("gelf-compression", "udp"), ("gelf-tcp", "tcp")):
             if option.startswith(prefix) and address.kind != kind:
-                return option, f"is for gelf-address={kind}://... alone"
+                return option, f"applies only to gelf-address={kind}://..."
     return None

@@ -26,7 +26,7 @@ _DETAIL_OPTIONS = frozenset({"labels", "labels-regex", "env", "env-regex", "tag"
 _COMMON_OPTIONS = frozenset(
     {
         # Container output goes to a file. That never blocks the container, and only `max-size`
-        # drops lines. So every container gets what `non-blocking` asks for, without a buffer.
+        # drops lines. So every container is `non-blocking`, without a buffer.
         *("mode", "max-buffer-size"),
         # Drivers that send lines to a log server keep them in this cache until then, and
         # `docker logs` reads it. Other drivers have no cache: their own files are read.
@@ -93,7 +93,7 @@ def logging_fault(driver: str, options: Mapping[str, str]) -> LoggingFault | Non
         else _compress_fault(name, options)
     )
     if fault is None and options.get("mode") != "non-blocking" and "max-buffer-size" in options:
-        fault = "max-buffer-size", "is for mode=non-blocking alone"
+        fault = "max-buffer-size", "applies only to mode=non-blocking"
     if fault is None:
         return None
     option, wrong = fault
@@ -105,7 +105,7 @@ def is_log_plugin(driver: str) -> bool:
 
 
 def _plugin_fault(driver: str, options: Mapping[str, str]) -> LoggingFault | None:
-    """Check the options that the host uses itself; the plugin judges the others."""
+    """Check the options that the host uses; the plugin validates the others."""
     if not is_plugin_name(driver):
         sentence = f"logger: no log driver named '{driver}' is registered"
         return LoggingFault(option="", sentence=sentence)
@@ -121,16 +121,19 @@ def _compress_fault(driver: str, options: Mapping[str, str]) -> tuple[str, str] 
     if parse_bool(options.get("compress", "")) and not (
         limits["max-size"] and limits.get("max-file") != "1"
     ):
-        return "compress", "only rotated files are: max-size is needed, and max-file above 1"
+        return (
+            "compress",
+            "only rotated files are compressed: set max-size, and max-file above 1",
+        )
     return None
 
 
 def _value_fault(option: str, value: str) -> str:
     match option.removeprefix("cache-"):
         case "max-size" | "max-buffer-size":
-            return "" if _is_size(value) else f"{value!r} is no size such as 10m"
+            return "" if _is_size(value) else f"{value!r} is not a size such as 10m"
         case "max-file":
-            return "" if parse_integer(value) else f"{value!r} is no number of files above 0"
+            return "" if parse_integer(value) else f"{value!r} is not a number of files above 0"
         case "compress" | "disabled":
             return (
                 "" if parse_bool(value) is not None else f"{value!r} is neither true nor false"
@@ -159,13 +162,15 @@ def _is_size(text: str) -> bool:
 
 def _pattern_fault(text: str) -> str:
     try:
-        return "" if patterns_of(text).are_valid else f"{text!r} is no regular expression"
+        return (
+            "" if patterns_of(text).are_valid else f"{text!r} is not a valid regular expression"
+        )
     except TooCostly as error:
         return str(error)
 
 
 def usable_options(stored: Mapping[str, str]) -> dict[str, str]:
-    """Leave out the patterns that an earlier version has stored, and that are too large."""
+    """Drop patterns that an earlier version stored and that are now too large."""
     return {
         option: value
         for option, value in stored.items()

@@ -1,7 +1,7 @@
 """`GET /shoal/v1/logs`: the lines of many tasks, ordered by time, a page at a time. Pure.
 
-Times are UTC with nine decimals, so they compare as text. A page never ends between lines of
-the same time. So a time is all that a client needs to ask for the next page.
+Times are UTC with nine decimals, so they compare as strings. A page never ends between lines
+with the same timestamp, so a timestamp is enough to request the next page.
 """
 
 from typing import Annotated, Literal, get_args
@@ -17,20 +17,20 @@ MAX_PAGE_CHARACTERS = 256 << 10
 
 Level = Literal["", "trace", "debug", "info", "warn", "error", "fatal"]
 LEVELS: tuple[Level, ...] = get_args(Level)
-"""By rising severity; lines without a level come first."""
+"""In order of increasing severity; lines without a level come first."""
 
 
 class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a manager asks each host for.
+    """The log query that a manager sends to each node.
 
     Attributes:
         services: by name; none means all.
         task: an id; empty means all.
         also_as_text: lines also match if they contain `pattern` itself.
-        level: the least severity.
+        level: the minimum severity.
         after: the page has the first lines after this time; without it, the last ones.
         before: all lines are before this time.
-        ended: leave out the tasks that run.
+        ended: exclude running tasks.
     """
 
     services: frozenset[str] = frozenset()
@@ -69,7 +69,7 @@ class LogPage(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
 
     Attributes:
         lines: oldest first.
-        next: the search has stopped at this time; empty if it has seen all lines.
+        next: the timestamp at which the search stopped; empty if it read all lines.
         warnings: what is missing, and why.
     """
 
@@ -79,7 +79,7 @@ class LogPage(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
 
 
 class PageWriter:
-    """Fills a page with lines that come in the direction of the search."""
+    """Fills a page with lines that arrive in search order."""
 
     def __init__(self, search: LogSearch) -> None:
         self._search = search
@@ -100,7 +100,7 @@ class PageWriter:
 
 
 def merge_pages(search: LogSearch, one: LogPage, other: LogPage) -> LogPage:
-    """Merge two hosts' pages, as far as both have searched: no line in between is missing."""
+    """Merge two nodes' pages, up to where both have searched, so there is no gap."""
     nearer = min if search.after else max
     stop = nearer(filter(None, (one.next, other.next)), default="")
     lines = sorted(one.lines + other.lines, key=lambda line: line.time)

@@ -1,4 +1,4 @@
-"""What users ask for.
+"""Specs: the desired state that users submit.
 
-Each type is REST body and stored JSON at once, with Docker's JSON names.
+Each type is both a REST body and the stored JSON, with Docker's field names.
 """

@@ -15,7 +15,7 @@ class OrchestrationConfig(SwarmJSON, frozen=True, kw_only=True):
 
 
 class RaftConfig(SwarmJSON, frozen=True, kw_only=True):
-    """Settings of Swarm's Raft. The store is etcd, which follows only `snapshot_interval`."""
+    """Swarm's Raft settings. The store is etcd, which uses only `snapshot_interval`."""
 
     snapshot_interval: int = always(10000)
     keep_old_snapshots: int | None = always(0)

@@ -86,7 +86,7 @@ def test_loose_forms_that_docker_takes() -> None:
         ),
         (
             {"Host": {"LogConfig": {"Type": "json-file", "Config": {"max-size": "x"}}}},
-            "log opt 'max-size': 'x' is no size",
+            "log opt 'max-size': 'x' is not a size",
         ),
     ],
 )

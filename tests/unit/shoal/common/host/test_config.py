@@ -45,7 +45,10 @@ def test_flags_win_over_the_file(tmp_path: Path) -> None:
         ('address = "10.0.0.1"\nhosts = ["tcp://a:99999"]', "99999 is not a port"),
         ('address = "10.0.0.1"\ntlsverify = false', "root on all nodes"),
         ('address = "10.0.0.1"\ntlskey = "key.pem"', "tlskey has no effect without hosts"),
-        (f'address = "10.0.0.1"\nhosts = ["tcp://a:2377"]\n{TLS}', "2377 has a port of this"),
+        (
+            f'address = "10.0.0.1"\nhosts = ["tcp://a:2377"]\n{TLS}',
+            "2377 uses a port that is already assigned",
+        ),
         (
             'address = "10.0.0.1"\ngeneric_resources = ["gpu=a", "gpu=2"]',
             "'gpu=2' is not KIND=NAME or KIND=COUNT",
