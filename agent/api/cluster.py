@@ -29,7 +29,7 @@ from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient, no_a
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import LOCKED_MESSAGE
 from shoal.common.host.swarm_ports import describe_ports
-from shoal.model.api import docker_routes
+from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.assignment import Assignments
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.spec.cluster import RemoteManager, RemoteManagers
@@ -250,7 +250,9 @@ class ClusterGateway:
             return ClusterInfo(section, [*self._subnet_warnings(), *self._other_ports()])
         try:
             async with asyncio.timeout(_INFO_SECONDS):
-                answer = await self._manager.fetch_json(Request("GET", "/internal/info"))
+                answer = await self._manager.fetch_json(
+                    Request("GET", shoal_routes.MANAGER_INFO.path())
+                )
         except (ClusterError, TimeoutError) as error:
             reason = str(error) or f"{LOCAL_MANAGER} does not answer"
             log.info("no cluster info from the manager", reason=reason)

@@ -13,7 +13,7 @@ from agent.metrics.recorder import Counters
 from agent.metrics.samples import host_samples
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api import docker_routes
+from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.metrics import Sample, sample
 from shoal.model.errors import ClusterError
 
@@ -52,7 +52,7 @@ class MetricsHandler:
             return []
         try:
             async with asyncio.timeout(_MANAGER_SECONDS):
-                answer = await self._manager.ask("GET", "/internal/metrics")
+                answer = await self._manager.ask("GET", shoal_routes.MANAGER_METRICS.path())
         except (ClusterError, TimeoutError) as error:
             _log.debug("no metrics of the manager", reason=str(error))
             return [sample("manager_up", 0)]

@@ -37,8 +37,9 @@ from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, check_free
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.pki.certificates import Role, new_key_pem
 from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
+from shoal.model.api.shoal_routes import BACKUP_RESTORE, BACKUP_VERIFY
 from shoal.model.assignment import Assignments, ManagerAddress
-from shoal.model.backup import RESTORE_PATH, VERIFY_PATH, HostState
+from shoal.model.backup import HostState
 from shoal.model.defaults import spec_of_init
 from shoal.model.errors import (
     ClusterError,
@@ -370,7 +371,7 @@ class HostCluster:
         self, snapshot: bytes, own: HostState, address: str, *, force: bool
     ) -> bytes:
         """Become the only manager of a snapshot's cluster; return the report as JSON."""
-        target = f"{RESTORE_PATH}?force={force:d}"
+        target = f"{BACKUP_RESTORE.path()}?force={force:d}"
         async with self._lock:
             if self._current is not None:
                 check_restore_in_place(self._current.get().role, self._removed, force=force)
@@ -391,7 +392,7 @@ class HostCluster:
             if is_locked(self._config):
                 raise Unavailable(LOCKED_MESSAGE)
             try:
-                return await self._manager.send_backup(VERIFY_PATH, snapshot, own)
+                return await self._manager.send_backup(BACKUP_VERIFY.path(), snapshot, own)
             finally:
                 await self._manager.stop_process()
                 if self.is_manager:  # it was promoted meanwhile

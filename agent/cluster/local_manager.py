@@ -33,6 +33,7 @@ from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, check_free
 from shoal.common.host.restore_request import request_restore, unfinished_restore_path
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.pki.certificates import Role
+from shoal.model.api.shoal_routes import MANAGER_INFO
 from shoal.model.backup import HostState
 from shoal.model.defaults import spec_of_init, with_cluster_defaults, with_init_settings
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
@@ -155,7 +156,7 @@ class LocalManager:
         await self._host.start_manager()
         try:
             async with asyncio.timeout(CREATE_SECONDS):
-                await self._request("manager.sock", "GET", "/internal/info")
+                await self._request("manager.sock", "GET", MANAGER_INFO.path())
                 if with_cluster_defaults(wanted) != ClusterSpec():
                     await self._update_settings(wanted)
         except TimeoutError as error:

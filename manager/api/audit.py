@@ -14,7 +14,7 @@ from shoal.common.engine_http.audit_query import parse_selection
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.audit import HOST_AUDIT_PATH, Entries, Entry
+from shoal.model.audit import Entries, Entry
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
@@ -40,7 +40,7 @@ class AuditHandlers:
         selection = parse_selection(call, self._backend.clock.now())
         warnings = await self._catch_up(call)
         entries = await self._log.read(keys.AUDIT, selection)
-        target = str(URL(HOST_AUDIT_PATH).with_query(call.request.query))
+        target = str(URL(shoal_routes.HOST_AUDIT_LOG.path()).with_query(call.request.query))
         turns = asyncio.Semaphore(_HOSTS_AT_ONCE)
 
         async def add(node: Node) -> None:

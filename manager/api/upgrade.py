@@ -69,7 +69,7 @@ class UpgradeHandlers:
         engine = await self._ask(node, "/version", _EngineVersion)
         host = None
         if engine is not None and may_write(node):
-            host = await self._ask(node, releases.HOST_RELEASE_PATH, releases.HostRelease)
+            host = await self._ask(node, shoal_routes.HOST_RELEASE.path(), releases.HostRelease)
         return NodeRelease(
             id=node.id,
             hostname=node.hostname or node.id,

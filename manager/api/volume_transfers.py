@@ -15,12 +15,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import Request, build_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.volume_transfer import (
-    ARCHIVE_PATH,
-    HOLD_TIME,
-    HoldRequest,
-    HoldStatus,
-)
+from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, HoldStatus
 from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.errors import InvalidArgument
 
@@ -108,7 +103,9 @@ class VolumeTransferHandlers:
         )
         if hold.source is None or hold.target is None or name not in hold.volumes:
             raise InvalidArgument(f"this hold does not move volume {name}")
-        target = build_target(ARCHIVE_PATH, query=list(call.request.query.items()))
+        target = build_target(
+            shoal_routes.VOLUME_BACKUP.path(), query=list(call.request.query.items())
+        )
         sender = agent_client(self._backend.agents, hold.source)
         receiver = agent_client(self._backend.agents, hold.target)
         async with sender.send(Request("GET", target)) as archive:

@@ -11,6 +11,7 @@ from manager.apps.versions import current_specs, stored_versions
 from manager.control.operations import Operations
 from manager.view import managers_in
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.api.shoal_routes import IMAGE_ALLOW
 from shoal.model.apps.project_binds import (
     content_digest,
     is_data_image,
@@ -97,7 +98,7 @@ class ReusableImages:
         return self._found[image]
 
     async def _has(self, node: NodeID, image: str) -> bool:
-        path = f"/shoal/images/allow?{urlencode({'image': image})}"
+        path = f"{IMAGE_ALLOW.path()}?{urlencode({'image': image})}"
         try:
             async with self._connections, asyncio.timeout(_SECONDS):
                 status, _ = await self._ask(node, path, {})

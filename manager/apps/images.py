@@ -16,6 +16,7 @@ from manager.apps.compose.app_spec import AppService
 from manager.apps.target import Target
 from manager.view import View, managers_in, nodes_without_image_sharing
 from shoal.model.api.apps import DeployRequest
+from shoal.model.api.shoal_routes import IMAGE_ALLOW
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
@@ -189,7 +190,7 @@ class ImagePinner:
 
     async def _is_own_name(self, host: NodeID, reference: Reference) -> bool:
         """Whether a node shares an image under this name; pulled images are not."""
-        path = f"/shoal/images/allow?{urlencode({'image': reference.full})}"
+        path = f"{IMAGE_ALLOW.path()}?{urlencode({'image': reference.full})}"
         try:
             await self._ask(host, path, {}, dict)
         except NotFound:

@@ -9,14 +9,8 @@ import msgspec
 from manager.apps.images import AskAgent
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.api.host_paths import (
-    HOST_PATHS_PATH,
-    MAX_PATHS,
-    OLD_VERSION,
-    PathKind,
-    PathState,
-    PathSurvey,
-)
+from shoal.model.api.host_paths import MAX_PATHS, OLD_VERSION, PathKind, PathState, PathSurvey
+from shoal.model.api.shoal_routes import HOST_PATHS
 from shoal.model.errors import ClusterError, PermissionDenied
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
@@ -63,7 +57,7 @@ async def _states(node: Node, paths: Sequence[str], ask: AskAgent) -> Mapping[st
     query = urlencode([("path", path) for path in paths])
     try:
         async with asyncio.timeout(_SECONDS):
-            status, body = await ask(node.id, f"{HOST_PATHS_PATH}?{query}", {})
+            status, body = await ask(node.id, f"{HOST_PATHS.path()}?{query}", {})
     except (ClusterError, TimeoutError):
         return unknown("it does not answer")
     if status != 200:  # a 0.2 worker rejects this as a manager route

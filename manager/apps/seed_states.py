@@ -10,7 +10,8 @@ from manager.apps.bind_volumes import nodes_with
 from manager.apps.images import AskAgent
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
-from shoal.model.apps.project_binds import SEED_PATH, SeedState
+from shoal.model.api.shoal_routes import VOLUME_SEED_STATE
+from shoal.model.apps.project_binds import SeedState
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
@@ -54,7 +55,7 @@ async def volume_states(
         try:
             async with connections, asyncio.timeout(seconds):
                 status, body = await ask(
-                    node.id, f"{SEED_PATH}?{urlencode({'name': volume})}", {}
+                    node.id, f"{VOLUME_SEED_STATE.path()}?{urlencode({'name': volume})}", {}
                 )
             return msgspec.json.decode(body, type=SeedState) if status == _OK else None
         except (ClusterError, TimeoutError, msgspec.MsgspecError):

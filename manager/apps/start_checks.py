@@ -17,7 +17,8 @@ from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.apps import PlannedChange
 from shoal.model.api.host_paths import MAX_PATHS
-from shoal.model.api.start_check import MAX_PORTS, START_CHECK_PATH, NodeNeeds, NodePort
+from shoal.model.api.shoal_routes import START_CHECK
+from shoal.model.api.start_check import MAX_PORTS, NodeNeeds, NodePort
 from shoal.model.apps.versions import short_name
 from shoal.model.container import HostConfig
 from shoal.model.defaults import endpoint_of, host_ports, is_host_port, protocol_of
@@ -108,7 +109,7 @@ class StartChecks:
     async def _obstacles(self, nodes: Iterable[Node], needs: NodeNeeds) -> list[str]:
         if needs == NodeNeeds():
             return []
-        path = f"{START_CHECK_PATH}?{urlencode({'needs': msgspec.json.encode(needs)})}"
+        path = f"{START_CHECK.path()}?{urlencode({'needs': msgspec.json.encode(needs)})}"
         ready = sorted((node for node in nodes if node.state is NodeState.READY), key=name_of)
         async with asyncio.TaskGroup() as group:
             answers = [group.create_task(self._answer(node, path)) for node in ready]

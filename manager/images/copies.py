@@ -15,6 +15,7 @@ from manager.images.hosts import COPIES, Copy, ImageHosts
 from manager.store.memory import Memory
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.client_request import build_target
+from shoal.model.api.shoal_routes import IMAGE_COPY
 from shoal.model.apps.project_binds import is_data_image
 from shoal.model.errors import ClusterError
 from shoal.model.formats.image_reference import parse_reference
@@ -23,7 +24,6 @@ from shoal.model.objects import Node
 
 _log = structlog.get_logger(__name__)
 
-PATH = "/shoal/images/copy"
 SETTLE_SECONDS = 2.0
 """Tasks that start take the image to their hosts anyway."""
 _CHECK_SECONDS, _RETRY_SECONDS = 300.0, 10.0
@@ -80,7 +80,7 @@ class ImageCopies:
         return [node for node in hosts if node.id not in having][: max(missing, 0)]
 
     async def _copy(self, node: Node, name: str) -> bool:
-        target = build_target(PATH, query={"image": name})
+        target = build_target(IMAGE_COPY.path(), query={"image": name})
         try:
             async with asyncio.timeout(_COPY_SECONDS):
                 status, _ = await ask("POST", self._agents, node.id, target)

@@ -22,9 +22,16 @@ from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
 from manager.view import View, nodes_without_image_sharing
 from shoal.common.aio.pacing import paced
 from shoal.common.pki.image_tickets import Instant
-from shoal.model.apps.project_binds import SEED_PATH, SeedState, is_data_image
+from shoal.model.api.shoal_routes import (
+    BUILD_STEP_LIST,
+    IMAGE_ALLOW,
+    IMAGE_ALLOW_RELAY,
+    IMAGE_LAYERS,
+    VOLUME_SEED_STATE,
+)
+from shoal.model.apps.project_binds import SeedState, is_data_image
 from shoal.model.apps.versions import AppVersion, app_of
-from shoal.model.built_steps import STEPS_PATH, BuiltStep
+from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import ClusterError
 from shoal.model.formats.image_reference import Reference
 from shoal.model.ids import NodeID
@@ -35,9 +42,6 @@ from shoal.model.states import NodeRole, NodeState, TaskState
 
 _log = structlog.get_logger(__name__)
 
-_ALLOW_PATH = "/shoal/images/allow"
-_RELAY_PATH = "/shoal/images/relay"
-_LAYERS_PATH = "/shoal/images/layers"
 _LAYERS, _LAYER_HOSTS = 100, 32
 """So many layers fit into a request's address, and so many hosts are asked for them."""
 COPIES = 2
@@ -148,7 +152,8 @@ class ImageHosts:
         hosts = [each for each in self.managers() if each.id not in useless]
         # Each node has an order of its own, so that the managers share the traffic.
         for host in sorted(hosts, key=lambda each: crc32(f"{each.id}{reader.node}".encode())):
-            if (relay := await self._get(host, f"{_RELAY_PATH}?{query}", Relay)) is not None:
+            relay = await self._get(host, f"{IMAGE_ALLOW_RELAY.path()}?{query}", Relay)
+            if relay is not None:
                 return msgspec.structs.replace(relay, address=self._address_of(host))
         return None
 
@@ -223,7 +228,7 @@ class ImageHosts:
 
     async def _seed_state(self, node: Node, volume: str) -> SeedState | None:
         query = urlencode({"name": volume, "recorded": 1})  # a scan may take minutes
-        return await self._get(node, f"{SEED_PATH}?{query}", SeedState)
+        return await self._get(node, f"{VOLUME_SEED_STATE.path()}?{query}", SeedState)
 
     async def _all_specs(self) -> list[ServiceSpec]:
         specs = self._specs_of_apps()
@@ -273,7 +278,7 @@ class ImageHosts:
         """Return up to two copies of each layer: complete ones, then those of earlier pulls."""
         ready = [n for n in self._view.nodes() if n.state is NodeState.READY and n.id != reader]
         digests = digests[:_LAYERS]
-        target = f"{_LAYERS_PATH}?{urlencode({'digests': ','.join(digests)}, safe=':,')}"
+        target = f"{IMAGE_LAYERS.path()}?{urlencode({'digests': ','.join(digests)}, safe=':,')}"
         async with asyncio.TaskGroup() as group:
             asked = [
                 (host, group.create_task(self._get(host, target, _Layers)))
@@ -298,9 +303,10 @@ class ImageHosts:
 
         Never those of workers: one that was taken over could put its files into every image.
         """
+        path = BUILD_STEP_LIST.path()
         async with asyncio.TaskGroup() as group:
             asked = [
-                (host, group.create_task(self._get(host, STEPS_PATH, list[BuiltStep])))
+                (host, group.create_task(self._get(host, path, list[BuiltStep])))
                 for host in self.managers()
                 if host.id != reader
             ]
@@ -355,7 +361,7 @@ class ImageHosts:
     ) -> Copy | None:
         """Ask one host; None if it does not have the image."""
         query = urlencode({**reader.query(), "image": reference.full, "soon": int(soon)})
-        copy = await self._get(host, f"{_ALLOW_PATH}?{query}", Copy)
+        copy = await self._get(host, f"{IMAGE_ALLOW.path()}?{query}", Copy)
         if copy is None:
             return None
         return msgspec.structs.replace(copy, node=host.id, address=self._address_of(host))

@@ -21,6 +21,7 @@ from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.view import managers_in
 from shoal.common.host.config import HostConfig
+from shoal.model.api.docker_routes import SWARM_SET_MANAGERS
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
@@ -30,7 +31,6 @@ _log = structlog.get_logger(__name__)
 
 SEND_SECONDS = 10.0
 _OWN_RECORDS_SECONDS = 3600.0
-PATH = "/swarm/managers"
 
 
 async def update_own_records(
@@ -76,7 +76,8 @@ class ManagerAddresses:
         )
         body = msgspec.json.encode(RemoteManagers(remote_managers=managers))
         cluster = self._memory.cluster()
-        target = f"{PATH}?incarnation={cluster.incarnation if cluster is not None else 0}"
+        incarnation = cluster.incarnation if cluster is not None else 0
+        target = f"{SWARM_SET_MANAGERS.path()}?incarnation={incarnation}"
         try:
             status, _ = await ask("POST", self._agents, node, target, content=body)
         except (ClusterError, OSError) as error:

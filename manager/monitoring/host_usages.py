@@ -15,7 +15,8 @@ from manager.agents.connector import AgentConnector
 from manager.serving import is_down
 from manager.view import View
 from shoal.common.engine_http.client_request import Request
-from shoal.model.api.host_usage import USAGE_PATH, USAGE_SECONDS, HostUsage
+from shoal.model.api.host_usage import USAGE_SECONDS, HostUsage
+from shoal.model.api.shoal_routes import HOST_USAGE
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 
@@ -57,7 +58,7 @@ class HostUsages:
         """Query each node once."""
         async with asyncio.TaskGroup() as group:
             for node in self._hosts_to_read():
-                group.create_task(self._read(node, USAGE_PATH), name="host usage")
+                group.create_task(self._read(node, HOST_USAGE.path()), name="host usage")
                 await asyncio.sleep(0)  # setting up TLS takes a millisecond or two
 
     async def follow(self) -> None:
@@ -72,7 +73,7 @@ class HostUsages:
                 await asyncio.sleep(USAGE_SECONDS)
 
     async def _follow(self, node: NodeID) -> None:
-        await self._read(node, f"{USAGE_PATH}?follow=1")
+        await self._read(node, f"{HOST_USAGE.path()}?follow=1")
         if node not in self.silent and node not in self.usages:
             await asyncio.sleep(_OLD_AGENT_SECONDS)
 

@@ -13,7 +13,8 @@ from manager.agents.connector import AgentConnector
 from manager.monitoring.problems.facts import TaskOutput
 from shoal.common.clock import Clock
 from shoal.common.engine_http.log_lines import LineSplitter
-from shoal.model.api.host_usage import HEALTH_TRIAL_PATH, HealthCheck
+from shoal.model.api.host_usage import HealthCheck
+from shoal.model.api.shoal_routes import HEALTH_TRIAL
 from shoal.model.errors import ClusterError
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID, TaskID
@@ -86,7 +87,7 @@ class TaskOutputs:
         check = health.log[-1] if health and health.log else None
         if health and check is None and self._is_eager:
             status, body = await agent_http.get(
-                self._agents, node, f"{HEALTH_TRIAL_PATH}/{identity}"
+                self._agents, node, HEALTH_TRIAL.path(id=identity)
             )
             check = msgspec.json.decode(body, type=HealthCheck) if status == 200 else None
         target = f"{path}/logs?stdout=1&stderr=1&tail={LINES}"

@@ -23,10 +23,11 @@ from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from shoal.common.aio.backoff import Backoff
 from shoal.common.engine_http.client_request import build_target
+from shoal.model.api.shoal_routes import PLUGIN_COPY_INSPECT
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
-from shoal.model.plugins import COPIES_PATH, ClusterPlugin, PluginCopy
+from shoal.model.plugins import ClusterPlugin, PluginCopy
 
 _log = structlog.get_logger(__name__)
 
@@ -98,7 +99,7 @@ class PluginDistribution:
     async def _ask(
         self, node: NodeID, method: str, plugin: str, seconds: float, content: bytes = b""
     ) -> bytes | None:
-        target = build_target(COPIES_PATH, query={"name": plugin})
+        target = build_target(PLUGIN_COPY_INSPECT.path(), query={"name": plugin})
         try:
             async with asyncio.timeout(seconds):
                 status, answer = await agent_http.ask(

@@ -16,7 +16,6 @@ from urllib.parse import quote
 import msgspec
 
 from scripts.benchmarks.host import ROOT, Host, sandbox, wait_until
-from shoal.model.audit import TIMELINE_PATH
 
 REPLICAS = 20
 
@@ -66,7 +65,7 @@ def packet_loss(percent: float, seconds: float) -> dict[str, Any]:
 
 
 def _node_events(at: Host) -> Counter[str]:
-    entries = at.ask("GET", f"{TIMELINE_PATH}?kind=node&limit=1000")["Entries"]
+    entries = at.ask("GET", "/shoal/v1/timeline?kind=node&limit=1000")["Entries"]
     return Counter(entry["Action"] for entry in entries)
 
 

@@ -9,7 +9,8 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
-from shoal.model.api.hosts import NODES_PATH, AvailabilityChange, HostForecast, ServiceForecast
+from shoal.model.api.hosts import AvailabilityChange, HostForecast, ServiceForecast
+from shoal.model.api.shoal_routes import NODE_FORECAST, NODE_SET_AVAILABILITY
 from shoal.model.states import Availability
 
 
@@ -32,7 +33,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _drain(client: Client, arguments: argparse.Namespace) -> int:
-    path = f"{_path(arguments.node)}/forecast"
+    path = NODE_FORECAST.path(id=quote(arguments.node, safe=""))
     forecast = await client.get(path, HostForecast, query={"event": "drain"})
     if forecast.services:
         print_table(("SERVICE", "TASKS", "EFFECT"), map(_row, forecast.services))
@@ -59,11 +60,7 @@ async def _activate(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _set_availability(client: Client, node: str, availability: Availability) -> None:
     body = AvailabilityChange(availability=availability.value)
-    await client.send("POST", f"{_path(node)}/availability", body=body)
-
-
-def _path(node: str) -> str:
-    return f"{NODES_PATH}/{quote(node, safe='')}"
+    await client.send("POST", NODE_SET_AVAILABILITY.path(id=quote(node, safe="")), body=body)
 
 
 def _row(service: ServiceForecast) -> tuple[str, str, str]:

@@ -15,7 +15,6 @@ import pytest
 from manager.ca.authority import IngressAuthority
 from shoal.common.clock import SystemClock
 from shoal.common.pki.certificates import new_key_pem
-from shoal.model.ingress.certificates import CERTIFICATES_ROUTE
 from tests.acme_server import ORDERS, Pebble
 from tests.e2e.cluster import ROOT, Cluster, eventually
 from tests.tools import tool
@@ -106,7 +105,7 @@ def test_each_source_is_served_and_survives_a_locked_manager(
     pair.sandbox("start", "m1")
     unlock = partial(pair.run, "m1", "swarm", "unlock", stdin=f"{unlock_key}\n")
     eventually(unlock, lambda done: done.returncode == 0)
-    eventually(lambda: pair.call("m1", CERTIFICATES_ROUTE), bool)
+    eventually(lambda: pair.call("m1", "/shoal/v1/ingress/certificates"), bool)
     ingress(pair, "certificates", "rm", "*.example.com")
     await_served(pair, NAME, pebble.root())
     assert pebble.count(ORDERS) == 1

@@ -5,7 +5,6 @@ import subprocess
 
 import pytest
 
-from shoal.model.apps.project_binds import FILES_PATH
 from tests.e2e.cluster import Cluster, container_of, eventually
 from tests.e2e.test_kept_images import hosts_with, image_id
 from tests.unit.agent.images.crafting import entry, folder, tar
@@ -22,7 +21,9 @@ def post(cluster: Cluster, path: str, body: bytes) -> dict[str, str]:
 
 
 def upload(cluster: Cluster, archive: bytes) -> str:
-    return post(cluster, f"{FILES_PATH}?name=shoal.invalid/files:{'a' * 64}", archive)["Image"]
+    return post(cluster, f"/shoal/v1/files?name=shoal.invalid/files:{'a' * 64}", archive)[
+        "Image"
+    ]
 
 
 def test_task_on_a_worker_mounts_uploaded_files(cluster: Cluster) -> None:

@@ -8,7 +8,6 @@ from subprocess import CompletedProcess
 
 import pytest
 
-from shoal.model.backup import HOST_STATE_PATH
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import ROOT, Cluster, container_of, eventually
 
@@ -43,7 +42,9 @@ def await_replaced(hosts: Cluster, manager: str, service: str, before: dict[str,
 
 
 def known_managers(hosts: Cluster, host: str) -> int:
-    return len(hosts.call(host, HOST_STATE_PATH)["assignments"]["managers"]["managers"])
+    return len(
+        hosts.call(host, "/shoal/v1/host/assignments")["assignments"]["managers"]["managers"]
+    )
 
 
 def is_stored(done: CompletedProcess[str]) -> bool:
@@ -89,7 +90,10 @@ def test_no_container_of_an_unchanged_service_restarts(hosts: Cluster, tmp_path:
     assert "still runs (m1)" in shoal(hosts, "w2", "restore", str(file), status=1)
 
     hosts.sandbox("kill", "m1")
-    eventually(lambda: hosts.call("w1", HOST_STATE_PATH), lambda state: not state["manager"])
+    eventually(
+        lambda: hosts.call("w1", "/shoal/v1/host/assignments"),
+        lambda state: not state["manager"],
+    )
     assert f"this host is manager {lost}" in shoal(hosts, "w2", "restore", str(file))
     await_replaced(hosts, "w2", "changed", changed)
     environment = hosts.docker("w2", "exec", container_of(hosts, "w1", "changed"), "env")

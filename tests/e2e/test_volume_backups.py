@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from shoal.model.api.volume_transfer import ARCHIVE_PATH
 from tests.e2e.backup_client import PASSPHRASE, shoal
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster, container_of, eventually
@@ -52,7 +51,7 @@ def test_a_volume_is_backed_up_moved_and_restored(
         move = ("volume", "move", "shelf", "--node", "w1", "--to", "w2")
         assert "with an admin's credentials" in shoal(cluster, "w2", *move, status=1)
         node = cluster.call("w1", "/info")["Swarm"]["NodeID"]
-        assert cluster.call("w2", f"{ARCHIVE_PATH}?name=shelf&node={node}") is None
+        assert cluster.call("w2", f"/shoal/v1/volume/archive?name=shelf&node={node}") is None
         shoal(cluster, "m3", *move)
         assert inside("stat -c '%u %a' /v; ls /v; touch /v/later") == "70 700\nn"
         assert "shelf" not in cluster.docker("w1", "volume", "ls", "-q").split()

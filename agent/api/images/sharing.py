@@ -32,8 +32,6 @@ from shoal.model.formats.image_reference import parse_reference
 
 _log = structlog.get_logger(__name__)
 
-ALLOW_PATH, COPY_PATH = "/shoal/images/allow", "/shoal/images/copy"
-RELAY_PATH, LAYERS_PATH = "/shoal/images/relay", "/shoal/images/layers"
 _DIGEST = "Docker-Content-Digest"
 
 

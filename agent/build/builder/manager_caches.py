@@ -21,7 +21,8 @@ from agent.images.registry.connection import Connection, Request, open_session
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository
 from agent.images.store import ImageStore
-from shoal.model.built_steps import STEPS_PATH, BuiltStep
+from shoal.model.api.shoal_routes import BUILD_STEP_ALLOW
+from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import ClusterError
 from shoal.model.formats.image_reference import parse_reference
 
@@ -67,7 +68,7 @@ class ManagerCaches:
         async with open_session() as session:
             connection = Connection(session, (endpoint,), self._images.registries)
             # A host of version 0.2.0 serves nothing without this request.
-            allow = Request(path=f"{STEPS_PATH}/{step.manifest}/allow")
+            allow = Request(path=BUILD_STEP_ALLOW.path(digest=step.manifest))
             async with connection.ask(allow):
                 source = RepositorySource(Repository(reference, connection), reference)
 

@@ -31,9 +31,9 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.apps import APPS_PATH, DeployRequest, RollbackRequest
+from shoal.model.api.apps import DeployRequest, RollbackRequest
 from shoal.model.api.problems import Request
-from shoal.model.api.services import SERVICES_PATH, Preview, Source
+from shoal.model.api.services import Preview, Source
 from shoal.model.apps.compose_files import WrittenProject, app_owner, service_owner
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.compose.compose_text import compose_text
@@ -105,7 +105,7 @@ class SourceHandlers:
         if editor.app:
             plan = await self._deployer.dry_run(edit.target)
             changes = tuple(one for one in plan.changes if one.action != "keep")
-            path = f"{APPS_PATH}/{quote(editor.app, safe='')}/edit"
+            path = shoal_routes.APP_EDIT.path(app=quote(editor.app, safe=""))
             send = Request(path=path, body={**body, "Base": editor.base})
             requests = (send,) if changes or edit.to_keep else ()
             shown = Preview(
@@ -120,7 +120,9 @@ class SourceHandlers:
             (spec,) = _specs(edit.target) or named(self._view, [service.spec])
             shown = await self._preview_spec(service, spec)
             if edit.to_keep:
-                keep = Request(path=f"{SERVICES_PATH}/{service.id}/source", body=body)
+                keep = Request(
+                    path=shoal_routes.SERVICE_SAVE_SOURCE.path(id=service.id), body=body
+                )
                 shown = replace(shown, requests=(*shown.requests, keep))
         notices = tuple(
             dict.fromkeys(
@@ -176,11 +178,10 @@ class SourceHandlers:
             difference, today, named(self._view, map(_visible, _specs(target)))
         )
         changes = tuple(one for one in plan.changes if one.action != "keep")
-        path = f"{APPS_PATH}/{quote(target.app.name, safe='')}"
+        app = quote(target.app.name, safe="")
+        rollback = shoal_routes.APP_ROLLBACK.path(app=app)
         requests = (
-            (Request(path=f"{path}/rollback", body={"Version": target.restores}),)
-            if changes
-            else ()
+            (Request(path=rollback, body={"Version": target.restores}),) if changes else ()
         )
         return call.json(
             Preview(
@@ -188,7 +189,7 @@ class SourceHandlers:
                 changes=changes,
                 notices=plan.notices,
                 requests=requests,
-                verify=Request(path=f"{path}/verify") if changes else None,
+                verify=Request(path=shoal_routes.APP_VERIFY.path(app=app)) if changes else None,
                 risks=plan.risks,
             )
         )

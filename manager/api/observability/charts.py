@@ -16,6 +16,7 @@ from shoal.model.api.charts import (
     add_minutes,
     charts_of,
 )
+from shoal.model.api.shoal_routes import HOST_CHARTS
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.objects import Node
 
@@ -34,7 +35,7 @@ async def gather_charts(backend: Backend, call: Call) -> Charts:
         first=last - count + 1, minutes=count, services=selected_services(view, call)
     )
     nodes = nodes_to_ask(view, selected_node(view, call))
-    hosts = HostQuery(backend, "/shoal/v1/host/charts")
+    hosts = HostQuery(backend, HOST_CHARTS.path())
     total: Minutes = [None] * count
     warnings = []
 

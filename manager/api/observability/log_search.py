@@ -21,6 +21,7 @@ from shoal.common.engine_http.timestamps import (
     parse_nanoseconds,
     to_nanoseconds,
 )
+from shoal.model.api.shoal_routes import HOST_LOG_SEARCH
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.logs.search import (
@@ -105,7 +106,7 @@ class _ClusterSearch:
 
     def __init__(self, backend: Backend, search: LogSearch, node: NodeID | None) -> None:
         self._memory = backend.operations.memory
-        self._hosts = HostQuery(backend, "/shoal/v1/host/logs")
+        self._hosts = HostQuery(backend, HOST_LOG_SEARCH.path())
         self._search = search
         self._node = node
         self._started_at = format_nanoseconds(to_nanoseconds(backend.clock.now()))

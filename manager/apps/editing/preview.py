@@ -15,7 +15,8 @@ from manager.ingress.proxy_service import proxy_service
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.api.problems import Request
-from shoal.model.api.services import SERVICES_PATH, Preview
+from shoal.model.api.services import Preview
+from shoal.model.api.shoal_routes import SERVICE_VERIFY
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Update
 from shoal.model.compose.compose_text import compose_text
@@ -76,7 +77,7 @@ def preview(
         changes=service_forecast(today, [step], [Update(after)], now, ids),
         notices=tuple(_login_notices(before, after.spec)),
         requests=(Request(path=path, body=msgspec.to_builtins(after.spec)),),
-        verify=Request(path=f"{SERVICES_PATH}/{before.id}/verify"),
+        verify=Request(path=SERVICE_VERIFY.path(id=before.id)),
         risks=tuple(service_risks(today, before, after.spec)),
     )
 

@@ -13,7 +13,8 @@ from manager.agents.connector import AgentConnection
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import Identity
 from shoal.common.pki.tls import client_context, peer_of_transport
-from shoal.model.backup import HOST_STATE_PATH, HostState
+from shoal.model.api.shoal_routes import HOST_STATE
+from shoal.model.backup import HostState
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 
@@ -71,7 +72,7 @@ class Survey:
     async def _ask(self, node: NodeID) -> None:
         try:
             async with asyncio.timeout(_ANSWER_SECONDS):
-                status, body = await get(self, node, HOST_STATE_PATH, limit=_ANSWER_BYTES)
+                status, body = await get(self, node, HOST_STATE.path(), limit=_ANSWER_BYTES)
             self._record(node, status, body)
         except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
             self.failures[node] = "does not answer"

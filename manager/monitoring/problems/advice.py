@@ -12,9 +12,9 @@ from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
-from shoal.model.api.hosts import NODES_PATH
 from shoal.model.api.problems import Action, Input, ProblemKind, Request
 from shoal.model.api.services import successor_name
+from shoal.model.api.shoal_routes import NODE_SET_AVAILABILITY
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import Mode, endpoint_of, image_registry, mode_of
 from shoal.model.objects import Node, Service, Task
@@ -153,7 +153,7 @@ def _activations(view: View, service: Service, task: Task | None) -> Iterator[Ac
     for node in view.nodes():
         is_idle = node.state is NodeState.READY and node.spec.availability != "active"
         if is_idle and would_take(node, service, task):
-            path = f"{NODES_PATH}/{node.id}/availability"
+            path = NODE_SET_AVAILABILITY.path(id=node.id)
             yield Action(
                 label=f"Activate {name_of(node)}",
                 command=f"docker node update --availability active {quote(name_of(node))}",

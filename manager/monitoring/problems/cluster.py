@@ -14,14 +14,10 @@ from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
-from shoal.model.backup import RUN_PATH, BackupSchedule
+from shoal.model.api.shoal_routes import BACKUP_RUN, CERTIFICATE_REMOVE, CERTIFICATE_RETRY
+from shoal.model.backup import BackupSchedule
 from shoal.model.ids import NodeID
-from shoal.model.ingress.certificates import (
-    CERTIFICATES_ROUTE,
-    CertificateState,
-    CertificateStatus,
-    Source,
-)
+from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
 from shoal.model.store_usage import DATA_LIMIT, store_warning
 
 
@@ -106,7 +102,9 @@ def backup_problems(view: View, facts: Facts) -> Iterator[Problem]:
     action = Action(label="Make a backup", command="shoal backup FILE")
     if view.all_keyed(BackupSchedule):
         action = Action(
-            label="Back up now", command="shoal backup now", request=Request(path=RUN_PATH)
+            label="Back up now",
+            command="shoal backup now",
+            request=Request(path=BACKUP_RUN.path()),
         )
     yield Problem(
         id="backup",
@@ -156,18 +154,14 @@ def _ends_soon(status: CertificateStatus, facts: Facts) -> bool:
 
 
 def _certificate_actions(status: CertificateStatus) -> Iterator[Action]:
-    path, name = f"{CERTIFICATES_ROUTE}/{parse.quote(status.name)}", quote(status.name)
+    name, encoded = quote(status.name), parse.quote(status.name)
     if status.retry_at is not None:
-        command, request = (
-            f"shoal ingress certificates retry {name}",
-            Request(path=f"{path}/retry"),
-        )
+        command = f"shoal ingress certificates retry {name}"
+        request = Request(path=CERTIFICATE_RETRY.path(name=encoded))
         yield Action(label="Try again now", command=command, request=request)
     elif status.state is CertificateState.EXPIRED:
-        command, request = (
-            f"shoal ingress certificates rm {name}",
-            Request(method="DELETE", path=path),
-        )
+        command = f"shoal ingress certificates rm {name}"
+        request = Request(method="DELETE", path=CERTIFICATE_REMOVE.path(name=encoded))
         yield Action(label="Remove the expired one", command=command, request=request)
     yield Action(label="Add a certificate", command="shoal ingress certificates add CHAIN KEY")
 

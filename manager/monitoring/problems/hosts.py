@@ -14,8 +14,8 @@ from manager.orchestration.orchestrator.node_health import MASS_SILENCE_MESSAGE
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.host_usage import HostUsage
-from shoal.model.api.hosts import NODES_PATH
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
+from shoal.model.api.shoal_routes import NODE_PRUNE, NODE_REMOVE
 from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.objects import Node
 from shoal.model.states import Availability, NodeState
@@ -54,7 +54,7 @@ def lost_host(view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble
     remove = Action(
         label="Remove the host",
         command=f"{demote}docker node rm --force {quote(name)}",
-        request=Request(path=f"{NODES_PATH}/{node.id}/remove"),
+        request=Request(path=NODE_REMOVE.path(id=node.id)),
         confirm=f"{name} can only return by joining again. Its volumes remain on its disk.",
     )
     restores = [first for t in troubles for first in islice(volume_actions(view, t.task), 1)]
@@ -96,7 +96,7 @@ def filling_disk(node: Node, usage: HostUsage, troubles: Sequence[Trouble]) -> P
     prune = Action(
         label="Remove unused images",
         command=on_host(node, "'docker image prune -af && docker builder prune -af'"),
-        request=Request(path=f"{NODES_PATH}/{node.id}/prune"),
+        request=Request(path=NODE_PRUNE.path(id=node.id)),
         confirm=f"This removes the build cache and unused images of {name}. Images that are"
         " not in a registry would have to be rebuilt.",
     )

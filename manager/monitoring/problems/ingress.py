@@ -15,7 +15,7 @@ from manager.serving import gets_requests
 from manager.view import View
 from shoal.model.api.host_usage import FailingRoute
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
-from shoal.model.ingress.api import INGRESS_PATH
+from shoal.model.api.shoal_routes import INGRESS_ENABLE
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.routes import routes_of
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
@@ -67,7 +67,7 @@ def missing_ingress(view: View) -> Iterator[Problem]:
             Action(
                 label="Turn the ingress on",
                 command="shoal ingress on",
-                request=Request(path=f"{INGRESS_PATH}?keep=1"),
+                request=Request(path=f"{INGRESS_ENABLE.path()}?keep=1"),
             ),
         ),
     )

@@ -5,7 +5,14 @@ from shlex import quote
 from urllib.parse import urlencode
 
 from shoal.model.api.problems import Action, Input, Request
-from shoal.model.api.services import SERVICES_PATH
+from shoal.model.api.route import Route
+from shoal.model.api.shoal_routes import (
+    SERVICE_CHANGE,
+    SERVICE_RESTART,
+    SERVICE_RESUME,
+    SERVICE_ROLLBACK,
+    SERVICE_SET_SECRET,
+)
 from shoal.model.defaults import is_host_port, protocol_of
 from shoal.model.spec.service import PortConfig
 from shoal.model.spec.task import SecretReference
@@ -18,9 +25,9 @@ class ServiceActions:
         self._names = names
         self._first = names[0]
 
-    def _request(self, verb: str, **body: object) -> Request:
+    def _request(self, route: Route, **body: object) -> Request:
         others = urlencode([("also", name) for name in self._names[1:]])
-        path = f"{SERVICES_PATH}/{self._first}/{verb}?{others}"
+        path = f"{route.path(id=self._first)}?{others}"
         return Request(path=path.removesuffix("?"), body=body)
 
     def _update(self, *flags: str) -> str:
@@ -29,25 +36,31 @@ class ServiceActions:
 
     def roll_back(self) -> Action:
         command = self._update("--rollback")
-        return Action(label="Roll back", command=command, request=self._request("rollback"))
+        return Action(
+            label="Roll back", command=command, request=self._request(SERVICE_ROLLBACK)
+        )
 
     def resume(self, label: str) -> Action:
         """Return an empty update, which clears the status of the last one."""
-        return Action(label=label, command=self._update(), request=self._request("resume"))
+        return Action(
+            label=label, command=self._update(), request=self._request(SERVICE_RESUME)
+        )
 
     def restart(self) -> Action:
         command = self._update("--force")
-        return Action(label="Start again", command=command, request=self._request("restart"))
+        return Action(
+            label="Start again", command=command, request=self._request(SERVICE_RESTART)
+        )
 
     def scale(self, replicas: int) -> Action:
         return Action(
             label=f"Scale to {replicas}",
             command=self._update(f"--replicas {replicas}"),
-            request=self._request("change", Replicas=replicas),
+            request=self._request(SERVICE_CHANGE, Replicas=replicas),
         )
 
     def change(self, label: str, flags: str, *inputs: Input) -> Action:
-        request = self._request("change")
+        request = self._request(SERVICE_CHANGE)
         return Action(label=label, command=self._update(flags), request=request, inputs=inputs)
 
     def change_image(self, present: str) -> Action:
@@ -59,7 +72,7 @@ class ServiceActions:
         return Action(
             label="Log in to the registry",
             command=f"docker login {quote(registry)} && {update}",
-            request=self._request("change"),
+            request=self._request(SERVICE_CHANGE),
             inputs=(
                 Input(name="Username", label=f"User name at {registry}"),
                 Input(name="Password", label="Password or token", secret=True),
@@ -72,7 +85,7 @@ class ServiceActions:
         return Action(
             label="Publish another port",
             command=self._update(f"--publish-rm {same} --publish-add published={free},{same}"),
-            request=self._request("change", Port=port.published_port),
+            request=self._request(SERVICE_CHANGE, Port=port.published_port),
             inputs=(Input(name="NewPort", label="Port", value=str(free)),),
         )
 
@@ -83,7 +96,7 @@ class ServiceActions:
         return Action(
             label="Replace the secret",
             command=f"docker secret create {quote(successor)} FILE && {update}",
-            request=self._request("secret"),
+            request=self._request(SERVICE_SET_SECRET),
             inputs=(
                 Input(name="Name", label="Secret", value=name),
                 Input(name="Value", label="New value", secret=True),

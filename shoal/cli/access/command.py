@@ -17,6 +17,7 @@ from shoal.cli.secret_input import read_secret
 from shoal.cli.tables import print_table
 from shoal.common.pki.certificates import new_csr_pem, new_key_pem
 from shoal.model.access import api
+from shoal.model.api.shoal_routes import ACCESS_STATUS, USER_ADD, USER_REMOVE, USER_UPDATE
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 
@@ -83,13 +84,13 @@ def run(arguments: argparse.Namespace) -> int:
 
 async def _add(client: Client, arguments: argparse.Namespace) -> int:
     arguments.certificate |= not arguments.secret
-    return await _save(client, api.USERS_PATH, arguments)
+    return await _save(client, USER_ADD.path(), arguments)
 
 
 async def _update(client: Client, arguments: argparse.Namespace) -> int:
     if not (arguments.role or arguments.secret or _wants_certificate(arguments)):
         raise InvalidArgument("nothing to change: give --role, --password or --certificate")
-    return await _save(client, f"{api.USERS_PATH}/{arguments.name}", arguments)
+    return await _save(client, USER_UPDATE.path(name=arguments.name), arguments)
 
 
 def _wants_certificate(arguments: argparse.Namespace) -> bool:
@@ -151,7 +152,7 @@ def _write(file: Path, content: bytes) -> Path:
 
 
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
-    users = (await client.get(api.ACCESS_PATH, api.AccessStatus)).users
+    users = (await client.get(ACCESS_STATUS.path(), api.AccessStatus)).users
     if arguments.json:
         print(msgspec.json.encode(users).decode())
         return 0
@@ -170,13 +171,13 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     for name in arguments.names:
-        await client.send("DELETE", f"{api.USERS_PATH}/{name}")
+        await client.send("DELETE", USER_REMOVE.path(name=name))
         print(name)
     return 0
 
 
 async def _print_ca(client: Client, _: argparse.Namespace) -> int:
-    if not (root := (await client.get(api.ACCESS_PATH, api.AccessStatus)).ca):
+    if not (root := (await client.get(ACCESS_STATUS.path(), api.AccessStatus)).ca):
         raise FailedPrecondition(
             "there is no CA yet: run `shoal dashboard` or `shoal access add` first"
         )

@@ -17,6 +17,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.relay import RemoteConnection, tcp_relay
 from shoal.model.access import api
+from shoal.model.api.shoal_routes import DASHBOARD_DISABLE, DASHBOARD_ENABLE, DASHBOARD_TUNNEL
 from shoal.model.errors import ClusterError
 
 
@@ -51,7 +52,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _off(client: Client, _: argparse.Namespace) -> int:
-    await client.send("DELETE", api.DASHBOARD_PATH)
+    await client.send("DELETE", DASHBOARD_DISABLE.path())
     print("The dashboard is off, and all sessions have ended.")
     return 0
 
@@ -60,7 +61,9 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
     request = api.DashboardRequest(
         user=arguments.user, port=arguments.port, address=arguments.address
     )
-    invitation = await client.call("POST", api.DASHBOARD_PATH, api.Invitation, body=request)
+    invitation = await client.call(
+        "POST", DASHBOARD_ENABLE.path(), api.Invitation, body=request
+    )
     if not client.url.startswith("ssh://") or arguments.no_tunnel or arguments.address:
         dialled = URL(client.url).host if client.url.startswith("tcp://") else ""
         host = arguments.address or dialled or invitation.addresses[0]
@@ -76,7 +79,7 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
 @contextlib.asynccontextmanager
 async def _dial(client: Client) -> AsyncIterator[RemoteConnection]:
     try:
-        async with client.hijack(api.TUNNEL_PATH) as (reader, writer):
+        async with client.hijack(DASHBOARD_TUNNEL.path()) as (reader, writer):
             yield RemoteConnection.of(reader, writer)
     except ClusterError as error:  # the tunnel outlives a restart of the manager
         print(f"shoal: {error}", file=sys.stderr)

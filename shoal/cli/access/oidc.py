@@ -7,6 +7,7 @@ from yarl import URL
 from shoal.cli.client.api import Client
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.model.access import api
+from shoal.model.api.shoal_routes import ACCESS_STATUS, OIDC_CONFIGURE, OIDC_REMOVE
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 
@@ -50,13 +51,13 @@ async def configure(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.switch and given:
         raise InvalidArgument("`shoal access oidc off` takes no settings")
     if arguments.switch:
-        await client.send("DELETE", api.OIDC_PATH)
+        await client.send("DELETE", OIDC_REMOVE.path())
     elif given:
         if not (arguments.issuer and arguments.client_id):
             raise InvalidArgument("give the whole configuration, with --issuer and --client-id")
         given["ca"] = read_pem_files([arguments.ca]) if arguments.ca else ""
-        await client.send("POST", api.OIDC_PATH, body=api.OidcSettings(**given))
-    status = await client.get(api.ACCESS_PATH, api.AccessStatus)
+        await client.send("POST", OIDC_CONFIGURE.path(), body=api.OidcSettings(**given))
+    status = await client.get(ACCESS_STATUS.path(), api.AccessStatus)
     _print(status)
     if arguments.trust_email and not (status.oidc and status.oidc.trust_email):
         raise FailedPrecondition(

@@ -10,7 +10,6 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.cli.secret_input import read_secret
 from shoal.cli.tables import local_time, print_table
-from shoal.model.alerts import ALERTS_PATH, CHANNELS_PATH, SETTINGS_PATH, SILENCES_PATH
 from shoal.model.api.alerts import (
     AlertsStatus,
     ChannelKind,
@@ -19,7 +18,17 @@ from shoal.model.api.alerts import (
     SilenceSpec,
     channel_kind,
 )
-from shoal.model.api.problems import PROBLEMS_PATH, Problem
+from shoal.model.api.problems import Problem
+from shoal.model.api.shoal_routes import (
+    ALERT_SETTINGS,
+    ALERT_STATUS,
+    CHANNEL_REMOVE,
+    CHANNEL_SET,
+    CHANNEL_TEST,
+    PROBLEMS,
+    SILENCE_ADD,
+    SILENCE_REMOVE,
+)
 from shoal.model.errors import FailedPrecondition, Unavailable
 
 _NO_CHANNEL = "no alerts are sent: add a channel with `shoal alerts add KIND URL`"
@@ -106,7 +115,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
-    status = await client.get(ALERTS_PATH, AlertsStatus)
+    status = await client.get(ALERT_STATUS.path(), AlertsStatus)
     if not status.current:
         print("shoal: there is no quorum: this is the last known state", file=sys.stderr)
     if arguments.json:
@@ -139,7 +148,7 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
 async def _print_unreported(client: Client, status: AlertsStatus, *, has_table: bool) -> None:
     """Print problems without an alert: the delay has not passed, or there is no channel."""
     active = {alert.cause for alert in status.alerts if alert.resolved_at is None}
-    problems = await client.get(PROBLEMS_PATH, list[Problem])
+    problems = await client.get(PROBLEMS.path(), list[Problem])
     rows = [
         (problem.severity, problem.title) for problem in problems if problem.id not in active
     ]
@@ -160,7 +169,7 @@ async def _add(client: Client, arguments: argparse.Namespace) -> int:
         else ""
     )
     _print_channels(
-        await client.call("POST", CHANNELS_PATH, AlertsStatus, body=ChannelSpec(**given))
+        await client.call("POST", CHANNEL_SET.path(), AlertsStatus, body=ChannelSpec(**given))
     )
     print(f"\nTry it with `shoal alerts test {arguments.name or arguments.kind}`.")
     return 0
@@ -168,19 +177,19 @@ async def _add(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     _print_channels(
-        await client.call("DELETE", f"{CHANNELS_PATH}/{arguments.name}", AlertsStatus)
+        await client.call("DELETE", CHANNEL_REMOVE.path(name=arguments.name), AlertsStatus)
     )
     return 0
 
 
 async def _test(client: Client, arguments: argparse.Namespace) -> int:
-    channels = (await client.get(ALERTS_PATH, AlertsStatus)).channels
+    channels = (await client.get(ALERT_STATUS.path(), AlertsStatus)).channels
     if not channels:
         raise FailedPrecondition(_NO_CHANNEL)
     code = 0
     for name in arguments.names or [channel.name for channel in channels]:
         try:
-            await client.send("POST", f"{CHANNELS_PATH}/{name}/test")
+            await client.send("POST", CHANNEL_TEST.path(name=name))
         except Unavailable as error:
             print(f"shoal: {error}", file=sys.stderr)
             code = 1
@@ -193,12 +202,12 @@ async def _silence(client: Client, arguments: argparse.Namespace) -> int:
     spec = SilenceSpec(
         match=arguments.match, duration=arguments.duration, comment=arguments.comment
     )
-    _print_silences(await client.call("POST", SILENCES_PATH, AlertsStatus, body=spec))
+    _print_silences(await client.call("POST", SILENCE_ADD.path(), AlertsStatus, body=spec))
     return 0
 
 
 async def _unsilence(client: Client, arguments: argparse.Namespace) -> int:
-    await client.send("DELETE", SILENCES_PATH, query={"match": arguments.match})
+    await client.send("DELETE", SILENCE_REMOVE.path(), query={"match": arguments.match})
     print(f"The silence for {arguments.match} has ended.")
     return 0
 
@@ -206,8 +215,10 @@ async def _unsilence(client: Client, arguments: argparse.Namespace) -> int:
 async def _set(client: Client, arguments: argparse.Namespace) -> int:
     spec = SettingsSpec(**{k: getattr(arguments, k) for k in SettingsSpec.__struct_fields__})
     if spec != SettingsSpec():
-        await client.send("POST", SETTINGS_PATH, body=spec)
-    settings = msgspec.structs.asdict((await client.get(ALERTS_PATH, AlertsStatus)).settings)
+        await client.send("POST", ALERT_SETTINGS.path(), body=spec)
+    settings = msgspec.structs.asdict(
+        (await client.get(ALERT_STATUS.path(), AlertsStatus)).settings
+    )
     print_table(("SETTING", "VALUE"), [(k, v or "-") for k, v in settings.items()])
     return 0
 

@@ -9,7 +9,8 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.common.error_text import printable
-from shoal.model.api.apps import APPS_PATH, AppRemoval
+from shoal.model.api.apps import AppRemoval
+from shoal.model.api.shoal_routes import APP_PLAN_REMOVAL, APP_REMOVE
 from shoal.model.errors import FailedPrecondition
 
 
@@ -28,9 +29,9 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:
-    app, path = arguments.app, f"{APPS_PATH}/{arguments.app}"
+    app, path = arguments.app, APP_REMOVE.path(app=arguments.app)
     if not arguments.yes:
-        plan = await client.get(f"{path}/removal", AppRemoval)
+        plan = await client.get(APP_PLAN_REMOVAL.path(app=app), AppRemoval)
         if not has_terminal():
             raise FailedPrecondition(
                 f"removing app {app} deletes its services and history: there is no terminal"

@@ -27,9 +27,9 @@ from shoal.cli.compose.relative_binds import (
     relative_binds,
     relative_devices,
 )
-from shoal.model.api.apps import APPS_PATH, DeployRequest, Progress
+from shoal.model.api.apps import DeployRequest, Progress
+from shoal.model.api.shoal_routes import APP_BINDS, FILES_UPLOAD
 from shoal.model.apps.project_binds import (
-    FILES_PATH,
     BindRoot,
     Content,
     LocalBind,
@@ -121,7 +121,7 @@ class BindFiles:
         sources += relative_devices(project.document)
         if not (binds or sources or binds_folder_by_path(project.document, project.directory)):
             return []
-        path = f"{APPS_PATH}/{project.name}/binds"
+        path = APP_BINDS.path(app=project.name)
         try:
             return await self._client.call("POST", path, list[BindRoot], body=request)
         except NotFound as error:
@@ -187,7 +187,7 @@ class BindFiles:
 
         query = {"name": image_name(part.content, untracked=part.is_untracked)}
         uploaded = await self._client.call(
-            "POST", FILES_PATH, UploadedFiles, body=body(), query=query
+            "POST", FILES_UPLOAD.path(), UploadedFiles, body=body(), query=query
         )
         part.content = replace(part.content, image=uploaded.image)
         others = (other for other in self._parts if other.scan is part.scan)

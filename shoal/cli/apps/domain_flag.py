@@ -13,7 +13,8 @@ from shoal.cli.apps.targets import app_status, service_spec
 from shoal.cli.build.planning import exposes_port
 from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
-from shoal.model.api.apps import APPS_PATH, HistoryEntry
+from shoal.model.api.apps import HistoryEntry
+from shoal.model.api.shoal_routes import APP_HISTORY
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import VersionState
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
@@ -86,7 +87,7 @@ async def remembered_domains(client: Client, project: Project) -> dict[str, str]
     A deploy may fail before it writes the service. Then only its version has the flag.
     """
     try:
-        history = await client.get(f"{APPS_PATH}/{project.name}/history", list[HistoryEntry])
+        history = await client.get(APP_HISTORY.path(app=project.name), list[HistoryEntry])
     except NotFound:
         return {}
     deployed = {}

@@ -10,7 +10,8 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import print_table
 from shoal.common.clock import SystemClock
-from shoal.model.api.apps import APPS_PATH, HistoryEntry
+from shoal.model.api.apps import HistoryEntry
+from shoal.model.api.shoal_routes import APP_HISTORY
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -24,7 +25,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _list_versions(client: Client, arguments: argparse.Namespace) -> int:
-    entries = await client.get(f"{APPS_PATH}/{arguments.app}/history", list[HistoryEntry])
+    entries = await client.get(APP_HISTORY.path(app=arguments.app), list[HistoryEntry])
     if arguments.json:
         print(msgspec.json.encode(entries).decode())
         return 0

@@ -9,6 +9,7 @@ from shoal.cli.client.api import Client, Query
 from shoal.common.engine_http.frames import SYSTEM_ERROR
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.api.apps import ServiceStatus
+from shoal.model.api.shoal_routes import LOG_SEARCH
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.logs.search import MAX_LIMIT, LogPage
 
@@ -50,7 +51,7 @@ async def read_kept_logs(client: Client, service: str, since: str) -> AsyncItera
     after = since or "1"
     while after:
         try:
-            page = await client.get("/shoal/v1/logs", LogPage, query={**query, "after": after})
+            page = await client.get(LOG_SEARCH.path(), LogPage, query={**query, "after": after})
         except NotFound:
             return  # older versions do not retain logs
         yield page

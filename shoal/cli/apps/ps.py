@@ -11,7 +11,8 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import print_table
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
-from shoal.model.api.apps import APPS_PATH, AppStatus
+from shoal.model.api.apps import AppStatus
+from shoal.model.api.shoal_routes import APP_LIST
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -33,7 +34,9 @@ def run(arguments: argparse.Namespace) -> int:
 
 
 async def _list_apps(client: Client, arguments: argparse.Namespace) -> int:
-    apps = await client.get(APPS_PATH, list[AppStatus], query={"all": str(int(arguments.all))})
+    apps = await client.get(
+        APP_LIST.path(), list[AppStatus], query={"all": str(int(arguments.all))}
+    )
     if arguments.json:
         print(msgspec.json.encode(apps).decode())
     else:

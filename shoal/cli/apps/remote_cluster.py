@@ -2,10 +2,17 @@
 
 from shoal.cli.apps.targets import app_status, service_spec
 from shoal.cli.client.api import Client
-from shoal.model.api.apps import APPS_PATH, AppStatus, ServiceStatus
-from shoal.model.api.probes import PROBE_PATH, Probe
-from shoal.model.ingress.api import INGRESS_PATH, IngressSpec, IngressStatus
-from shoal.model.ingress.certificates import CERTIFICATES_ROUTE, CertificateStatus
+from shoal.model.api.apps import AppStatus, ServiceStatus
+from shoal.model.api.probes import Probe
+from shoal.model.api.shoal_routes import (
+    APP_MARK_FAILED,
+    CERTIFICATE_LIST,
+    INGRESS_ENABLE,
+    INGRESS_STATUS,
+    SERVICE_PROBE,
+)
+from shoal.model.ingress.api import IngressSpec, IngressStatus
+from shoal.model.ingress.certificates import CertificateStatus
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -19,19 +26,19 @@ class RemoteCluster:
         return await app_status(self._client, app)
 
     async def mark_failed(self, app: str, version: int) -> None:
-        await self._client.send("POST", f"{APPS_PATH}/{app}/versions/{version}/fail")
+        await self._client.send("POST", APP_MARK_FAILED.path(app=app, number=version))
 
     async def service_spec(self, service: ServiceStatus) -> ServiceSpec:
         return await service_spec(self._client, service)
 
     async def probe(self, service: ServiceStatus) -> list[Probe]:
-        return await self._client.call("POST", PROBE_PATH.format(id=service.id), list[Probe])
+        return await self._client.call("POST", SERVICE_PROBE.path(id=service.id), list[Probe])
 
     async def ingress(self) -> IngressStatus:
-        return await self._client.get(INGRESS_PATH, IngressStatus)
+        return await self._client.get(INGRESS_STATUS.path(), IngressStatus)
 
     async def turn_on_ingress(self, spec: IngressSpec) -> IngressStatus:
-        return await self._client.call("POST", INGRESS_PATH, IngressStatus, body=spec)
+        return await self._client.call("POST", INGRESS_ENABLE.path(), IngressStatus, body=spec)
 
     async def certificates(self) -> list[CertificateStatus]:
-        return await self._client.get(CERTIFICATES_ROUTE, list[CertificateStatus])
+        return await self._client.get(CERTIFICATE_LIST.path(), list[CertificateStatus])

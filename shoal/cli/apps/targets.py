@@ -9,7 +9,8 @@ from datetime import datetime
 from msgspec import Struct
 
 from shoal.cli.client.api import Client
-from shoal.model.api.apps import APPS_PATH, AppStatus, ServiceStatus
+from shoal.model.api.apps import AppStatus, ServiceStatus
+from shoal.model.api.shoal_routes import APP_INSPECT
 from shoal.model.errors import NotFound
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.service import ServiceSpec
@@ -89,7 +90,7 @@ def target_name(text: str) -> str:
 
 
 async def app_status(client: Client, app: str) -> AppStatus:
-    return await client.get(f"{APPS_PATH}/{app}", AppStatus)
+    return await client.get(APP_INSPECT.path(app=app), AppStatus)
 
 
 async def service_spec(client: Client, service: ServiceStatus) -> ServiceSpec:

@@ -10,15 +10,8 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import local_time, print_table
 from shoal.common.error_text import printable
-from shoal.model.audit import (
-    AUDIT_PATH,
-    HOST_AUDIT_PATH,
-    KEPT_ENTRIES,
-    TIMELINE_PATH,
-    Entries,
-    Entry,
-    Selection,
-)
+from shoal.model.api.shoal_routes import AUDIT_LOG, HOST_AUDIT_LOG, TIMELINE
+from shoal.model.audit import KEPT_ENTRIES, Entries, Entry, Selection
 from shoal.model.errors import NotFound, Unavailable
 
 
@@ -61,7 +54,7 @@ async def _audit(client: Client, arguments: argparse.Namespace) -> int:
     query = {k: str(v) for k, v in given.items() if v is not None}
     query["search"] = " ".join(arguments.words)
     if arguments.timeline:
-        found = await client.get(TIMELINE_PATH, Entries, query=query)
+        found = await client.get(TIMELINE.path(), Entries, query=query)
     else:
         found = await _gather(client, query)
     if arguments.json:
@@ -79,13 +72,13 @@ async def _audit(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _gather(client: Client, query: dict[str, str]) -> Entries:
     try:
-        return await client.get(AUDIT_PATH, Entries, query=query)
+        return await client.get(AUDIT_LOG.path(), Entries, query=query)
     except NotFound as error:
         raise NotFound(
             f"{client.url} keeps no audit log: it is not Shoal, or is an older version"
         ) from error
     except Unavailable:
-        own = await client.get(HOST_AUDIT_PATH, Entries, query=query)
+        own = await client.get(HOST_AUDIT_LOG.path(), Entries, query=query)
         warning = "no manager responds on this node, so only this node's actions are shown"
         return Entries(entries=own.entries, warnings=(warning,))
 

@@ -11,11 +11,15 @@ from shoal.cli.backup import files
 from shoal.cli.backup.restore import describe
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.model.api.shoal_routes import (
+    BACKUP_CREATE,
+    BACKUP_RUN,
+    BACKUP_SCHEDULE,
+    BACKUP_STATUS,
+    BACKUP_UNSCHEDULE,
+    BACKUP_VERIFY,
+)
 from shoal.model.backup import (
-    BACKUP_PATH,
-    RUN_PATH,
-    SCHEDULE_PATH,
-    VERIFY_PATH,
     BackupStatus,
     Credentials,
     ScheduleRequest,
@@ -95,7 +99,7 @@ async def _create(client: Client, arguments: argparse.Namespace) -> int:
 
     async def content() -> AsyncIterator[bytes]:
         """Request the backup only once the file is open: it then counts as taken."""
-        yield await client.send("POST", BACKUP_PATH, body=body)
+        yield await client.send("POST", BACKUP_CREATE.path(), body=body)
 
     await files.write_file(arguments, content())
     return 0
@@ -110,7 +114,7 @@ async def _verify(client: Client, arguments: argparse.Namespace) -> int:
             print(f"Backup of a volume: all {size} bytes are intact.")
             return 0
         snapshot = b"".join([chunk async for chunk in content])
-    result = await client.call("POST", VERIFY_PATH, Verification, body=snapshot)
+    result = await client.call("POST", BACKUP_VERIFY.path(), Verification, body=snapshot)
     print(describe(result.contents))
     print(f"Restored into a temporary store: all {result.contents.keys} keys are the same.")
     if result.differences is None:
@@ -136,12 +140,14 @@ async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
     )
     request = ScheduleRequest(spec=spec, credentials=credentials)
     return await _wait_for_backup(
-        client, await client.call("POST", SCHEDULE_PATH, BackupStatus, body=request)
+        client, await client.call("POST", BACKUP_SCHEDULE.path(), BackupStatus, body=request)
     )
 
 
 async def _now(client: Client, _: argparse.Namespace) -> int:
-    return await _wait_for_backup(client, await client.call("POST", RUN_PATH, BackupStatus))
+    return await _wait_for_backup(
+        client, await client.call("POST", BACKUP_RUN.path(), BackupStatus)
+    )
 
 
 async def _wait_for_backup(client: Client, before: BackupStatus) -> int:
@@ -150,12 +156,12 @@ async def _wait_for_backup(client: Client, before: BackupStatus) -> int:
         if status.overdue and not before.overdue:
             break
         await asyncio.sleep(_POLL_SECONDS)
-        status = await client.get(BACKUP_PATH, BackupStatus)
+        status = await client.get(BACKUP_STATUS.path(), BackupStatus)
     return _print(status)
 
 
 async def _status(client: Client, arguments: argparse.Namespace) -> int:
-    status = await client.get(BACKUP_PATH, BackupStatus)
+    status = await client.get(BACKUP_STATUS.path(), BackupStatus)
     if not arguments.json:
         return _print(status)
     print(msgspec.json.encode(status).decode())
@@ -163,7 +169,7 @@ async def _status(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _off(client: Client, _: argparse.Namespace) -> int:
-    await client.send("DELETE", SCHEDULE_PATH)
+    await client.send("DELETE", BACKUP_UNSCHEDULE.path())
     print("No backups are scheduled.")
     return 0
 

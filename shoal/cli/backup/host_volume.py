@@ -10,12 +10,17 @@ from msgspec import Struct
 from shoal.cli.apps.execute import run_in_container
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
+from shoal.model.api.shoal_routes import (
+    HOLD_CREATE,
+    HOLD_FINISH,
+    HOLD_RELEASE,
+    HOLD_RENEW,
+    VOLUME_PLACES,
+    VOLUME_RESTORE_TARGET,
+    VOLUME_STATUS,
+)
 from shoal.model.api.volume_transfer import (
     HOLD_TIME,
-    HOLDS_PATH,
-    PLACES_PATH,
-    RESTORE_TARGET_PATH,
-    VOLUME_PATH,
     HoldRequest,
     HoldStatus,
     RestoreTarget,
@@ -77,7 +82,7 @@ class HostVolume(Struct, frozen=True):
         return f"volume {self.name} on {self.hostname}"
 
     async def use(self) -> VolumeUse:
-        return await self.client.get(VOLUME_PATH, VolumeUse, query=self.query)
+        return await self.client.get(VOLUME_STATUS.path(), VolumeUse, query=self.query)
 
     async def check_exists(self) -> None:
         if not (await self.use()).exists:
@@ -138,7 +143,7 @@ class HostVolume(Struct, frozen=True):
 
 
 async def places_of(client: Client, name: str) -> list[VolumePlace]:
-    return await client.get(PLACES_PATH, list[VolumePlace], query={"name": name})
+    return await client.get(VOLUME_PLACES.path(), list[VolumePlace], query={"name": name})
 
 
 Choice = Callable[[list[VolumePlace]], list[VolumePlace]]
@@ -161,7 +166,9 @@ async def find_restore_target(client: Client, name: str, node: str) -> tuple[Hos
     """
     if not node and (await client.get("/info", _Info)).swarm.control_available:
         with suppress(NotFound):  # a manager before 0.3 has no such route
-            target = await client.get(RESTORE_TARGET_PATH, RestoreTarget, query={"name": name})
+            target = await client.get(
+                VOLUME_RESTORE_TARGET.path(), RestoreTarget, query={"name": name}
+            )
             if target.node_id:
                 return HostVolume(
                     client, name, target.node_id, target.hostname
@@ -199,44 +206,42 @@ async def find_volume(
 
 @asynccontextmanager
 async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterator[str]:
-    """Stop the volumes' services during the block, and yield the hold's path.
+    """Stop the volumes' services during the block, and yield the hold's id.
 
     They move with the data only if the block succeeds.
     """
     if not request.source and not request.target:  # not a manager, so there are no services
         yield ""
         return
-    hold = await client.call("POST", HOLDS_PATH, HoldStatus, body=request)
-    path, stopped = f"{HOLDS_PATH}/{hold.id}", asyncio.Event()
+    hold = await client.call("POST", HOLD_CREATE.path(), HoldStatus, body=request)
+    stopped = asyncio.Event()
     try:
         with first_error():
             async with asyncio.TaskGroup() as group:
-                renewing = group.create_task(_renew(client, path, stopped, hold.stop_seconds))
+                renewing = group.create_task(_renew(client, hold, stopped))
                 await stopped.wait()
-                yield path
+                yield hold.id
                 renewing.cancel()
-        await client.send("POST", f"{path}/finish")
+        await client.send("POST", HOLD_FINISH.path(id=hold.id))
     except BaseException:
         try:
-            await client.send("DELETE", path)
+            await client.send("DELETE", HOLD_RELEASE.path(id=hold.id))
         except ClusterError:
             print(f"Services start again within {HOLD_TIME.seconds} s.", file=sys.stderr)
         raise
 
 
-async def _renew(
-    client: Client, path: str, stopped: asyncio.Event, stop_seconds: float
-) -> None:
+async def _renew(client: Client, hold: HoldStatus, stopped: asyncio.Event) -> None:
     loop = asyncio.get_running_loop()
     begun = renewed = loop.time()
     while True:
         try:
-            if (await client.call("POST", f"{path}/renew", HoldStatus)).stopped:
+            if (await client.call("POST", HOLD_RENEW.path(id=hold.id), HoldStatus)).stopped:
                 stopped.set()
             renewed = loop.time()
         except Unavailable:  # a leader change must not abort a long copy
             if loop.time() - renewed > HOLD_TIME.seconds:
                 raise
-        if not stopped.is_set() and loop.time() - begun > stop_seconds + _PATIENCE_SECONDS:
+        if not stopped.is_set() and loop.time() - begun > hold.stop_seconds + _PATIENCE_SECONDS:
             raise Unavailable("the volume's tasks did not stop, or the leader is not upgraded")
         await asyncio.sleep(2 if stopped.is_set() else _POLL_SECONDS)

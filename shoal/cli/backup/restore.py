@@ -6,7 +6,8 @@ from shoal.cli.backup import files
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.common.error_text import printable
-from shoal.model.backup import RESTORE_PATH, Contents, RestoreReport
+from shoal.model.api.shoal_routes import BACKUP_RESTORE
+from shoal.model.backup import Contents, RestoreReport
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -42,7 +43,9 @@ def describe(contents: Contents) -> str:
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     snapshot = await files.read_cluster_backup(arguments)
     query = {"advertise": arguments.advertise_addr, "force": str(int(arguments.force))}
-    report = await client.call("POST", RESTORE_PATH, RestoreReport, body=snapshot, query=query)
+    report = await client.call(
+        "POST", BACKUP_RESTORE.path(), RestoreReport, body=snapshot, query=query
+    )
     print(describe(report.contents))
     print(f"Restored: this host is manager {report.node_id}, incarnation {report.incarnation}.")
     print(f"  running tasks adopted: {report.kept_tasks}")

@@ -20,13 +20,15 @@ from shoal.cli.backup.host_volume import (
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.common.backup.encryption import encrypt
-from shoal.model.api.volume_transfer import (
-    ARCHIVE_PATH,
-    HOLDS_PATH,
-    USE_PATH,
-    VOLUME_PATH,
-    HoldRequest,
+from shoal.model.api.shoal_routes import (
+    HOLD_COPY,
+    HOLD_CREATE,
+    VOLUME_BACKUP,
+    VOLUME_REMOVE,
+    VOLUME_RESTORE,
+    VOLUME_USE,
 )
+from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.errors import ClusterError, InvalidArgument
 
 _COMMON_FLAGS = (
@@ -100,7 +102,7 @@ async def _backup(client: Client, arguments: argparse.Namespace) -> int:
     async with (
         _after_backup(volume, arguments),
         services_stopped(client, hold),
-        client.stream("GET", ARCHIVE_PATH, query=volume.query) as archive,
+        client.stream("GET", VOLUME_BACKUP.path(), query=volume.query) as archive,
     ):
         encrypted = encrypt(archive, arguments.passphrase)
         await files.write_file(arguments, encrypted, (await volume.use()).disk_used)
@@ -140,7 +142,7 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
             client, HoldRequest(volumes=(volume.name,), target=volume.node)
         ):
             query = volume.query | {"force": str(int(arguments.force))}
-            await client.send("POST", ARCHIVE_PATH, body=archive, query=query)
+            await client.send("POST", VOLUME_RESTORE.path(), body=archive, query=query)
     print(f"Restored {volume.title}", flush=True)
     if obstacle:
         print(f"Its services cannot start yet: {obstacle}.", file=sys.stderr)
@@ -172,16 +174,16 @@ async def _move(client: Client, arguments: argparse.Namespace) -> int:
         await volume.check_stoppable()
         await replace(target, name=volume.name).check_writable(force=arguments.force)
     hold = HoldRequest(volumes=names, source=source.node, target=target.node)
-    await client.send("POST", HOLDS_PATH, body=hold, query={"check": "1"})
+    await client.send("POST", HOLD_CREATE.path(), body=hold, query={"check": "1"})
     await source.run_hook(arguments.before, arguments.hook_user)
-    async with services_stopped(client, hold) as path:
+    async with services_stopped(client, hold) as hold_id:
         for volume in sources:
             print(f"Copying {volume.title} to {target.hostname}", flush=True)
             query = MultiDict({"name": volume.name, "force": str(int(arguments.force))})
             query.extend(
                 [("label", f"{k}={v}") for k, v in (await volume.use()).labels.items()]
             )
-            await client.send("POST", f"{path}/copy", query=query)
+            await client.send("POST", HOLD_COPY.path(id=hold_id), query=query)
     print(f"Moved {', '.join(names)} to {target.hostname}", flush=True)
     for name in names:
         await replace(target, name=name).wait_for_services()
@@ -219,7 +221,7 @@ async def _use(client: Client, arguments: argparse.Namespace) -> int:
     )
     async with services_stopped(client, hold):
         for volume in copies:
-            await client.send("POST", USE_PATH, query=volume.query)
+            await client.send("POST", VOLUME_USE.path(), query=volume.query)
     for volume in copies:
         print(f"Services now use {volume.title}", flush=True)
         await volume.wait_for_services()
@@ -231,13 +233,13 @@ async def _use(client: Client, arguments: argparse.Namespace) -> int:
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     for name in dict.fromkeys(arguments.volumes):
         volume = await find_volume(client, name, arguments.node, choose=list)
-        await client.send("DELETE", VOLUME_PATH, query=volume.query)
+        await client.send("DELETE", VOLUME_REMOVE.path(), query=volume.query)
         print(f"Removed {volume.title}")
     return 0
 
 
 async def _remove_old_copy(volume: HostVolume) -> None:
     try:
-        await volume.client.send("DELETE", VOLUME_PATH, query=volume.query)
+        await volume.client.send("DELETE", VOLUME_REMOVE.path(), query=volume.query)
     except ClusterError as error:
         print(f"The old {volume.title} was not removed: {error}", file=sys.stderr)

@@ -7,7 +7,8 @@ from msgspec import field
 from shoal import __version__
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.api import Client
-from shoal.model.api.apps import API_VERSION, VERSIONS_PATH, ApiVersions
+from shoal.model.api.apps import API_VERSION, ApiVersions
+from shoal.model.api.shoal_routes import API_VERSIONS
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 
@@ -22,7 +23,7 @@ async def check_version(client: Client) -> None:
     """Raise FailedPrecondition for a Docker Engine or an incompatible Shoal."""
     try:
         async with asyncio.timeout(_ANSWER_SECONDS):
-            served = await client.get(VERSIONS_PATH, ApiVersions)
+            served = await client.get(API_VERSIONS.path(), ApiVersions)
     except TimeoutError as error:
         raise Unavailable(f"{client.url} has not responded for {_ANSWER_SECONDS} s") from error
     except NotFound as error:

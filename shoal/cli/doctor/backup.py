@@ -6,11 +6,12 @@ import msgspec
 
 from shoal.cli.doctor.agent_api import ask_agent
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, warning
-from shoal.model.backup import BACKUP_PATH, BackupStatus
+from shoal.model.api.shoal_routes import BACKUP_STATUS
+from shoal.model.backup import BackupStatus
 
 
 def backup(host: CheckedHost) -> Iterable[Finding]:
-    answer = ask_agent(host, BACKUP_PATH)
+    answer = ask_agent(host, BACKUP_STATUS.path())
     if answer is None:
         return [ok("no manager responds on this host, and only managers track backups")]
     return [judge_backup(msgspec.convert(answer, BackupStatus))]

@@ -11,12 +11,13 @@ from shoal.cli.doctor.agent_api import ask_agent
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.cli.doctor.remote_access import SOON
 from shoal.common.clock import SystemClock
-from shoal.model.access.api import ACCESS_PATH, AccessStatus
+from shoal.model.access.api import AccessStatus
+from shoal.model.api.shoal_routes import ACCESS_STATUS
 
 
 def dashboard(host: CheckedHost) -> Iterable[Finding]:
     """Query the manager, and check for firewalls that block the port."""
-    if (answer := ask_agent(host, ACCESS_PATH)) is None:
+    if (answer := ask_agent(host, ACCESS_STATUS.path())) is None:
         return
     status = msgspec.convert(answer, AccessStatus)
     yield from judge_access(status, SystemClock().now())

@@ -11,11 +11,16 @@ import msgspec
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.tables import print_table
+from shoal.model.api.shoal_routes import (
+    CERTIFICATE_ADD,
+    CERTIFICATE_LIST,
+    CERTIFICATE_REMOVE,
+    CERTIFICATE_RETRY,
+    INGRESS_CA,
+)
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.text_encoding import decode_text
 from shoal.model.ingress.certificates import (
-    CA_ROUTE,
-    CERTIFICATES_ROUTE,
     MAX_PEM_BYTES,
     AddedCertificate,
     CertificateStatus,
@@ -73,12 +78,12 @@ def _read_pem_file(name: str) -> str:
 
 
 async def _print_root(client: Client, _: argparse.Namespace) -> int:
-    print((await client.get(CA_ROUTE, IngressRoot)).certificate, end="")
+    print((await client.get(INGRESS_CA.path(), IngressRoot)).certificate, end="")
     return 0
 
 
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
-    found = await client.get(CERTIFICATES_ROUTE, list[CertificateStatus])
+    found = await client.get(CERTIFICATE_LIST.path(), list[CertificateStatus])
     if arguments.json:
         print(msgspec.json.encode(found).decode())
     else:
@@ -94,7 +99,7 @@ def _row(status: CertificateStatus) -> tuple[str, ...]:
 
 async def _add(client: Client, arguments: argparse.Namespace) -> int:
     body = OwnCertificate(pem=read_pem_files(arguments.files))
-    added = await client.call("POST", CERTIFICATES_ROUTE, AddedCertificate, body=body)
+    added = await client.call("POST", CERTIFICATE_ADD.path(), AddedCertificate, body=body)
     print(
         f"Added the certificate for {', '.join(added.names)}, valid until {added.not_after:%F}."
     )
@@ -104,18 +109,18 @@ async def _add(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:
-    await client.send("DELETE", _path(arguments.name))
+    await client.send("DELETE", CERTIFICATE_REMOVE.path(name=_domain(arguments.name)))
     print(f"Removed the certificate for {arguments.name}.")
     return 0
 
 
 async def _retry(client: Client, arguments: argparse.Namespace) -> int:
-    await client.send("POST", f"{_path(arguments.name)}/retry")
+    await client.send("POST", CERTIFICATE_RETRY.path(name=_domain(arguments.name)))
     print("The leader is retrying; `shoal ingress certificates` shows the result.")
     return 0
 
 
-def _path(name: str) -> str:
+def _domain(name: str) -> str:
     if "/" in name or not name.strip("."):
         raise InvalidArgument(f"{name!r} is not a valid domain, such as app.example.com")
-    return f"{CERTIFICATES_ROUTE}/{name}"
+    return name

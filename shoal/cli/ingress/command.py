@@ -10,7 +10,8 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.ingress.certificates import add_commands, read_pem_files
 from shoal.cli.tables import print_table
 from shoal.common.deploy_checks.ingress_switch import switch_on
-from shoal.model.ingress.api import INGRESS_PATH, IngressSpec, IngressStatus
+from shoal.model.api.shoal_routes import INGRESS_DISABLE, INGRESS_STATUS
+from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.traefik_source import AUTO
 
 _TEXT_FLAGS = (
@@ -66,7 +67,7 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
         given["traefik"] = AUTO
     if file := given.get("acme_ca"):
         given["acme_ca"] = read_pem_files([file])
-    before = await client.get(INGRESS_PATH, IngressStatus)
+    before = await client.get(INGRESS_STATUS.path(), IngressStatus)
     _print(
         await switch_on(RemoteCluster(client), msgspec.structs.replace(before.spec, **given))
     )
@@ -74,8 +75,8 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _off(client: Client, _: argparse.Namespace) -> int:
-    before = await client.get(INGRESS_PATH, IngressStatus)
-    _print(await client.call("DELETE", INGRESS_PATH, IngressStatus))
+    before = await client.get(INGRESS_STATUS.path(), IngressStatus)
+    _print(await client.call("DELETE", INGRESS_DISABLE.path(), IngressStatus))
     if before.routes:
         print("These routes are now offline; `shoal ingress on` brings them back:\n")
         print_table(("ROUTE", "SERVICE"), [(r.url, r.service) for r in before.routes])
@@ -83,7 +84,7 @@ async def _off(client: Client, _: argparse.Namespace) -> int:
 
 
 async def _status(client: Client, arguments: argparse.Namespace) -> int:
-    status = await client.get(INGRESS_PATH, IngressStatus)
+    status = await client.get(INGRESS_STATUS.path(), IngressStatus)
     if arguments.json:
         print(msgspec.json.encode(status).decode())
     else:

@@ -13,6 +13,7 @@ from shoal.common.host.config import HostConfig, check_keys_known_to
 from shoal.common.host.release_files import REFUSED_STATUS, check_release, load_last_start
 from shoal.common.host.systemd_unit import require_root, unit_config, unit_config_file
 from shoal.model import releases
+from shoal.model.api.shoal_routes import HOST_RELEASE, UPGRADE_FINISH, UPGRADE_STATUS
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from shoal.model.releases import Format, HostRelease, NodeRelease, UpgradeStatus
 
@@ -66,9 +67,9 @@ async def _peer_versions(config: HostConfig) -> dict[str, str]:
     found: dict[str, str] = {}
     try:
         async with aclosing(Client(socket, socket)) as client, asyncio.timeout(_ASK_SECONDS):
-            host = await client.get(releases.HOST_RELEASE_PATH, HostRelease)
+            host = await client.get(HOST_RELEASE.path(), HostRelease)
             found["its manager"] = host.manager_version
-            status = await client.get(releases.UPGRADE_PATH, UpgradeStatus)
+            status = await client.get(UPGRADE_STATUS.path(), UpgradeStatus)
     except (ClusterError, TimeoutError):
         return found
     return {node.hostname: node.version for node in status.nodes}
@@ -91,7 +92,7 @@ def _check(arguments: argparse.Namespace) -> int:
 
 
 async def _status(client: Client, _: argparse.Namespace) -> int:
-    status = await client.get(releases.UPGRADE_PATH, UpgradeStatus)
+    status = await client.get(UPGRADE_STATUS.path(), UpgradeStatus)
     print_table(("HOSTNAME", "ROLE", "VERSION", "FORMAT", "NEWEST"), map(_row, status.nodes))
     print(f"\nThe cluster has format {status.format.text}.")
     for obstacle in status.obstacles:
@@ -112,7 +113,7 @@ def _row(node: NodeRelease) -> tuple[str, ...]:
 
 
 async def _finish(client: Client, _: argparse.Namespace) -> int:
-    status = await client.call("POST", releases.FINISH_PATH, UpgradeStatus)
+    status = await client.call("POST", UPGRADE_FINISH.path(), UpgradeStatus)
     deadline = asyncio.get_running_loop().time() + _FINISH_SECONDS
     reported = ""
     while behind := _managers_behind(status):
@@ -122,7 +123,7 @@ async def _finish(client: Client, _: argparse.Namespace) -> int:
             raise Unavailable(f"not yet at the new format: {behind}; see `journalctl -u shoal`")
         await asyncio.sleep(1)
         try:
-            status = await client.get(releases.UPGRADE_PATH, UpgradeStatus)
+            status = await client.get(UPGRADE_STATUS.path(), UpgradeStatus)
         except Unavailable:
             continue  # this manager's etcd member is restarting
     print(f"The cluster has format {status.format.text}, the newest that all managers have.")

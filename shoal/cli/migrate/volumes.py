@@ -20,7 +20,7 @@ from shoal.cli.migrate.groups import Group
 from shoal.cli.migrate.images import check_progress
 from shoal.cli.migrate.progress import VolumeCopy
 from shoal.cli.migrate.survey import Clusters, Survey, Volume, read_engine
-from shoal.model.api.volume_transfer import ARCHIVE_PATH
+from shoal.model.api.shoal_routes import VOLUME_BACKUP, VOLUME_RESTORE
 from shoal.model.errors import ClusterError, NotFound
 
 _HELPER = "shoal-import"
@@ -69,11 +69,11 @@ async def copy_to_shoal(docker: Client, volume: Volume, target: HostVolume) -> N
     query = MultiDict(target.query | {"force": "1"})
     query.extend([("label", f"{key}={value}") for key, value in volume.labels.items()])
     async with _read(docker, volume.name) as archive:
-        await target.client.send("POST", ARCHIVE_PATH, body=archive, query=query)
+        await target.client.send("POST", VOLUME_RESTORE.path(), body=archive, query=query)
 
 
 async def copy_to_docker(source: HostVolume, docker: Client, name: str) -> None:
-    async with source.client.stream("GET", ARCHIVE_PATH, query=source.query) as archive:
+    async with source.client.stream("GET", VOLUME_BACKUP.path(), query=source.query) as archive:
         await _write(docker, name, archive)
 
 

@@ -10,7 +10,6 @@ from typing_extensions import override
 
 from shoal.common.clock import SystemClock
 from shoal.common.pki.certificates import new_csr_pem, new_key_pem
-from shoal.model.access.api import DASHBOARD_PATH, USERS_PATH
 from tests.unit.manager.api.manager_api import Client, Manager
 
 PASSWORD = "corréct horse"
@@ -69,7 +68,9 @@ class Port:
         return answer
 
     async def invite(self, user: str = "") -> Any:
-        return await self.as_root(f"POST {DASHBOARD_PATH}", {"port": self.number, "user": user})
+        return await self.as_root(
+            "POST /shoal/v1/dashboard", {"port": self.number, "user": user}
+        )
 
     async def log_in(self, **proof: str) -> tuple[int, Any]:
         return await self.ask("POST /auth/login", body=proof)
@@ -77,7 +78,9 @@ class Port:
     async def token(self, user: str = "") -> str:
         return str((await self.log_in(code=(await self.invite(user))["code"]))[1]["token"])
 
-    async def certificate(self, role: str, path: str = USERS_PATH) -> ssl.SSLContext:
+    async def certificate(
+        self, role: str, path: str = "/shoal/v1/access/users"
+    ) -> ssl.SSLContext:
         """Add a user who is named after the role."""
         key, file = new_key_pem(), self.directory / "client.pem"
         request = {"name": role, "role": role, "csr": new_csr_pem(key).decode()}

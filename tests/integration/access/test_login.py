@@ -10,7 +10,6 @@ import aiohttp
 import pytest
 
 from manager.access.settings import fingerprint
-from shoal.model.access.api import ACCESS_PATH, DASHBOARD_PATH, USERS_PATH
 from tests.e2e.cluster import eventually
 from tests.integration.access.port import PASSWORD, Port, SteppedClock
 from tests.tls_authority import TlsAuthority
@@ -19,7 +18,7 @@ NODES = "GET /api/nodes"
 
 
 async def add_alice(port: Port) -> None:
-    await port.as_root(f"POST {USERS_PATH}", {"name": "alice", "password": PASSWORD})
+    await port.as_root("POST /shoal/v1/access/users", {"name": "alice", "password": PASSWORD})
 
 
 async def test_a_code_works_once_and_not_for_long(port: Port, clock: SteppedClock) -> None:
@@ -60,10 +59,10 @@ async def test_what_ends_a_session(port: Port) -> None:
     assert (await port.ask("POST /auth/password", other, change | {"password": "x"}))[0] == 403
     new = (await port.ask("POST /auth/password", other, change))[1]["token"]
     assert [(await port.ask(NODES, token))[0] for token in (other, new)] == [401, 200]
-    await port.as_root(f"DELETE {USERS_PATH}/alice")
+    await port.as_root("DELETE /shoal/v1/access/users/alice")
     await add_alice(port)
     assert (await port.ask(NODES, new))[0] == 401
-    await port.as_root(f"DELETE {DASHBOARD_PATH}")
+    await port.as_root("DELETE /shoal/v1/dashboard")
     await port.invite()
     assert (await port.ask(NODES, admin))[0] == 401
 
@@ -74,7 +73,7 @@ async def test_a_lesser_role_ends_open_streams(port: Port) -> None:
     async with port.http.ws_connect(f"{port.url}/stream", ssl=port.tls()) as stream:
         await stream.send_json({"token": token, "path": "/events"})
         assert (await stream.receive_json())["status"] == 200
-        await port.as_root(f"POST {USERS_PATH}/admin", {"role": "viewer"})
+        await port.as_root("POST /shoal/v1/access/users/admin", {"role": "viewer"})
         assert [message async for message in stream] == []
     assert (await port.ask("GET /api/swarm", token))[0] == 403
 
@@ -90,7 +89,7 @@ async def test_without_a_quorum_people_log_in_and_read(port: Port) -> None:
 async def test_only_the_last_certificate_of_a_user_counts(port: Port) -> None:
     old = await port.certificate("viewer")
     assert (await port.ask("GET /v1.44/nodes", old))[0] == 200
-    new = await port.certificate("viewer", f"{USERS_PATH}/viewer")
+    new = await port.certificate("viewer", "/shoal/v1/access/users/viewer")
     assert [(await port.ask("GET /nodes", who))[0] for who in (old, new)] == [401, 200]
     session = (await port.ask("POST /auth/login", new, {"certificate": True}))[1]
     assert session["name"] == "viewer"
@@ -114,10 +113,10 @@ async def test_the_port_is_open_only_while_somebody_can_use_it(port: Port) -> No
             return probe.connect_ex(("127.0.0.1", port.number)) != 0
 
     viewer = await port.certificate("viewer")
-    await port.as_root(f"DELETE {DASHBOARD_PATH}")
+    await port.as_root("DELETE /shoal/v1/dashboard")
     assert "dashboard is off" in (await port.ask("GET /"))[1]["message"]
     assert (await port.ask("GET /nodes", viewer))[0] == 200
-    await port.as_root(f"DELETE {USERS_PATH}/viewer")
+    await port.as_root("DELETE /shoal/v1/access/users/viewer")
     await asyncio.to_thread(eventually, is_closed, bool)
 
 
@@ -126,9 +125,9 @@ async def test_a_taken_port_is_named_and_the_old_one_stays(port: Port) -> None:
         request = {"port": other.getsockname()[1]}
         assert (
             "is taken by"
-            in (await port.root.ask("POST", DASHBOARD_PATH, request))[1]["message"]
+            in (await port.root.ask("POST", "/shoal/v1/dashboard", request))[1]["message"]
         )
-    assert (await port.root.get(ACCESS_PATH))["port"] == port.number
+    assert (await port.root.get("/shoal/v1/access"))["port"] == port.number
 
 
 async def test_only_files_of_the_page_are_served(port: Port) -> None:

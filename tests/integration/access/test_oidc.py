@@ -7,7 +7,6 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from yarl import URL
 
-from shoal.model.access.api import ACCESS_PATH, OIDC_PATH
 from tests.integration.access.oidc_provider import Provider, oidc_provider
 from tests.integration.access.port import Port
 
@@ -23,7 +22,7 @@ SPEC = {
 async def provider(port: Port, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Provider]:
     monkeypatch.setenv("SSL_CERT_FILE", "/dev/null")  # the system's CAs are slow to load
     with oidc_provider() as found:
-        await port.as_root(f"POST {OIDC_PATH}", {**SPEC, "issuer": found.url + "/"})
+        await port.as_root("POST /shoal/v1/access/oidc", {**SPEC, "issuer": found.url + "/"})
         yield found
 
 
@@ -45,9 +44,9 @@ async def test_groups_and_verified_addresses_give_roles(port: Port, provider: Pr
     provider.claims["email_verified"] = True
     session = (await log_in(port))[1]
     assert (session["name"], session["role"]) == ("oidc:alice@example.com", "admin")
-    status = (await port.ask(f"GET /api{ACCESS_PATH}", session["token"]))[1]
+    status = (await port.ask("GET /api/shoal/v1/access", session["token"]))[1]
     assert status["oidc"]["clientSecret"] == ""
-    await port.as_root(f"DELETE {OIDC_PATH}")
+    await port.as_root("DELETE /shoal/v1/access/oidc")
     assert (await port.ask("GET /api/nodes", session["token"]))[0] == 401
 
 
@@ -69,9 +68,11 @@ async def test_unverified_address_counts_only_while_it_is_trusted(
     status, refusal = await log_in(port)
     assert (status, "--trust-email" in refusal["message"]) == (403, True)
     settings = {**SPEC, "issuer": provider.url}
-    await port.as_root(f"POST {OIDC_PATH}", {**settings, "trustEmail": True})
+    await port.as_root("POST /shoal/v1/access/oidc", {**settings, "trustEmail": True})
     session = (await log_in(port))[1]
     assert (session["name"], session["role"]) == ("oidc:alice@example.com", "admin")
-    assert (await port.ask(f"GET /api{ACCESS_PATH}", session["token"]))[1]["oidc"]["trustEmail"]
-    await port.as_root(f"POST {OIDC_PATH}", settings)
+    assert (await port.ask("GET /api/shoal/v1/access", session["token"]))[1]["oidc"][
+        "trustEmail"
+    ]
+    await port.as_root("POST /shoal/v1/access/oidc", settings)
     assert (await log_in(port))[0] == 403

@@ -10,7 +10,7 @@ import msgspec
 from agent.api.host_paths import HostPathHandlers
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.api.host_paths import HOST_PATHS_PATH, PathKind, PathState
+from shoal.model.api.host_paths import PathKind, PathState
 from tests.containers import make_plugins
 
 
@@ -24,7 +24,7 @@ async def ask(directory: Path, *paths: str) -> tuple[int, bytes]:
     ):
         await server.serve_unix(directory / "api")
         query = [("path", path) for path in paths]
-        async with http.get(f"http://agent{HOST_PATHS_PATH}", params=query) as response:
+        async with http.get("http://agent/shoal/host-paths", params=query) as response:
             return response.status, await response.read()
 
 

@@ -14,9 +14,9 @@ from shoal.common.deploy_checks.https import ensure_ingress
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.api.apps import APPS_PATH, AppStatus, DeployEvent, DeployRequest, Verdict
+from shoal.model.api.apps import AppStatus, DeployEvent, DeployRequest, Verdict
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
-from shoal.model.ingress.api import INGRESS_PATH, IngressStatus
+from shoal.model.ingress.api import IngressStatus
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.spec.service import ServiceSpec
 
@@ -53,9 +53,13 @@ async def test_a_deploy_outlasts_a_lost_manager(client: Client, router: Router) 
     status = AppStatus(name="shop")
     verdict = Verdict(succeeded=True, changed=True, summary="it runs", status=status)
     answer(
-        router, "POST", f"{APPS_PATH}/shop/deploy", DeployEvent(), DeployEvent(verdict=verdict)
+        router,
+        "POST",
+        "/shoal/v1/apps/shop/deploy",
+        DeployEvent(),
+        DeployEvent(verdict=verdict),
     )
-    answer(router, "GET", f"{APPS_PATH}/shop", Unavailable("no leader"), status)
+    answer(router, "GET", "/shoal/v1/apps/shop", Unavailable("no leader"), status)
     assert (
         await Rollout(client, "shop").run(DeployRequest(document={}), PlainDisplay()) == verdict
     )
@@ -63,7 +67,7 @@ async def test_a_deploy_outlasts_a_lost_manager(client: Client, router: Router) 
 
 async def test_every_refusal_arrives_on_its_line(client: Client, router: Router) -> None:
     refusals = [f"key {number}: {'x' * 200}" for number in range(30)]
-    answer(router, "POST", f"{APPS_PATH}/shop/deploy", InvalidArgument.listing(refusals))
+    answer(router, "POST", "/shoal/v1/apps/shop/deploy", InvalidArgument.listing(refusals))
     rollout = Rollout(client, "shop")
     with pytest.raises(InvalidArgument) as error:
         await rollout.run(DeployRequest(document={}), PlainDisplay())
@@ -75,7 +79,7 @@ async def test_the_ingress_is_not_switched_on_unasked(client: Client, router: Ro
     answer(
         router,
         "GET",
-        INGRESS_PATH,
+        "/shoal/v1/ingress",
         IngressStatus(on=False),
         IngressStatus(on=False, configured=True),
     )

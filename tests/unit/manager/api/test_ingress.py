@@ -9,7 +9,7 @@ from manager.ingress.proxy_service import proxy_spec
 from manager.ingress.status import ingress_status
 from manager.orchestration.orchestrator import global_mode
 from shoal.model.errors import InvalidArgument
-from shoal.model.ingress.api import INGRESS_PATH, IngressSpec
+from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
 from shoal.model.states import TaskState
 from shoal.model.validate.ingress import check_ingress
@@ -23,14 +23,14 @@ async def test_a_service_with_one_of_the_ports_is_named(tmp_path: Path, mode: st
     async with manager_api(tmp_path) as (_, client):
         port = {"TargetPort": 8443, "PublishedPort": 443, "PublishMode": mode}
         await created(client, body("proxy", EndpointSpec={"Ports": [port]}))
-        _, said = await client.ask("POST", INGRESS_PATH, {})
+        _, said = await client.ask("POST", "/shoal/v1/ingress", {})
         assert "service proxy publishes port 443/tcp" in said["message"]
-        assert not (await client.get(INGRESS_PATH))["Configured"]
+        assert not (await client.get("/shoal/v1/ingress"))["Configured"]
 
 
 async def test_a_manager_of_an_earlier_version_is_named(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
-        _, said = await client.ask("POST", INGRESS_PATH, {})
+        _, said = await client.ask("POST", "/shoal/v1/ingress", {})
         assert "on all managers: upgrade " in said["message"]
 
 

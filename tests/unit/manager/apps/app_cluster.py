@@ -29,7 +29,6 @@ from shoal.model.api.apps import (
     RollbackRequest,
     Verdict,
 )
-from shoal.model.api.host_paths import HOST_PATHS_PATH
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.changes import Event
 from shoal.model.defaults import image_of
@@ -173,7 +172,7 @@ class AppCluster:
     async def answer(
         self, node: NodeID, path: str, headers: Mapping[str, str]
     ) -> tuple[int, bytes]:
-        if path.startswith(HOST_PATHS_PATH):
+        if path.startswith("/shoal/host-paths"):
             return self.node_files.answer(node, path)
         if path == "/version":
             return 200, encode({"GitCommit": f"shoal-{self.agent_version}"})

@@ -8,9 +8,7 @@ from urllib.parse import parse_qs, urlsplit
 from manager.apps.deployer import Deployer
 from manager.store.codec import encode
 from shoal.model.api.apps import DeployRequest, Plan, Verdict
-from shoal.model.api.host_paths import HOST_PATHS_PATH
 from shoal.model.apps.project_binds import (
-    SEED_PATH,
     BindRoot,
     Content,
     LocalBind,
@@ -135,11 +133,11 @@ class BindProject:
         if node in self.silent:
             raise Unavailable("no answer")
         url = urlsplit(path)
-        if url.path == HOST_PATHS_PATH:
+        if url.path == "/shoal/host-paths":
             kinds = {True: "directory", False: "missing"}
             paths = parse_qs(url.query)["path"]
             return 200, encode({path: {"Kind": kinds[path in self.on_hosts]} for path in paths})
-        if url.path == SEED_PATH:
+        if url.path == "/shoal/v1/volume/seed":
             if (state := self.states.get(parse_qs(url.query)["name"][0], SeedState())) is None:
                 raise Unavailable("no answer")
             return 200, encode(state)

@@ -10,14 +10,7 @@ from manager.audit.stored_log import TRIM_STEP
 from manager.store import keys
 from manager.store.kv import Prefix
 from shoal.common.engine_http.callers import CALLER, acting_as, encode_caller
-from shoal.model.audit import (
-    AUDIT_PATH,
-    KEPT_ENTRIES,
-    TIMELINE_PATH,
-    Caller,
-    CallerKind,
-    Selection,
-)
+from shoal.model.audit import KEPT_ENTRIES, Caller, CallerKind, Selection
 from shoal.model.changes import Group, Update
 from shoal.model.errors import AlreadyExists
 from tests.builders import make_service, make_spec, tables
@@ -97,9 +90,9 @@ async def test_readers_are_told_what_is_missing(tmp_path: Path) -> None:
         header = {CALLER: encode_caller(person("Zoë\r\nA: b"))}
         await client.ask("POST", "/secrets/create", {"Name": "key", "Data": "dDBrZW4="}, header)
         await made.operations.writer.record("user", "login", "root")
-        found = await client.get(f"{AUDIT_PATH}?caller=ZOË")
+        found = await client.get("/shoal/v1/audit?caller=ZOË")
         (entry,) = found["Entries"]
         assert (entry["Kind"], entry["Name"], entry.get("Detail")) == ("secret", "key", None)
         assert "the actions on w1 are missing" in found["Warnings"][-1]
-        assert await client.get(TIMELINE_PATH) == {"Entries": [entry]}
-        assert await client.get(f"{TIMELINE_PATH}?kind=user") == {"Entries": []}
+        assert await client.get("/shoal/v1/timeline") == {"Entries": [entry]}
+        assert await client.get("/shoal/v1/timeline?kind=user") == {"Entries": []}

@@ -10,7 +10,7 @@ from urllib.parse import parse_qs, urlsplit
 import msgspec
 
 from manager.agents.connector import AgentConnection
-from shoal.model.apps.project_binds import SEED_PATH, SeedState
+from shoal.model.apps.project_binds import SeedState
 from shoal.model.ids import NodeID
 
 
@@ -56,7 +56,7 @@ class Agents:
 
     def _answer(self, node: str, method: str, target: str) -> bytes:
         query = parse_qs(urlsplit(target).query)
-        if target.startswith(SEED_PATH):
+        if target.startswith("/shoal/v1/volume/seed"):
             return _json(self.seeds.get((node, query["name"][0]), SeedState()))
         digest = query["image"][0].partition("@")[2]
         if method == "POST":

@@ -17,7 +17,6 @@ from manager.ingress.certificates.pem_bundle import read_bundle
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.common.pki.certificates import load_chain, load_key, new_csr_pem, new_key_pem
 from shoal.model.errors import InvalidArgument
-from shoal.model.ingress.certificates import CA_ROUTE, CERTIFICATES_ROUTE
 from tests.tls_authority import TlsAuthority
 from tests.unit.manager.api.manager_api import manager_api
 
@@ -75,26 +74,26 @@ async def test_add_replace_and_remove(tmp_path: Path) -> None:
         for days in (-1, 5, 300)
     )
     async with manager_api(tmp_path) as (manager, client):
-        status, body = await client.ask("POST", CERTIFICATES_ROUTE, expired)
+        status, body = await client.ask("POST", "/shoal/v1/ingress/certificates", expired)
         assert status == 400
         assert "for 127.0.0.1 expired on" in body["message"]
-        _, body = await client.ask("POST", CERTIFICATES_ROUTE, short)
+        _, body = await client.ask("POST", "/shoal/v1/ingress/certificates", short)
         assert "it expires on" in body["Warnings"][0]
         assert "fullchain.pem" in body["Warnings"][1]
 
-        await client.ask("POST", CERTIFICATES_ROUTE, long)
+        await client.ask("POST", "/shoal/v1/ingress/certificates", long)
         (delivered,) = certificate_delivery(manager.memory, manager.sealer).certificates
         assert delivered.chain in long["Pem"]
-        (row,) = await client.get(CERTIFICATES_ROUTE)
+        (row,) = await client.get("/shoal/v1/ingress/certificates")
         assert (row["Name"], row["State"], row["Source"]) == ("127.0.0.1", "unused", "own")
         for expected in (204, 404):
-            assert (await client.ask("DELETE", f"{CERTIFICATES_ROUTE}/127.0.0.1"))[
+            assert (await client.ask("DELETE", "/shoal/v1/ingress/certificates/127.0.0.1"))[
                 0
             ] == expected
 
 
 async def test_the_ca_is_made_once_and_is_not_the_nodes(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
-        root = await client.get(CA_ROUTE)
-        assert await client.get(CA_ROUTE) == root
+        root = await client.get("/shoal/v1/ingress/ca")
+        assert await client.get("/shoal/v1/ingress/ca") == root
         assert root["Certificate"] != (await client.get("/swarm"))["TLSInfo"]["TrustRoot"]

@@ -5,7 +5,6 @@ import pytest
 
 from manager.monitoring.alerts.channel_specs import checked
 from manager.store.kv import Prefix
-from shoal.model.alerts import ALERTS_PATH, CHANNELS_PATH, SETTINGS_PATH, SILENCES_PATH
 from shoal.model.api.alerts import ChannelSpec
 from shoal.model.errors import InvalidArgument
 from tests.unit.manager.api.manager_api import manager_api
@@ -49,21 +48,29 @@ def test_a_wrong_channel_is_refused_without_quoting_credentials(given: Any, told
 async def test_credentials_are_neither_shown_nor_stored_in_the_clear(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (made, client):
         body = {"Kind": "Webhook", "URL": " HTTPS://me:t0ken@a.test/t0ken?t0ken\r\n"}
-        _, status = await client.ask("POST", CHANNELS_PATH, body)
+        _, status = await client.ask("POST", "/shoal/v1/alerts/channels", body)
         assert status["Channels"][0]["Destination"] == "https://a.test"
-        assert (await client.ask("POST", CHANNELS_PATH, body))[0] == 409
-        assert (await client.ask("POST", CHANNELS_PATH, {**body, "Name": "webhook"}))[0] == 200
+        assert (await client.ask("POST", "/shoal/v1/alerts/channels", body))[0] == 409
+        assert (
+            await client.ask("POST", "/shoal/v1/alerts/channels", {**body, "Name": "webhook"})
+        )[0] == 200
         assert "t0ken" not in str([status, await made.kv.range(Prefix(b""))])
 
 
 async def test_settings_and_silences_take_durations(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
         await client.ask(
-            "POST", SETTINGS_PATH, {"Repeat": "1D12h", "Link": "https://a.test/#/x"}
+            "POST",
+            "/shoal/v1/alerts/settings",
+            {"Repeat": "1D12h", "Link": "https://a.test/#/x"},
         )
         wanted = {"Delay": "15s", "Repeat": "36h", "Heartbeat": "1m", "Link": "https://a.test"}
-        assert (await client.get(ALERTS_PATH))["Settings"] == wanted
+        assert (await client.get("/shoal/v1/alerts"))["Settings"] == wanted
         for wrong in ("", "0", "5", "d", "-1h", "366d", "9" * 500 + "d"):
             body = {"Match": "all", "Duration": wrong}
-            assert (await client.ask("POST", SILENCES_PATH, body))[0] == 400, wrong
-        assert (await client.ask("POST", SILENCES_PATH, {"Match": "nosuch"}))[0] == 404
+            assert (await client.ask("POST", "/shoal/v1/alerts/silences", body))[0] == 400, (
+                wrong
+            )
+        assert (await client.ask("POST", "/shoal/v1/alerts/silences", {"Match": "nosuch"}))[
+            0
+        ] == 404
