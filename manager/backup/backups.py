@@ -1,4 +1,4 @@
-"""What a running manager does with backups. The code is loaded when it is first used."""
+"""A running manager's backup operations. Their code is imported on first use."""
 
 from collections.abc import AsyncIterable, AsyncIterator
 from datetime import datetime
@@ -31,7 +31,7 @@ class Backups:
             yield chunk
 
     async def save(self, schedule: BackupSchedule, restored_at: datetime | None) -> str:
-        """Write a backup to the schedule's destination, and say where it is."""
+        """Write a backup to the schedule's destination and return its location."""
         await import_in_thread("manager.backup.files")
         from manager.backup.files import BackupFiles
 
@@ -42,5 +42,5 @@ class Backups:
         await import_in_thread("manager.backup.verification")
         from manager.backup.verification import verify
 
-        with bulk_transfer():  # its end returns the memory of all records
+        with bulk_transfer():  # frees the memory of all records on exit
             return await verify(self._config, snapshot, running)

@@ -1,4 +1,4 @@
-"""Makes backup files, and keeps the scheduled ones at their destination."""
+"""Creates backup files and prunes old scheduled ones at their destination."""
 
 import re
 from collections.abc import AsyncIterator
@@ -35,7 +35,7 @@ class BackupFiles:
     async def save(self, schedule: BackupSchedule, restored_at: datetime | None) -> str:
         """Write a backup, then delete this cluster's oldest ones; return its location.
 
-        Files from before a restore stay: the operator may want to try another one.
+        Files from before a restore are kept: the operator may want to try another one.
         """
         opened = Sealer(self._data_key).open(schedule.sealed, schedule.id)
         credentials = msgspec.json.decode(opened, type=Credentials)
@@ -55,7 +55,10 @@ class BackupFiles:
 
 
 async def _delete_if_allowed(storage: Storage, name: str) -> None:
-    """A locked file must not fail the backup: each retry would add another locked file."""
+    """Delete a file unless it is locked.
+
+    Failing would make each retry add another locked file.
+    """
     try:
         await storage.delete(name)
     except FailedPrecondition as error:

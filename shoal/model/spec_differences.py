@@ -1,4 +1,4 @@
-"""Names what differs between two specs, without the values, which may be secret. Pure."""
+"""Names the fields that differ between two specs, omitting possibly secret values. Pure."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
@@ -27,11 +27,11 @@ _WORDS = {
     "mode": "replicas",
     "mounts": "volumes",
 }
-"""Compose's words, where the Engine API has others."""
+"""Compose's names for fields that the Engine API names differently."""
 
 
 def differing_fields(old: msgspec.Struct, new: msgspec.Struct) -> tuple[str, ...]:
-    """Return words for the fields that differ between two specs of one kind."""
+    """Return display names for the fields that differ between two specs of one type."""
     return tuple(dict.fromkeys(_fields(old, new)))
 
 
@@ -69,7 +69,7 @@ def _without_files(mounts: Iterable[Mount]) -> dict[str, Mount]:
 
 
 def named_fields(spec: msgspec.Struct) -> Iterator[tuple[str, object]]:
-    """Yield each field of a spec, with the word that `differing_fields` has for it."""
+    """Yield each field of a spec under the name that `differing_fields` uses."""
     for name in spec.__struct_fields__:
         value = getattr(spec, name)
         if name in _NESTED and value is not None:

@@ -3,4 +3,4 @@
 APP_LABEL = "com.docker.stack.namespace"
 """The app that an object belongs to."""
 IMAGE_LABEL = "com.docker.stack.image"
-"""A service's image as its file names it, before a digest is added."""
+"""A service's image as written in its Compose file, before a digest is added."""

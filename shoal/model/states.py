@@ -33,7 +33,7 @@ class TaskState(IntEnum):
 
 FIRST_TERMINAL_STATE = TaskState.COMPLETE
 
-# How the error of a container or task ends if its program is not to blame.
+# Error suffixes of a container or task that did not fail on its own.
 ENDED_BY_SHUTDOWN = "ended when its host was shut down"
 EXIT_CODE_LOST = "the exit code was lost"
 
@@ -44,7 +44,7 @@ def is_terminal(state: TaskState) -> bool:
 
 
 class RotationStep(StrEnum):
-    """How far a change of the cluster's CA is.
+    """The current step of a CA rotation.
 
     First all nodes trust the new CA (`TRUST`), then it signs their certificates (`SIGN`).
     """
@@ -62,7 +62,7 @@ class NodeRole(StrEnum):
 
 
 class Availability(StrEnum):
-    """Whether a node takes new tasks; `drain` also stops those it has, `pause` does not."""
+    """Whether a node accepts new tasks. `drain` also stops its tasks; `pause` does not."""
 
     ACTIVE = "active"
     PAUSE = "pause"
@@ -79,7 +79,7 @@ class NodeState(StrEnum):
 
 
 class Reachability(StrEnum):
-    """Whether a manager's etcd member answers."""
+    """Whether a manager's etcd member responds."""
 
     UNKNOWN = "unknown"
     UNREACHABLE = "unreachable"
@@ -113,7 +113,7 @@ class UpdateOrder(StrEnum):
 
 
 class RestartCondition(StrEnum):
-    """After which ends a task is replaced by a new one."""
+    """The exits after which a task is restarted."""
 
     NONE = "none"
     ON_FAILURE = "on-failure"

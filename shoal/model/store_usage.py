@@ -10,7 +10,9 @@ from typing_extensions import override
 MIB = 1 << 20
 WARN_AT = 0.8
 DATA_LIMIT = 0.9
-"""New objects may fill this part of the quota. The rest is reserved for running the cluster."""
+"""New objects may fill this fraction of the quota. The rest is reserved for running the
+cluster.
+"""
 FILE_LIMIT = 0.95
 SMALL_DATA = 32 * MIB
 MIN_RECLAIMED = 64 * MIB
@@ -20,7 +22,7 @@ DISK_RESERVE = 16 * MIB
 
 
 class StoreUsage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What one etcd member stores, in bytes.
+    """The storage usage of one etcd member, in bytes.
 
     Attributes:
         quota: the maximum size of its file; 0 if unknown.
@@ -28,7 +30,7 @@ class StoreUsage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         data: the part in use: objects, and their history since the last compaction.
         heap: memory that the process has allocated.
         log: bytes written to its Raft log since it started.
-        is_limited_by_disk: `quota` is what fits on its disk, which is less than the setting.
+        is_limited_by_disk: `quota` is capped by free disk space rather than the setting.
     """
 
     quota: int
@@ -40,12 +42,12 @@ class StoreUsage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def fullness(self) -> float:
-        """The part of the quota that is in use, from 0 to 1."""
+        """The fraction of the quota that is in use, from 0 to 1."""
         return self.data / self.quota if self.quota else 0.0
 
     @property
     def advice(self) -> str:
-        """What makes room."""
+        """Advice on how to free space."""
         return _DISK_FULL_ADVICE if self.is_limited_by_disk else STORE_FULL_ADVICE
 
     @property
@@ -72,8 +74,8 @@ class StoreUsage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     def defragmentation_due(self) -> bool:
         """Whether to defragment the file now.
 
-        The member is blocked while its data is copied. So with little data it is done as soon
-        as it saves space; with much data only when the file gets close to the quota.
+        The member is blocked while its data is copied. So a small store is defragmented as soon
+        as that saves space, and a large one only when the file nears the quota.
         """
         little = self.data <= SMALL_DATA
         if little and self.free_pages >= MIN_RECLAIMED:

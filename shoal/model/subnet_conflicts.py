@@ -1,8 +1,8 @@
 """Avoid subnets that the hosts already have routes to. Pure.
 
-A route shows where other machines may be. The narrower it is, the more certain: a LAN's route
-covers just its machines, but that of a VPN often covers all private addresses. So a subnet that
-Shoal chooses overlaps with no route if possible, and otherwise only with the widest ones.
+A route indicates where other machines may be, and narrower routes are more reliable: a LAN's
+route covers just its machines, but a VPN's often covers all private addresses. So a subnet that
+Shoal chooses overlaps no route if possible, and otherwise only the widest ones.
 """
 
 from bisect import bisect_right
@@ -47,19 +47,19 @@ def contains_subnet(outer: AnyNetwork, inner: AnyNetwork) -> bool:
 
 
 def specific_routes(found: Iterable[AnyNetwork]) -> tuple[str, ...]:
-    """Return the routes that show where other machines are, merged to at most `MAX_ROUTES`.
+    """Return the routes that indicate other machines, merged to at most `MAX_ROUTES`.
 
     Default routes, routes to all private addresses, loopback, link-local and multicast are left
     out.
     """
     known = [
-        each
-        for each in set(found)
-        if not any(contains_subnet(each, private) for private in _PRIVATE)
-        and not any(each.version == o.version and each.overlaps(o) for o in _NEVER_A_LAN)
+        route
+        for route in set(found)
+        if not any(contains_subnet(route, private) for private in _PRIVATE)
+        and not any(route.version == o.version and route.overlaps(o) for o in _NEVER_A_LAN)
     ]
-    four = _collapsed([each for each in known if isinstance(each, IPv4Network)], 32)
-    six = _collapsed([each for each in known if isinstance(each, IPv6Network)], 128)
+    four = _collapsed([route for route in known if isinstance(route, IPv4Network)], 32)
+    six = _collapsed([route for route in known if isinstance(route, IPv6Network)], 128)
     return (*map(str, four), *map(str, six))
 
 
@@ -76,18 +76,18 @@ def _collapsed(routes: Iterable[N], length: int) -> list[N]:
 def find_avoiding_routes(
     routes: Iterable[AnyNetwork], find: Callable[[list[AnyNetwork]], T | None]
 ) -> T | None:
-    """Call `find` with all routes to avoid, and without the widest while it returns None."""
+    """Call `find` with the routes to avoid, dropping the widest until it succeeds."""
     left = sorted(routes, key=lambda each: each.prefixlen)
     while (found := find(left)) is None and left:
         widest = left[0].prefixlen
-        left = [each for each in left if each.prefixlen > widest]
+        left = [route for route in left if route.prefixlen > widest]
     return found
 
 
 class RouteConflicts:
     """Finds routes of hosts that overlap with subnets of the cluster.
 
-    `subnets` maps each subnet to what it belongs to, such as "network back".
+    `subnets` maps each subnet to its owner, such as "network back".
     """
 
     def __init__(self, subnets: Mapping[str, str]) -> None:
@@ -98,9 +98,11 @@ class RouteConflicts:
         self._furthest = list(accumulate(last, max))
 
     def of(self, routes: Iterable[str], host: str = "this host") -> list[str]:
-        """Return a sentence for each route of a host that overlaps with a subnet."""
+        """Return a warning for each route of a host that overlaps with a subnet."""
         return [
-            sentence for each in routes if (sentence := self._sentence(network_of(each), host))
+            sentence
+            for route in routes
+            if (sentence := self._sentence(network_of(route), host))
         ]
 
     def _sentence(self, route: AnyNetwork, host: str) -> str:

@@ -24,7 +24,7 @@ def context_of(task: Task, node: Node) -> Context:
 
 
 def context_of_slot(service: Service, slot: int, node: Node) -> Context:
-    """Return the values that all tasks of a slot have in common; slot 0 is a global one's."""
+    """Return the template values shared by all tasks of a slot; 0 is a global slot."""
     described = node.description or _UNKNOWN
     return Context(
         service_id=service.id,

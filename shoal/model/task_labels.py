@@ -1,4 +1,4 @@
-"""The labels by which a container names its task and service, as in Swarm."""
+"""The container labels that identify its task and service, as in Swarm."""
 
 SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 TASK_NAME_LABEL = "com.docker.swarm.task.name"

@@ -1,4 +1,4 @@
-"""Expand placeholders in service specs: the part of Go's templates that Swarm documents. Pure.
+"""Expands placeholders in service specs: the Go template subset that Swarm documents. Pure.
 
 Fields are `.Service.{ID,Name,Labels}`, `.Node.{ID,Hostname,Platform.{Architecture,OS}}` and
 `.Task.{ID,Name,Slot}`; a label is `index .Service.Labels "key"` or `.Service.Labels.key`; the
@@ -35,7 +35,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     task_slot: str = "1"
 
 
-_LITERAL = r'\s*+(?:"[^"]*+"|`[^`]*+`)\s*+'  # may hold braces: that is how to escape them
+_LITERAL = r'\s*+(?:"[^"]*+"|`[^`]*+`)\s*+'  # may contain braces, which is how they are escaped
 _ACTION = re.compile(rf"\{{\{{-?({_LITERAL}|.*?)-?\}}\}}", re.DOTALL)
 _WORD = re.compile(r'"((?:[^"\\]|\\.)*)"|`([^`]*)`|(\S+)')
 _ESCAPE = re.compile(r'\\([nrt"\\])')
@@ -70,7 +70,7 @@ def expand(text: str, context: Context, functions: Functions = MappingProxyType(
     """
     if "{{" not in text:
         return text
-    if text.rfind("{{") > text.rfind("}}"):  # first, or the search takes quadratic time
+    if text.rfind("{{") > text.rfind("}}"):  # checked first, or the search takes quadratic time
         raise _template_error(text, "{{ without }}")
     pieces: list[str] = []
     values: dict[str, str] = {}
@@ -90,13 +90,13 @@ def expand(text: str, context: Context, functions: Functions = MappingProxyType(
 
 
 def _check_length(length: int, text: str) -> None:
-    """A short template can repeat a long label thousands of times."""
+    """Limit the result size: a short template can repeat a long label many times."""
     if length > _MAX_EXPANDED:
         raise _template_error(text, f"its result has more than {_MAX_EXPANDED >> 20} MiB")
 
 
 def _expand_action(action: str, text: str, context: Context, functions: Functions) -> str:
-    words: list[tuple[str, bool]] = []  # and whether it is a literal
+    words: list[tuple[str, bool]] = []  # each word, and whether it is a literal
     for found in _WORD.finditer(action):
         quoted, raw, name = found.groups()
         literal = raw or _ESCAPE.sub(lambda one: _ESCAPED.get(one[1], one[1]), quoted or "")
@@ -150,7 +150,7 @@ class _AnyLabel(dict[str, str]):
 
 
 def check_payload_template(text: str) -> None:
-    """Refuse a secret or config with invalid placeholders, whichever service uses it."""
+    """Reject a secret or config whose template is invalid for any service."""
     functions = dict.fromkeys(PAYLOAD_FUNCTIONS, lambda _: "")
     expand(text, Context(service_labels=_AnyLabel()), functions)
 
@@ -167,7 +167,7 @@ def expand_container(spec: ContainerSpec, context: Context) -> ContainerSpec:
         return result
 
     env = spec.env
-    if "{{" in "".join(env):  # or all tasks share one tuple
+    if "{{" in "".join(env):  # otherwise all tasks share one tuple
         env = tuple([_expand_env(entry, expanded) if "{{" in entry else entry for entry in env])
     return msgspec.structs.replace(
         spec,

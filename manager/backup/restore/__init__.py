@@ -1,1 +1,1 @@
-"""`shoal restore`: makes a cluster out of a backup and of what its hosts still run."""
+"""`shoal restore`: rebuilds a cluster from a backup and the tasks still running."""

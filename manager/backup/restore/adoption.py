@@ -1,9 +1,9 @@
-"""Brings the tasks of a restored store in line with what the hosts run. Pure.
+"""Reconciles the tasks of a restored store with those running on the nodes. Pure.
 
-Afterwards the ordinary deciders take over. A task that is what its service would start today
-gets the service's spec version, and is left alone. Any other gets a version of its own, so the
-updater replaces it by the service's rules. Tasks of unknown services stay unknown, and their
-agents remove them.
+Afterwards the ordinary deciders take over. A task that matches its service's spec gets the
+service's spec version and is left alone. Any other gets its own version, so the updater
+replaces it under the service's update settings. Tasks of unknown services are not adopted, and
+their agents remove them.
 """
 
 from collections.abc import Iterator
@@ -35,9 +35,9 @@ _NO_SECRETS = DecryptedSecrets({}, lambda _: b"")
 
 
 def forget_past_tasks(view: View, states: States) -> Iterator[Change]:
-    """Delete tasks that have come and gone since the backup: they must not start twice.
+    """Delete tasks that have finished since the backup, so they do not start twice.
 
-    Those that had no node yet are adopted or created again.
+    Unassigned tasks are deleted too, then adopted or recreated.
     """
     for task in view.tasks():
         state = states.get(task.node_id) if task.node_id is not None else None
@@ -85,13 +85,15 @@ def _caught_up(known: Task, found: AssignedTask, status: TaskStatus) -> Change:
 
 
 def _task_of(view: View, node: Node, found: AssignedTask, status: TaskStatus) -> Task | None:
-    """Return the task with its service's present spec; None if the backup has no use for it."""
+    """Return the task with its service's current spec; None if the service is unknown."""
     networks = tuple(
         NetworkAttachment(
-            network_id=one.network_id, addresses=one.addresses, aliases=one.aliases
+            network_id=attachment.network_id,
+            addresses=attachment.addresses,
+            aliases=attachment.aliases,
         )
-        for one in found.networks
-        if view.network(one.network_id) is not None
+        for attachment in found.networks
+        if view.network(attachment.network_id) is not None
     )
     task = Task(
         id=found.id,
@@ -124,10 +126,14 @@ def _task_of(view: View, node: Node, found: AssignedTask, status: TaskStatus) ->
 
 
 def _generic_resources(found: AssignedTask, node: Node) -> Iterator[GenericResource]:
-    """Yield what the scheduler has given the task; only its environment still says it."""
+    """Recover the task's assigned generic resources from its environment variables."""
     offered = node.description.resources.generic_resources if node.description else ()
-    specs = (one.named_resource_spec or one.discrete_resource_spec for one in offered)
-    by_variable = {f"DOCKER_RESOURCE_{one.kind.upper()}": one for one in specs if one}
+    specs = (
+        resource.named_resource_spec or resource.discrete_resource_spec for resource in offered
+    )
+    by_variable = {
+        f"DOCKER_RESOURCE_{resource.kind.upper()}": resource for resource in specs if resource
+    }
     for name, _, values in (entry.partition("=") for entry in found.container.env):
         spec = by_variable.get(name)
         for value in values.split(","):
@@ -138,10 +144,10 @@ def _generic_resources(found: AssignedTask, node: Node) -> Iterator[GenericResou
 
 
 def _is_current(view: View, node: Node, task: Task, found: AssignedTask) -> bool:
-    """Whether the dispatcher would send for `task` what the host has."""
+    """Whether the node's assignment matches what the dispatcher would send for `task`."""
     wanted, _ = TaskAssignments().of(view, task, node, _NO_SECRETS, drained=False)
-    requested = {one.target: one.aliases for one in task.spec.networks}
-    attached = {str(one.network_id): one.aliases for one in found.networks}
+    requested = {attachment.target: attachment.aliases for attachment in task.spec.networks}
+    attached = {str(attachment.network_id): attachment.aliases for attachment in found.networks}
     same_networks = found.host_network or requested == attached
     return same_networks and _comparable(wanted) == _comparable(found)
 
@@ -153,7 +159,7 @@ def _comparable(task: AssignedTask) -> AssignedTask:
 
 
 def _spec_of(found: AssignedTask, current: ServiceSpec) -> ServiceSpec:
-    """Return the task's spec as far as its host knows it; it always differs from `current`."""
+    """Rebuild a task's spec from its assignment. It always differs from `current`."""
     template = replace(
         current.task_template,
         container_spec=found.container,
@@ -164,7 +170,7 @@ def _spec_of(found: AssignedTask, current: ServiceSpec) -> ServiceSpec:
 
 
 def _with_own_versions(service: Service, tasks: list[Task]) -> Iterator[Change]:
-    """Store the tasks' specs as versions, and the service's own as the one after them."""
+    """Store the tasks' specs as versions, followed by the service's own spec."""
     specs: list[ServiceSpec] = []
     for task in tasks:
         spec = task.service_spec

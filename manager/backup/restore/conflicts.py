@@ -1,4 +1,4 @@
-"""Where the backup and a running task claim one slot or address, the task keeps it. Pure."""
+"""Resolves slot and IP address conflicts with the backup in favor of running tasks. Pure."""
 
 from collections.abc import Container, Iterator
 
@@ -17,7 +17,10 @@ from shoal.model.states import TaskState
 def free_slots_and_addresses(
     view: View, states: States, known: Container[TaskID]
 ) -> Iterator[Change]:
-    """Drop what stands in the way of adopted tasks. `known`: the tasks of the backup."""
+    """Drop the tasks and virtual IPs that conflict with adopted tasks.
+
+    `known` are the tasks in the backup.
+    """
     adopted = [task for task in view.tasks() if task.id not in known]
     slots = {(task.service_id, slot_key_of(task)) for task in adopted if task.wanted}
     addresses = {address for task in adopted for address in _addresses(task)}
@@ -31,13 +34,17 @@ def free_slots_and_addresses(
             yield Delete(task)
     for service in view.services():
         held = service.endpoint.virtual_ips
-        free = tuple(one for one in held if (one.network_id, one.addr) not in addresses)
+        free = tuple(
+            virtual_ip
+            for virtual_ip in held
+            if (virtual_ip.network_id, virtual_ip.addr) not in addresses
+        )
         if free != held:
             yield Update(replace(service, endpoint=replace(service.endpoint, virtual_ips=free)))
 
 
 def remove_surplus(view: View, states: States, known: Container[TaskID]) -> Iterator[Change]:
-    """Scale back to the backup's replicas: keep running ones, the old ones first."""
+    """Scale down to the backup's replica count, preferring running and known tasks."""
 
     def rank(tasks: list[Task]) -> tuple[bool, bool]:
         runs = (t.node_id in states and t.status.state is TaskState.RUNNING for t in tasks)
@@ -54,4 +61,8 @@ def remove_surplus(view: View, states: States, known: Container[TaskID]) -> Iter
 
 
 def _addresses(task: Task) -> set[tuple[str, str]]:
-    return {(one.network_id, address) for one in task.networks for address in one.addresses}
+    return {
+        (attachment.network_id, address)
+        for attachment in task.networks
+        for address in attachment.addresses
+    }

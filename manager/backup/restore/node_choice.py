@@ -1,7 +1,7 @@
-"""Chooses the manager of the backup whose node id this host takes.
+"""Chooses which of the backup's managers this host replaces, taking its node ID.
 
-Agents let only the managers of their last assignment in. Which of the backup's managers are
-still among them shows only by asking, with a certificate of each.
+Agents accept only the managers in their last assignment. The only way to find which of the
+backup's managers those are is to connect with a certificate of each.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ _LONGEST_WAIT_SECONDS = 15
 
 
 class NodeChoice:
-    """`sign` makes an identity for a node id; `own` is what this host runs."""
+    """Chooses a node ID. `sign` issues an identity for one; `own` is this host's state."""
 
     def __init__(
         self,
@@ -37,15 +37,17 @@ class NodeChoice:
         self._own = own
 
     async def survey_as(self, me: NodeID) -> Survey:
-        """Ask all hosts as this node."""
+        """Query all nodes using this node's identity."""
         survey = Survey(self._sign(me), self._config.agent_port)
         peers = {peer.node_id: peer.address for peer in self._own.assignments.mesh.peers}
-        known = {one.id: one.addr for one in self._backup.nodes() if one.addr and not one.left}
+        known = {
+            node.id: node.addr for node in self._backup.nodes() if node.addr and not node.left
+        }
         await survey.ask(peers | known)
         return survey
 
     async def choose(self, *, force: bool) -> Survey:
-        """Return the survey of the lost manager that the fewest hosts refuse."""
+        """Return the survey of the lost manager that the fewest nodes reject."""
         managers = [node for node in self._backup.nodes() if node.manager is not None]
         surveys: list[Survey] = []
         for node in sorted(managers, key=self._unlikeness):
@@ -66,7 +68,7 @@ class NodeChoice:
         return node.hostname != self._config.hostname, node.addr != self._config.address
 
     async def _checked(self, survey: Survey) -> Survey:
-        """Refuse to take hosts from managers that work, or to go on without any host."""
+        """Refuse if the cluster has a working manager, or if no node would follow."""
         if _working_manager(survey):  # agents notice a lost manager after two heartbeats
             seconds = 3 * heartbeat_interval(self._backup.cluster()).total_seconds()
             await asyncio.sleep(min(seconds, _LONGEST_WAIT_SECONDS))

@@ -1,4 +1,4 @@
-"""Tells the operator what a restore has kept, and what it will change. Pure."""
+"""Reports what a restore has kept and what it will change. Pure."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -22,7 +22,7 @@ def kept_tasks(view: View, states: States) -> int:
 def notes(
     backup: View, view: View, me: NodeID, states: States, failures: Mapping[NodeID, str]
 ) -> Iterator[str]:
-    """Yield sentences; `view` is the restored store."""
+    """Yield notes for the operator; `view` is the restored store."""
     others = [node for node in backup.nodes() if node.id != me and not node.left]
     for node in others:
         if node.id in failures:

@@ -1,4 +1,4 @@
-"""Carries a restore out. Nothing on this host changes until the hosts have been asked."""
+"""Runs a restore. Nothing on this host changes until the nodes have been queried."""
 
 import asyncio
 import random
@@ -70,7 +70,7 @@ def steps(
     incarnation: int,
     now: datetime,
 ) -> tuple[Step, ...]:
-    """Return what turns the backup into the new cluster; each step sees those before it."""
+    """Return the steps that turn the backup into the new cluster, in order."""
     known = {task.id for task in backup.tasks() if task.node_id is not None}
     return (
         lambda view: takeover.add_new_nodes(view, states, now),
@@ -92,7 +92,7 @@ def steps(
 
 
 class Restorer(Struct, frozen=True):
-    """Replaces this host's store by a backup."""
+    """Replaces this host's store with a backup."""
 
     config: HostConfig
     host: EtcdHost
@@ -134,7 +134,7 @@ class Restorer(Struct, frozen=True):
         info = await self._new_member(snapshot, authorities, me, incarnation)
         await write_records(self.kv, snapshot.records)
         reports = (
-            Record(describe_key(node), encode(one.report)) for node, one in states.items()
+            Record(describe_key(node), encode(state.report)) for node, state in states.items()
         )
         await write_records(self.kv, reports)
         survivors = takeover.surviving_managers(backup, states, survey.certified) - {me}
@@ -171,7 +171,8 @@ class Restorer(Struct, frozen=True):
         files = ManagerFiles(self.config)
         await asyncio.to_thread(self._begin, files, snapshot.header.data_key, authorities, me)
         await self.host.stop_etcd(purge_state=True)
-        # With the cluster's id alone, former members could take this one for their own.
+        # With only the cluster ID as token, former members could mistake this etcd cluster for
+        # theirs.
         token = ClusterID(f"{snapshot.cluster.id}-{incarnation}")
         member = EtcdMember(self.config, me, token, files.tls, self.host, self.kv)
         return manager_info(self.config, (await member.create()).member)
@@ -213,10 +214,10 @@ class Restorer(Struct, frozen=True):
 
 
 def _was_beside_swarm(snapshot: Snapshot) -> bool:
-    """Its agents still listen on the other port, though the Swarm may be long gone."""
+    """Whether the cluster ran beside a Swarm, so its agents use the alternate port."""
     managers = [node.manager for node in snapshot.memory.nodes() if node.manager is not None]
     return snapshot.cluster.data_path_port != USUAL.vxlan_port and any(
-        one.addr.endswith(f":{BESIDE_SWARM.port}") for one in managers
+        manager.addr.endswith(f":{BESIDE_SWARM.port}") for manager in managers
     )
 
 

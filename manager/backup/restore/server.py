@@ -49,11 +49,13 @@ async def restore_and_serve(
             return [n for n in memory.nodes() if n.id in result.survivors and n.manager is None]
 
         def all_follow() -> bool:
-            return all(one.is_connected for one in memory.nodes() if one.id in result.followers)
+            return all(
+                node.is_connected for node in memory.nodes() if node.id in result.followers
+            )
 
         await wait_until(memory, all_follow, _FOLLOW_SECONDS)
         await wait_until(memory, lambda: not absent(), _RETURN_SECONDS)
-        late = (f"{name_of(one)} is no manager yet: see `docker node ls`" for one in absent())
+        late = (f"{name_of(node)} is no manager yet: see `docker node ls`" for node in absent())
         return call.json(replace(result.report, notes=(*result.report.notes, *late)))
 
     async def verify_only(call: Call) -> web.StreamResponse:

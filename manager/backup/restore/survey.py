@@ -1,4 +1,4 @@
-"""Asks the hosts of a backup what they run now, before the restored cluster decides."""
+"""Queries the nodes of a backup for their running tasks before the cluster resumes."""
 
 import asyncio
 import ssl
@@ -23,14 +23,14 @@ _ANSWER_BYTES = 256 << 20
 
 
 class Survey:
-    """The answers that hosts give to one manager's identity.
+    """The nodes' responses to one manager identity.
 
     Attributes:
-        states: of the hosts that have answered.
-        certified: hosts that have shown a manager's certificate.
-        refusing: hosts that do not know this node as a manager.
-        other_ca: hosts whose certificate the backup's CA has not signed.
-        failures: for every host without a state, the reason.
+        states: the states of the nodes that responded.
+        certified: nodes that presented a manager certificate.
+        refusing: nodes that do not recognize this node as a manager.
+        other_ca: nodes whose certificate is not signed by the backup's CA.
+        failures: the reason for each node without a state.
     """
 
     def __init__(self, identity: Identity, port: int) -> None:
@@ -45,7 +45,7 @@ class Survey:
         self.failures: dict[NodeID, str] = {}
 
     async def ask(self, addresses: Mapping[NodeID, str]) -> None:
-        """Ask these hosts, then their peers that have joined or moved since the backup."""
+        """Query these nodes, then their peers that have joined or moved since the backup."""
         asked: set[tuple[NodeID, str]] = set()
         while True:
             self.addresses |= addresses

@@ -1,4 +1,4 @@
-"""The cluster and its nodes after a restore. Pure."""
+"""Updates the cluster and node records after a restore. Pure."""
 
 from collections.abc import Container, Iterator, Mapping
 from datetime import datetime
@@ -18,16 +18,17 @@ States = Mapping[NodeID, HostState]
 
 
 def next_incarnation(cluster: Cluster, states: States, now: datetime) -> int:
-    """Return a number above all earlier ones, also those of other restores of the same backup.
+    """Return an incarnation above all earlier ones, including other restores.
 
-    The clock gives that for hosts that are off; their stamps give it if the clock is behind.
+    The clock ensures that for offline nodes; the nodes' stamps ensure it if the clock is
+    behind.
     """
     known = (cluster.incarnation, *(state.stamp.incarnation for state in states.values()))
     return max(int(now.timestamp() * 1000), max(known) + 1)
 
 
 def add_new_nodes(view: View, states: States, now: datetime) -> Iterator[Change]:
-    """Add hosts that have joined since the backup, with the subnets that they use."""
+    """Add nodes that have joined since the backup, with the subnets that they use."""
     owners = {node.subnet: node for node in view.nodes() if node.subnet}
     for identity, state in sorted(states.items()):
         known, subnet = view.node(identity), state.assignments.mesh.subnet
@@ -36,7 +37,7 @@ def add_new_nodes(view: View, states: States, now: datetime) -> Iterator[Change]
         if (owner := owners.get(subnet)) is not None:
             if owner.id in states:
                 subnet = ""
-            else:  # it was removed, and its subnet was given away
+            else:  # it was removed, and its subnet was reassigned
                 yield Update(replace(owner, subnet=""))
         spec = NodeSpec(role="worker", availability="active")
         node = known or Node(id=identity, created_at=now, updated_at=now, spec=spec)
@@ -58,13 +59,13 @@ def become_only_manager(
 def surviving_managers(
     backup: View, states: States, certified: Container[NodeID]
 ) -> set[NodeID]:
-    """Return the hosts that are managers right now; `certified` have such a certificate.
+    """Return the nodes that are still managers; `certified` have a manager certificate.
 
-    A demoted host may keep its certificate and say anything. So no host may disagree, and
-    another host or the backup has to agree.
+    A demoted node may keep its certificate and report anything. So no node may disagree, and
+    another node or the backup must agree.
     """
     lists = {
-        node: {one.node_id for one in state.assignments.managers.managers}
+        node: {manager.node_id for manager in state.assignments.managers.managers}
         for node, state in states.items()
         if state.assignments.managers.managers
     }
@@ -78,14 +79,17 @@ def surviving_managers(
 
 
 def mark_returning(view: View, survivors: Container[NodeID]) -> Iterator[Change]:
-    """For constraints they stay managers; `manager.backup.returning_managers` does the rest."""
+    """Keep survivors' manager role for constraints.
+
+    `manager.backup.returning_managers` does the rest.
+    """
     for node in view.nodes():
         if node.id in survivors:
             yield Update(replace(node, role=NodeRole.MANAGER))
 
 
 def mark_ready(view: View, states: States) -> Iterator[Change]:
-    """Hosts that have answered keep their tasks, whatever their state was."""
+    """Mark the nodes that responded as ready, so that they keep their tasks."""
     for node in view.nodes():
         if node.id in states:
             ready = replace(node, state=NodeState.READY, message="", down_since=None)
@@ -93,7 +97,7 @@ def mark_ready(view: View, states: States) -> Iterator[Change]:
 
 
 def end_past_drains(view: View, known: Container[TaskID]) -> Iterator[Change]:
-    """A node that was given tasks since the backup is no longer drained."""
+    """Reactivate drained nodes that were given tasks since the backup."""
     for node in view.nodes():
         if node.spec.availability == Availability.DRAIN and any(
             task.wanted and task.attached is None and task.id not in known

@@ -26,7 +26,7 @@ _PROXIES = ("http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY")
 
 
 def program(name: str) -> str:
-    """Return the path of a program; those next to this Python (`.venv/bin`) come first."""
+    """Find a program, searching this Python's directory (`.venv/bin`) first."""
     own_bin = Path(sys.executable).parent
     found = shutil.which(name, path=f"{own_bin}:{os.environ.get('PATH', os.defpath)}")
     if found is None:
@@ -35,7 +35,7 @@ def program(name: str) -> str:
 
 
 def start_daemons(plan: SandboxPlan, host: HostPlan) -> int:
-    """Start `shoal host` in the background and return its process id at once."""
+    """Start `shoal host` in the background and return its PID without waiting."""
     host.state.mkdir(parents=True, exist_ok=True)
     mounts.tmpfs(host.run)  # like /run on a machine
     host.socket.unlink(missing_ok=True)
@@ -65,10 +65,9 @@ def start_daemons(plan: SandboxPlan, host: HostPlan) -> int:
 def _detach(
     plan: SandboxPlan, host: HostPlan, command: list[str], log: int, answer: int
 ) -> NoReturn:
-    """In the child process: fork again, so that the daemons are not our children, and run them.
+    """Daemonize in the child process with a second fork, then exec the command.
 
-    `answer` is a pipe that closes on exec. It returns the process id, or the reason for a
-    failure.
+    `answer` is a close-on-exec pipe that carries the PID or an error message.
     """
     code = 0
     try:
@@ -101,7 +100,7 @@ def enter(host: HostPlan) -> None:
 
 
 def _environment(plan: SandboxPlan) -> dict[str, str]:
-    """Return few variables, so that the user's session does not affect the host's daemons."""
+    """Return a minimal environment, so that the user's session cannot affect daemons."""
     variables = {
         name: value
         for name, value in os.environ.items()
@@ -116,7 +115,7 @@ def _environment(plan: SandboxPlan) -> dict[str, str]:
 
 
 def run_inside(host: HostPlan, command: list[str]) -> NoReturn:
-    """Replace this process by a command on the host.
+    """Replace this process with a command that runs on the host.
 
     `docker` then talks to the host's own agent.
     """
@@ -136,23 +135,25 @@ def run_inside(host: HostPlan, command: list[str]) -> NoReturn:
 
 
 def agent_answers(host: HostPlan) -> bool:
-    """Whether the agent answers `GET /_ping`."""
+    """Whether the agent responds to `GET /_ping`."""
     return try_get(host.socket, "/_ping", seconds=2) is not None
 
 
 def wait_until_up(host: HostPlan, seconds: float) -> None:
-    """Wait until the agent answers.
+    """Wait until the agent responds.
 
-    If the daemons end before, the error has the end of their log.
+    If the daemons exit first, the error includes the tail of their log.
     """
     deadline = time.monotonic() + seconds
     supervisor = processes.supervisor(host)
     while not agent_answers(host):
         if supervisor is None or not processes.is_alive(supervisor):
-            raise Unavailable(f"the daemons of {host.name} ended at once:\n{_end_of_log(host)}")
+            raise Unavailable(
+                f"the daemons of {host.name} exited during startup:\n{_end_of_log(host)}"
+            )
         if time.monotonic() > deadline:
             raise Unavailable(
-                f"{host.name} does not answer after {seconds:.0f} s:\n{_end_of_log(host)}"
+                f"{host.name} is not responding after {seconds:.0f} s:\n{_end_of_log(host)}"
             )
         time.sleep(0.02)
 

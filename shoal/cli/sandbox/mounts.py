@@ -10,7 +10,7 @@ from shoal.model.errors import Internal
 
 def mounts_below(directory: Path) -> list[Path]:
     """Return mount points at or below the directory, in the order of mounting."""
-    kept = (each.mount_point for each in mounts())
+    kept = (mount.mount_point for mount in mounts())
     return [place for place in kept if directory in (place, *place.parents)]
 
 

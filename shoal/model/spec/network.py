@@ -49,7 +49,7 @@ class IPAM(SwarmJSON, frozen=True, kw_only=True):
 
 
 class NetworkReference(SwarmJSON, frozen=True, kw_only=True):
-    """A network by its name."""
+    """A reference to a network by name."""
 
     network: str = always("")
 
@@ -74,7 +74,7 @@ class NetworkSpec(SwarmJSON, frozen=True, kw_only=True):
 
 
 def with_ipv6_option(spec: NetworkSpec) -> NetworkSpec:
-    """Return the spec with IPv6 enabled if the driver option asks for it, not the field."""
+    """Return the spec with `enable_ipv6` set if a driver option enables IPv6."""
     option = spec.options.get(ENABLE_IPV6, "")
     if spec.enable_ipv6 or option not in TRUE:
         return spec
@@ -102,5 +102,5 @@ def is_encrypted(spec: NetworkSpec) -> bool:
 
 
 def mtu_of(spec: NetworkSpec) -> int:
-    """Return the MTU that the user set; 0 means what the underlay allows."""
+    """Return the user-defined MTU; 0 means the largest that the underlay allows."""
     return int(spec.options.get(MTU, "0") or 0)

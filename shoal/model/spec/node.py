@@ -6,7 +6,7 @@ from shoal.model.formats.json_names import SwarmJSON, always
 
 
 class NodeSpec(SwarmJSON, frozen=True, kw_only=True):
-    """Role and availability that the user wants. The actual role may change later."""
+    """The desired role and availability of a node. The actual role may lag behind."""
 
     name: str = ""
     labels: Mapping[str, str] = always({})

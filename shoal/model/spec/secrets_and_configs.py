@@ -1,4 +1,4 @@
-"""The spec of a secret or config; here both are called payloads."""
+"""The spec of a secret or config; the code calls both payloads."""
 
 from collections.abc import Mapping
 
@@ -25,5 +25,5 @@ class PayloadSpec(SwarmJSON, frozen=True, kw_only=True):
 
 
 def templating_of(spec: PayloadSpec) -> str:
-    """Return the name of the template driver; empty if the data is no template."""
+    """Return the name of the template driver; empty if the data is not a template."""
     return spec.templating.name if spec.templating is not None else ""

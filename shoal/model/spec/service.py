@@ -30,7 +30,7 @@ class GlobalJob(SwarmJSON, frozen=True, kw_only=True):
 
 
 class ServiceMode(SwarmJSON, frozen=True, kw_only=True):
-    """Only one may be set; none means replicated."""
+    """A service's mode. At most one field is set; none means replicated."""
 
     replicated: Replicated | None = None
     global_: Global | None = field(name="Global", default=None)

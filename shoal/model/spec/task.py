@@ -1,8 +1,8 @@
-"""The template that a service's tasks are made from: the TaskTemplate of a ServiceSpec.
+"""The TaskTemplate of a ServiceSpec, from which a service's tasks are created.
 
 Durations are nanoseconds, memory is bytes, CPU is billionths of a CPU (`NanoCPUs`).
-Enumerations are plain strings here: `shoal.model.validate` refuses invalid ones with a sentence
-that names the field, which the JSON decoder could not.
+Enumerations are plain strings here, so that `shoal.model.validate` can name the field in its
+error, which the JSON decoder cannot.
 """
 
 from collections.abc import Mapping
@@ -34,14 +34,14 @@ class SELinuxContext(SwarmJSON, frozen=True, kw_only=True):
 
 
 class SeccompOpts(SwarmJSON, frozen=True, kw_only=True):
-    """Mode `default`, `unconfined` or `custom`; only the last has a profile."""
+    """Seccomp options: mode `default`, `unconfined` or `custom` (with a profile)."""
 
     mode: str = ""
     profile: bytes = b""
 
 
 class AppArmorOpts(SwarmJSON, frozen=True, kw_only=True):
-    """Mode `default` or `disabled`."""
+    """AppArmor options: mode `default` or `disabled`."""
 
     mode: str = ""
 
@@ -55,7 +55,7 @@ class DNSConfig(SwarmJSON, frozen=True, kw_only=True):
 
 
 class ReferenceFile(SwarmJSON, frozen=True, kw_only=True):
-    """The file that a secret or config becomes. `Mode` is a plain number, e.g. 292 for 0444."""
+    """The file for a secret or config. `Mode` is decimal, e.g. 292 for 0444."""
 
     name: str = always("")
     uid: str = always("")
@@ -143,7 +143,7 @@ class GenericResource(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Limit(SwarmJSON, frozen=True, kw_only=True):
-    """The most that one task may use; 0 means no limit."""
+    """The resource limits of one task; 0 means no limit."""
 
     nano_cpus: int = 0
     memory_bytes: int = 0
@@ -151,7 +151,7 @@ class Limit(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Resources(SwarmJSON, frozen=True, kw_only=True):
-    """What one task reserves, or what a node has."""
+    """The resources that a task reserves, or that a node has."""
 
     nano_cpus: int = 0
     memory_bytes: int = 0
@@ -168,7 +168,7 @@ class ResourceRequirements(SwarmJSON, frozen=True, kw_only=True):
 
 
 class RestartPolicy(SwarmJSON, frozen=True, kw_only=True):
-    """Defaults: condition any, delay 5 s, no maximum of attempts, no window."""
+    """A restart policy. Defaults: condition any, delay 5 s, unlimited attempts, no window."""
 
     condition: str = ""
     delay: int | None = None

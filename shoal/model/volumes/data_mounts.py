@@ -9,7 +9,7 @@ from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 
 _SYSTEM_DIRECTORIES = ("/", "/etc/", "/tmp/", "/usr/", "/var/", "/var/log/")  # noqa: S108
-"""What lies below them may be an app's data, such as /etc/letsencrypt."""
+"""These are not data, but paths below them may be, such as /etc/letsencrypt."""
 _IN_ETC = """
     ca-certificates group hostname hosts localtime machine-id os-release passwd pki resolv.conf
     shadow ssl/certs timezone
@@ -61,8 +61,8 @@ def data_mounts(
 ) -> dict[str, Storage]:
     """Return the writable storage of a service by container path; with `read_only`, all of it.
 
-    Anonymous volumes count only at the `adopted` paths, where each task passes them on.
-    There is none if `shoal.volumes.pin=false` declares the data expendable.
+    Anonymous volumes are included only at the `adopted` paths, where each task passes them on.
+    The result is empty if `shoal.volumes.pin=false` declares the data expendable.
     """
     container = spec.task_template.container_spec
     if container is None or not is_on(spec.labels, PIN_VOLUMES, default=True):

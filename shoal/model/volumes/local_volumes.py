@@ -1,8 +1,8 @@
 """The volumes of a service whose data is on one host's disk. Pure.
 
-Tasks with such a volume stay on the host that has it
-(`manager.orchestration.scheduler.volume_hosts`), and update stop-first, so that two versions
-use the same files at once only if the user allows it.
+Tasks with such a volume are pinned to the node that has it
+(`manager.orchestration.scheduler.volume_hosts`) and update stop-first, so that two versions
+share files only if the user allows it.
 """
 
 import re
@@ -28,10 +28,10 @@ IsShared = Callable[[str], bool]
 
 
 def local_volumes(spec: ServiceSpec, is_shared: IsShared = lambda _: True) -> tuple[str, ...]:
-    """Return the names of the volumes that tie a service to hosts, with their placeholders.
+    """Return the names, with placeholders, of the volumes that pin a service to nodes.
 
-    There are none if the label `shoal.volumes.pin` is false. Volumes of plugins count only for
-    a caller who knows their scopes.
+    There are none if the label `shoal.volumes.pin` is false. Plugin volumes are included only
+    if `is_shared` reports a local scope.
     """
     return _names(spec.task_template, spec.labels, is_shared)
 
@@ -39,21 +39,23 @@ def local_volumes(spec: ServiceSpec, is_shared: IsShared = lambda _: True) -> tu
 def volumes_of_task(
     task: Task, current: ServiceSpec, is_shared: IsShared = lambda _: True
 ) -> tuple[str, ...]:
-    """Return a task's local volumes; `current` is the spec of its service, whose labels count.
+    """Return a task's local volumes, using the labels of the `current` service spec.
 
-    Placeholders are replaced, except those for the node, which is yet to be chosen.
+    Placeholders are expanded, except the node's, which is not chosen yet.
     """
     names = _names(task.spec, current.labels, is_shared)
     if not names:
         return ()
     context = _context(task.service_id, task.service_spec, str(task.slot or task.node_id))
-    return tuple(filter(None, (expand(each, context) for each in names)))
+    return tuple(filter(None, (expand(name, context) for name in names)))
 
 
 def volumes_of_slot(service: Service, slot: int, is_shared: IsShared) -> dict[str, str]:
-    """Return the sources of a service's local volumes, by the names of `volumes_of_task`."""
+    """Map the expanded names of a slot's local volumes to their mount sources."""
     context = _context(service.id, service.spec, str(slot))
-    return {expand(each, context): each for each in local_volumes(service.spec, is_shared)}
+    return {
+        expand(source, context): source for source in local_volumes(service.spec, is_shared)
+    }
 
 
 def _context(service_id: str, spec: ServiceSpec, slot: str) -> Context:
@@ -76,7 +78,7 @@ def volume_mounts(spec: ServiceSpec) -> list[Mount]:
 
 
 def may_be_same(one: str, other: str) -> bool:
-    """Whether two names of volumes can be equal, whatever their placeholders stand for."""
+    """Whether two volume names can be equal for some values of their placeholders."""
     if not other or "{{" not in one + other:
         return one == other
     starts = zip(*(name.partition("{{")[0] for name in (one, other)), strict=False)
@@ -90,10 +92,10 @@ def is_named_by_node(volume: str) -> bool:
 
 
 def is_on_local_disk(driver: str, options: Mapping[str, str]) -> bool:
-    """Whether a volume with this driver and these options keeps data that only its host has.
+    """Whether a volume with this driver and options stores its data on the local disk.
 
-    It is for drivers of the scope `local`. Plugins for file servers, rclone's for example, have
-    that scope too, because each host keeps its own list of volumes: their names show it.
+    For drivers with the scope `local`. Network storage plugins such as rclone have that scope
+    too, because each host keeps its own volume list; they are recognized by name.
     """
     kind = options.get("type", "").lower().removeprefix("fuse.")
     words = re.split(r"[-_.]", driver.lower().rpartition("/")[2].partition(":")[0])
@@ -101,7 +103,7 @@ def is_on_local_disk(driver: str, options: Mapping[str, str]) -> bool:
 
 
 def is_network_filesystem(filesystem: str) -> bool:
-    """Whether a mount's type, such as `nfs4` or `fuse.sshfs`, is that of a file server."""
+    """Whether a mount type, such as `nfs4` or `fuse.sshfs`, is a network file system."""
     return filesystem.removeprefix("fuse.") in (
         *_ON_SERVERS,
         "afs",
@@ -112,10 +114,10 @@ def is_network_filesystem(filesystem: str) -> bool:
 
 
 def volume_warnings(spec: ServiceSpec) -> list[str]:
-    """Return a sentence for each setting that has no effect because of a local volume."""
+    """Return a warning for each setting that has no effect because of a local volume."""
     if not (volumes := local_volumes(spec)):
         return []
-    orders = [each.order for each in (spec.update_config, spec.rollback_config) if each]
+    orders = [config.order for config in (spec.update_config, spec.rollback_config) if config]
     overlaps = shoal_labels.is_on(spec.labels, shoal_labels.OVERLAP)
     cause = f"has no effect: tasks with the local volume {volumes[0]} stay on their host"
     unpin = f"if its data may be lost, set the label {shoal_labels.PIN_VOLUMES}=false"
@@ -139,14 +141,16 @@ def _names(
     if not shoal_labels.is_on(labels, shoal_labels.PIN_VOLUMES, default=True):
         return ()
     return tuple(
-        dict.fromkeys(each.source for each in container.mounts if _is_local(each, is_shared))
+        dict.fromkeys(mount.source for mount in container.mounts if _is_local(mount, is_shared))
     )
 
 
 def _is_local(mount: Mount, is_shared: IsShared) -> bool:
     if mount.type != "volume" or not mount.source:
         return False
-    if "{{" in mount.source and any(each in mount.source for each in _NEW_FOR_EACH_TASK):
+    if "{{" in mount.source and any(
+        placeholder in mount.source for placeholder in _NEW_FOR_EACH_TASK
+    ):
         return False
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
     if driver is not None and is_volume_plugin(driver.name) and is_shared(driver.name):

@@ -1,4 +1,4 @@
-"""What managers store about the hosts that have local volumes."""
+"""The managers' records of which nodes have which local volumes."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -10,7 +10,7 @@ from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import KeyedObject
 
 MAX_REPORTED = 1000
-"""A host reports so many volumes at most, the newest ones."""
+"""A node reports at most this many volumes, the newest ones."""
 
 
 class VolumeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
@@ -32,11 +32,11 @@ class TaskVolumes(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class VolumeDetails(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """What agents report since version 0.3.
+    """Additional volume details that agents report since version 0.3.
 
     Attributes:
         host_mounts: the volumes that are a directory or a device of the host.
-        tasks: the tasks of apps that have not ended, if they have or had anonymous volumes.
+        tasks: live tasks of apps that have or had anonymous volumes.
     """
 
     host_mounts: tuple[str, ...] = ()
@@ -50,26 +50,27 @@ class HostVolumes(VolumeReport, frozen=True, kw_only=True, gc=False):
 
 
 class NodeVolumeDetails(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """Under the node's id. `details` is None if the agent sends none."""
+    """A node's volume details, keyed by node ID. `details` is None if the agent sends none."""
 
     table = "node-volume-details"
     details: VolumeDetails | None = None
 
 
 class NodeVolumes(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """A node's last report, under the node's id. Agents of earlier versions send none."""
+    """A node's last volume report, keyed by node ID. Older agents send none."""
 
     table = "node-volumes"
     report: VolumeReport = VolumeReport()
 
 
 class VolumeClaim(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The host on which a slot has last used a volume.
+    """The node on which a slot last used a volume.
 
     Attributes:
-        service: its name, so that the claim also holds for a service that is created again.
+        service: its name, so that the claim also applies to a recreated service.
         hostname: to name the node after its removal.
-        task_created_at: of the task that used it; an older task does not change the claim.
+        task_created_at: the creation time of the task that used it; an older task does not
+            change the claim.
     """
 
     table = "volume-claim"
@@ -82,9 +83,9 @@ class VolumeClaim(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class AnonymousVolumes(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The anonymous volumes that a service's next task adopts, under the service's id.
+    """The anonymous volumes that a service's next task adopts, keyed by service ID.
 
-    `names` are by path in the container.
+    `names` is keyed by container path.
     """
 
     table = "anonymous-volumes"
@@ -97,10 +98,10 @@ class OutdatedCopy(KeyedObject, frozen=True, kw_only=True, gc=False):
     """A volume that a service has left behind on a node; its name is `<node>/<volume>`.
 
     Attributes:
-        moved_to: the service's new host. Empty while the slot has abandoned the volume but not
+        moved_to: the service's new node. Empty while the slot has abandoned the volume but not
             started elsewhere: until then the copy is still the newest.
-        path: where the service mounted it, if it is an anonymous volume whose data the service
-            has not taken along.
+        path: the mount path, if it is an anonymous volume whose data was not moved with the
+            service.
     """
 
     table = "outdated-volume"
