@@ -24,7 +24,11 @@ def restore_target(view: View, volume: str, me: NodeID) -> RestoreTarget:
     with_others = {c.node_id for name in names for c in view.all_keyed(VolumeClaim, name)}
 
     def excluded_by(node: Node) -> list[str]:
-        return [each.spec.name for each in services if not meets_constraints(each.spec, node)]
+        return [
+            service.spec.name
+            for service in services
+            if not meets_constraints(service.spec, node)
+        ]
 
     def rank(node: Node) -> tuple[int | bool, ...]:
         return (
@@ -36,12 +40,16 @@ def restore_target(view: View, volume: str, me: NodeID) -> RestoreTarget:
             node.id != me,
         )
 
-    node = min((each for each in view.nodes() if each.is_connected), key=rank, default=None)
+    node = min(
+        (candidate for candidate in view.nodes() if candidate.is_connected),
+        key=rank,
+        default=None,
+    )
     if node is None:
         raise FailedPrecondition(f"no node is up on which volume {volume} could be restored")
     obstacle = ""
     if excluded := excluded_by(node):
         obstacle = f"the constraints of service {excluded[0]} rule out that node: change them"
     elif services and not accepts_new_tasks(node):
-        obstacle = "that node takes no tasks: set its availability to active"
+        obstacle = "that node accepts no tasks: set its availability to active"
     return RestoreTarget(node_id=node.id, hostname=name_of(node), obstacle=obstacle)

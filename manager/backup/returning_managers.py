@@ -1,7 +1,8 @@
-"""Promotes the managers that have outlived a restore, while this manager is the leader.
+"""On the leader, promotes the managers that survived a restore.
 
-One that is promoted too early would go on with its old store. An agent that gets a worker's
-certificate deletes the store before it starts a manager again, so that certificate is the sign.
+A manager promoted too early would continue with its old store. An agent that gets a worker
+certificate deletes the store before it starts a manager again, so that certificate shows that
+promotion is safe.
 """
 
 from contextlib import closing
@@ -27,7 +28,7 @@ _RETRY_SECONDS = 0.5
 
 
 class ReturningManagers:
-    """Looks at the certificates of returning managers that have a session."""
+    """Checks the certificates of connected returning managers."""
 
     def __init__(
         self, memory: Memory, commit: Commit, agents: AgentConnector, clock: Clock

@@ -1,4 +1,4 @@
-"""Users' changes of the backup schedule."""
+"""Sets, removes and triggers the backup schedule."""
 
 from datetime import datetime
 
@@ -18,7 +18,7 @@ _MAX_REQUEST_BYTES = 512 << 10
 
 
 def set_schedule(view: View, request: ScheduleRequest, sealer: Sealer, now: datetime) -> Group:
-    """The first backup is due at once, so that a wrong destination shows now."""
+    """Store a schedule. The first backup is due now, to reveal a bad destination."""
     _check(request, now)
     identity = BackupSchedule.id_for(SCHEDULED)
     sealed = sealer.seal(msgspec.json.encode(request.credentials), identity)

@@ -1,4 +1,4 @@
-"""An etcd for the time of one verification: in a directory of its own, and without a port."""
+"""A temporary etcd for one verification, in its own directory and without a TCP port."""
 
 import asyncio
 import fcntl
@@ -62,7 +62,7 @@ def _prepare(directory: Path, log: BinaryIO) -> None:
 def _command(config: HostConfig) -> tuple[str, ...]:
     client, peer = f"unix://{SOCKET_NAME}", "unix://localhost:2380"
     return (
-        *("setpriv", "--pdeathsig", "KILL"),  # it must not outlive a manager that is killed
+        *("setpriv", "--pdeathsig", "KILL"),  # it must not outlive a killed manager
         choose_etcd(config).path,
         "--name=scratch",
         "--data-dir=data",

@@ -1,7 +1,7 @@
-"""The content of a backup: all lasting keys of the store at one revision, and the data key.
+"""A backup's content: all persistent keys of the store at one revision, and the data key.
 
-Keys are copied as they are, so a backup also has the kinds that this version does not know.
-The format is gzip of JSON lines: a `Header`, then a `Record` for each key.
+Keys are copied unchanged, so a backup includes kinds that this version does not know. The
+format is gzipped JSON lines: a `Header`, then a `Record` for each key.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ _NOT_A_BACKUP = "this is not a backup of a cluster"
 
 
 class Header(msgspec.Struct, frozen=True, kw_only=True):
-    """The first line."""
+    """The first line of a snapshot."""
 
     format: int
     release: str
@@ -49,7 +49,7 @@ class Record(msgspec.Struct, frozen=True, gc=False):
 
 
 class Snapshot(msgspec.Struct, frozen=True):
-    """A backup that was read; `memory` has the objects of its records."""
+    """A parsed backup; `memory` has the objects of its records."""
 
     header: Header
     records: Sequence[Record]
@@ -70,7 +70,7 @@ class Snapshot(msgspec.Struct, frozen=True):
 
 async def take_snapshot(kv: KV, data_key: bytes, now: datetime) -> AsyncIterator[bytes]:
     """Yield a snapshot of the store."""
-    # Everything is read first: history is kept only for as long as plain reading takes.
+    # Read everything first: the store's history does not last long enough for slow streaming.
     lines = deque[Header | Record](await stored_records(kv))
     lines.appendleft(
         Header(format=FORMAT, release=__version__, taken_at=now, data_key=data_key)
@@ -87,13 +87,15 @@ async def take_snapshot(kv: KV, data_key: bytes, now: datetime) -> AsyncIterator
 async def stored_records(kv: KV) -> list[Record]:
     for _ in range(_READINGS):
         with suppress(Compacted):
-            return [one async for page in pages(kv, Prefix(b"")) for one in _lasting(page.kvs)]
+            return [
+                record async for page in pages(kv, Prefix(b"")) for record in _lasting(page.kvs)
+            ]
     raise Unavailable("the store is compacted faster than this manager reads it: try again")
 
 
 def _lasting(stored: Iterable[KeyValue]) -> Iterator[Record]:
-    """Leave out keys with a lease: sessions, the leader and the like belong to processes."""
-    return (Record(one.key.decode(), one.value) for one in stored if not one.lease)
+    """Skip leased keys, such as sessions and the leader: they belong to processes."""
+    return (Record(entry.key.decode(), entry.value) for entry in stored if not entry.lease)
 
 
 async def read_snapshot(chunks: AsyncIterable[bytes], quota: int) -> Snapshot:
@@ -102,7 +104,7 @@ async def read_snapshot(chunks: AsyncIterable[bytes], quota: int) -> Snapshot:
     records, size = [], 0
     try:
         header = msgspec.json.decode(await anext(lines, b""), type=Header)
-        needs_release = f"install Shoal {header.release}, which has taken the backup"
+        needs_release = f"install Shoal {header.release}, which created the backup"
         if header.format != FORMAT:
             raise InvalidArgument(f"the backup has format {header.format}: {needs_release}")
         async for line in lines:
@@ -139,9 +141,13 @@ async def _lines(chunks: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
 
 
 async def memory_of(records: Iterable[Record]) -> Memory:
-    """Return the objects of records that are sorted by key, which has specs before tasks."""
+    """Load records into memory. They are sorted by key, so specs precede tasks."""
     memory = Memory()
-    entries = (Entry(one.key, one.value, 1) for one in records if one.key.startswith(keys.ROOT))
+    entries = (
+        Entry(record.key, record.value, 1)
+        for record in records
+        if record.key.startswith(keys.ROOT)
+    )
     while batch := list(islice(entries, _KEYS_AT_ONCE)):
         memory.apply(batch, 1)
         await asyncio.sleep(0)  # let other requests run
@@ -149,7 +155,7 @@ async def memory_of(records: Iterable[Record]) -> Memory:
 
 
 async def write_records(kv: KV, records: Iterable[Record]) -> None:
-    """Fill a store that nobody uses yet."""
+    """Write records into a store that is not in use yet."""
     batch: list[Put] = []
     size = 0
     for record in records:

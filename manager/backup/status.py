@@ -1,4 +1,4 @@
-"""When a backup is due, and what to say if it is overdue. Pure."""
+"""Computes when a backup is due, and whether it is overdue. Pure."""
 
 from datetime import datetime, timedelta
 
@@ -13,7 +13,7 @@ GRACE = timedelta(minutes=5)
 
 
 def due_at(view: View, schedule: BackupSchedule) -> datetime:
-    """Return when the leader takes the next backup: at once after a change of the CA."""
+    """Return when the next backup is due: immediately after a CA rotation."""
     cluster, last = view.cluster(), view.keyed(LastBackup, SCHEDULED)
     if cluster is not None and last is not None and last.root_ca != cluster.root_ca:
         return min(schedule.due_at, cluster.updated_at)
@@ -21,7 +21,7 @@ def due_at(view: View, schedule: BackupSchedule) -> datetime:
 
 
 def overdue(view: View, now: datetime) -> str:
-    """Return a sentence if a backup is overdue, otherwise ""."""
+    """Return a warning if a backup is overdue, otherwise ""."""
     cluster, last = view.cluster(), _newest(view)
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is not None:
         due = due_at(view, schedule)
@@ -31,8 +31,8 @@ def overdue(view: View, now: datetime) -> str:
         return f"the backup of {due:%Y-%m-%d %H:%M} UTC is overdue: {why}"
     if cluster is not None and last is not None and last.root_ca != cluster.root_ca:
         return (
-            "a new backup is due: the CA has changed, and hosts would not follow a cluster"
-            " that is restored from an earlier one"
+            "a new backup is due: the CA has changed, and nodes would not reconnect to a"
+            " cluster restored from an earlier backup"
         )
     return ""
 

@@ -1,4 +1,4 @@
-"""`shoal backup verify`: restores a backup into a scratch member, and compares."""
+"""`shoal backup verify`: restores a backup into a temporary etcd and compares it."""
 
 import asyncio
 from collections.abc import AsyncIterable
@@ -41,7 +41,7 @@ async def verify(
 
 
 async def checked_snapshot(config: HostConfig, chunks: AsyncIterable[bytes]) -> Snapshot:
-    """Read a snapshot whose data key opens its CA, secrets and registry logins."""
+    """Read a snapshot, and check that its data key decrypts all sealed values."""
     snapshot = await read_snapshot(chunks, parse_size(config.store_quota))
     newest = await asyncio.to_thread(newest_format, config)
     check_format(__version__, newest, snapshot.memory.format)
@@ -63,7 +63,7 @@ def _open_sealed_values(snapshot: Snapshot) -> None:
 
 
 def differences(backup: View, running: View) -> tuple[str, ...]:
-    """Say what users have created, changed and removed since the backup."""
+    """List the objects created, changed or removed since the backup."""
     before, now = _definitions(backup), _definitions(running)
     return tuple(
         f"{name}: "
@@ -77,9 +77,12 @@ def _definitions(view: View) -> dict[str, object]:
     cluster = view.cluster()
     return {
         "cluster settings": cluster.spec if cluster is not None else None,
-        **{f"node {one.hostname or one.id}": (one.id, one.spec) for one in view.nodes()},
-        **{f"service {one.spec.name}": (one.id, one.spec) for one in view.services()},
-        **{f"network {one.name}": one.id for one in visible_networks(view)},
-        **{f"secret {one.name}": one.id for one in visible_payloads(view.secrets())},
-        **{f"config {one.name}": one.id for one in visible_payloads(view.configs())},
+        **{f"node {node.hostname or node.id}": (node.id, node.spec) for node in view.nodes()},
+        **{
+            f"service {service.spec.name}": (service.id, service.spec)
+            for service in view.services()
+        },
+        **{f"network {network.name}": network.id for network in visible_networks(view)},
+        **{f"secret {secret.name}": secret.id for secret in visible_payloads(view.secrets())},
+        **{f"config {config.name}": config.id for config in visible_payloads(view.configs())},
     }

@@ -1,4 +1,4 @@
-"""Begins and ends holds on volumes; at the end, claims follow the data. Pure."""
+"""Starts and finishes volume holds, and moves claims along with the data. Pure."""
 
 from collections.abc import Iterator
 from datetime import datetime
@@ -72,7 +72,7 @@ def _anonymous_volumes(view: View, claims: list[VolumeClaim]) -> tuple[str, ...]
 
 
 def _is_starting(task: Task) -> bool:
-    """Whether its agent works on it. A crash loop's tasks are held for the restart delay."""
+    """Whether an agent is starting the task, rather than holding it in a crash loop."""
     is_worked_on = TaskState.PREPARING <= task.status.state <= TaskState.STARTING
     return is_worked_on and task.desired_state > TaskState.READY and not task.status.err
 
@@ -103,12 +103,14 @@ def _pending(view: View, claims: list[VolumeClaim]) -> list[Task]:
 
 
 def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> VolumeHold:
-    """Refuse now what would leave a service without its data later."""
+    """Create a hold, refusing any that would leave a service without its data."""
     volumes = request.volumes
-    if not 0 < len(volumes) <= MAX_VOLUMES or not all(0 < len(one) < 256 for one in volumes):
+    if not 0 < len(volumes) <= MAX_VOLUMES or not all(
+        0 < len(volume) < 256 for volume in volumes
+    ):
         raise InvalidArgument(f"name 1 to {MAX_VOLUMES} volumes", field="Volumes")
     source, target = (
-        find_node(view, one) if one else None for one in (request.source, request.target)
+        find_node(view, node) if node else None for node in (request.source, request.target)
     )
     if source is target:
         raise InvalidArgument("source and target must be different hosts", field="Target")
@@ -139,8 +141,8 @@ def _check_source(view: View, volumes: tuple[str, ...], source: Node, target: No
         pinned |= anonymous_volumes(view, task, source.id)
         if not task.slot or mounted_volumes(view, task, source.id) & {*volumes} - pinned:
             raise FailedPrecondition(
-                f"service {service} cannot follow: it is global, has shoal.volumes.pin=false,"
-                " or names the volume after its node. Stop it first"
+                f"service {service} cannot move with it: it is global, has"
+                " shoal.volumes.pin=false, or names the volume after its node. Stop it first"
             )
         pinned |= _volumes_of_linked_tasks(view, task, source.id)
         _check_host_paths(view, task, target)
@@ -164,7 +166,7 @@ def _volumes_of_linked_tasks(view: View, task: Task, node: NodeID) -> set[str]:
 
 
 def _check_host_paths(view: View, task: Task, target: Node) -> None:
-    """A task that waits already loses nothing if its volumes move first."""
+    """Refuse to move a task pinned by a host path, unless it is already waiting."""
     spec = current_spec(view, task)
     for pin in pins_of(view, spec) if task.wanted and task.node_id is not None else ():
         if pinned_node(view, spec, pin) != target.id:
@@ -206,9 +208,7 @@ def _check_target(view: View, volumes: tuple[str, ...], source: Node, target: No
 def find_hold(view: View, name: str) -> VolumeHold:
     hold = view.keyed(VolumeHold, name)
     if hold is None:
-        raise NotFound(
-            "the hold on the volume has expired, and its services run where they did"
-        )
+        raise NotFound("the hold on the volume has expired, and its services have not moved")
     return hold
 
 
@@ -219,7 +219,7 @@ def status_of(view: View, hold: VolumeHold) -> HoldStatus:
 
 
 def stopped_hold(view: View, name: str) -> VolumeHold:
-    """Return a hold under which the volumes may be copied."""
+    """Return a hold whose tasks have all stopped, so its volumes can be copied."""
     hold = find_hold(view, name)
     if not hold.stopped or any(users_of(view, hold.volumes, node) for node in hold.nodes):
         raise FailedPrecondition(f"tasks still use volume {', '.join(hold.volumes)}")
@@ -231,20 +231,20 @@ def stopped_hold(view: View, name: str) -> VolumeHold:
 
 
 def finish(view: View, hold: VolumeHold, now: datetime) -> Group:
-    """End a hold, and lead the slots that belong to the copied data to its target."""
+    """Finish a hold, and move the claims of the copied volumes to its target."""
     target = view.node(hold.target) if hold.target is not None else None
     if target is None:
         return Group((Delete(hold),), "volume read")
     source = hold.source or _lost_host(view, hold)
     claims = _claims(view, hold.volumes, source)
     moved = (
-        Update(replace(one, node_id=target.id, hostname=name_of(target))) for one in claims
+        Update(replace(claim, node_id=target.id, hostname=name_of(target))) for claim in claims
     )
     left = (
         c for claim in claims for c in outdated_copies.left_behind(claim, name_of(target), now)
     )
     anonymous = list(_anonymous_names(view, hold, target))
-    # A task on a node that is down would run on with the old copy when the node returns.
+    # A task on a down node would keep running with the old copy when the node returns.
     stale = {task.id: task for task in users_of(view, hold.volumes, source)} if source else {}
     stale |= {t.id: t for service, _ in anonymous for t in view.tasks_of_service(service.id)}
     changes = (
@@ -265,7 +265,7 @@ def finish(view: View, hold: VolumeHold, now: datetime) -> Group:
 def _anonymous_names(
     view: View, hold: VolumeHold, target: Node
 ) -> Iterator[tuple[Service, dict[str, str]]]:
-    """Yield the anonymous volumes that services get: moved ones, or those they left earlier."""
+    """Yield each service's anonymous volumes on the target: moved or left earlier."""
     copies = outdated_copies.records_of(view, target.id, hold.volumes)
     for service in view.services():
         names = {c.path: c.volume for c in copies if c.path and c.service == service.spec.name}
@@ -287,7 +287,10 @@ def _stop(task: Task, now: datetime) -> Change:
 
 
 def _lost_host(view: View, hold: VolumeHold) -> NodeID | None:
-    """Return the host whose volume a restore replaces, unless the target has its own users."""
+    """Return the lost node whose volume a restore replaces, if any.
+
+    None if the target has its own claims.
+    """
     claims = [claim for claim in view.all_keyed(VolumeClaim) if claim.volume in hold.volumes]
     if any(claim.node_id == hold.target for claim in claims):
         return None

@@ -1,4 +1,4 @@
-"""Where the services' volumes are after a restore, and which copies are outdated. Pure."""
+"""Locates the services' volumes after a restore, and finds outdated copies. Pure."""
 
 from collections.abc import Iterator
 from datetime import datetime
@@ -19,9 +19,9 @@ from shoal.model.volumes.locations import NodeVolumes, OutdatedCopy, VolumeClaim
 
 
 def follow_moves(view: View, states: States, now: datetime) -> Iterator[Change]:
-    """Move the claims that a host has been assigned later than the backup's node has.
+    """Move claims to nodes whose assignments are newer than the backup's node's.
 
-    That node may have been down since the move, so its copy has no mark.
+    The backup's node may have been down since the move, so its copy is not marked outdated.
     """
     copies: list[OutdatedCopy] = []
     outdated = outdated_copies(view)
@@ -31,13 +31,13 @@ def follow_moves(view: View, states: States, now: datetime) -> Iterator[Change]:
             for node, state in states.items()
             if claim.volume in state.volumes
             and any(
-                (each.service, each.slot, each.name)
+                (claimed.service, claimed.slot, claimed.name)
                 == (claim.service, claim.slot, claim.volume)
-                for each in state.assignments.volumes.claimed
+                for claimed in state.assignments.volumes.claimed
             )
         ]
         node = max(claimants, key=lambda each: states[each].stamp, default=claim.node_id)
-        # A host that was down during a move before the backup still has its old assignments.
+        # A node that was down during a move before the backup still has its old assignments.
         is_known_old = (node, claim.volume) in outdated and claim.node_id not in claimants
         if node != claim.node_id and not is_known_old:
             hostname = states[node].report.description.hostname
@@ -47,7 +47,7 @@ def follow_moves(view: View, states: States, now: datetime) -> Iterator[Change]:
 
 
 def record_marks(view: View, states: States, now: datetime) -> Iterator[Change]:
-    """Record the copies that hosts have marked since the backup."""
+    """Record the copies that nodes have marked outdated since the backup."""
     copies = (
         OutdatedCopy(
             id=OutdatedCopy.id_for(copy_name(node, mark.name)),
@@ -65,7 +65,10 @@ def record_marks(view: View, states: States, now: datetime) -> Iterator[Change]:
 
 
 def correct_claims(view: View, me: NodeID, states: States) -> Iterator[Change]:
-    """Lead claims to their data, which may have moved; a node's id comes without its disk."""
+    """Point claims at the nodes that have their data.
+
+    The data may have moved, and a node ID may be reused without its disk.
+    """
     claims, outdated = view.all_keyed(VolumeClaim), outdated_copies(view)
     taken = {(claim.volume, claim.node_id) for claim in claims}
     for claim in claims:
@@ -79,7 +82,7 @@ def correct_claims(view: View, me: NodeID, states: States) -> Iterator[Change]:
         is_bare = claim.node_id == me and not states[me].assignments.tasks
         if claimed is not None and claim.volume in claimed.volumes:
             continue
-        if claimed is None or is_bare:  # its disk is not seen: others may have a stale copy
+        if claimed is None or is_bare:  # its disk is unknown: other nodes may have a stale copy
             hosts = {node: name for node, name in hosts.items() if name == claim.hostname}
         if len(hosts) == 1:
             node, hostname = hosts.popitem()
@@ -89,7 +92,7 @@ def correct_claims(view: View, me: NodeID, states: States) -> Iterator[Change]:
 
 
 def correct_volume_reports(view: View, states: States) -> Iterator[Change]:
-    """Forget volumes that are gone: the scheduler runs before the hosts report again."""
+    """Drop missing volumes from reports: scheduling runs before nodes report again."""
     for node, state in states.items():
         if (known := view.keyed(NodeVolumes, node)) is not None:
             kept = [name for name in known.report.local if name in state.volumes]
@@ -98,5 +101,5 @@ def correct_volume_reports(view: View, states: States) -> Iterator[Change]:
 
 
 def lost_disk(node: NodeID) -> NodeID:
-    """Return an id that no node has, which counts as a removed host."""
+    """Return an unused node ID, which is treated as a removed node."""
     return NodeID(f"{node}-lost")

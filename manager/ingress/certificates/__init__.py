@@ -1,1 +1,1 @@
-"""Certificates for the ingress: who signs which name (docs/design/certificates.md)."""
+"""Issues and renews certificates for the ingress (docs/design/certificates.md)."""

@@ -1,7 +1,7 @@
 """The cluster's account with an ACME authority, which all orders share.
 
-Its key is stored before the authority sees it, so a leader that is lost while it registers
-leaves no second account.
+Its key is stored before the authority sees it, so losing the leader during registration does
+not create a second account.
 """
 
 import asyncio
@@ -30,12 +30,12 @@ class Accounts:
         self._records = records
         self._sealer = sealer
         self._clock = clock
-        # Held across requests: of the orders that begin together, one registers.
+        # Held across requests, so that only one of several concurrent orders registers.
         self._registering = asyncio.Lock()
 
     @asynccontextmanager
     async def client(self, spec: IngressSpec) -> AsyncIterator[AcmeClient]:
-        """Yield a client once the authority has answered."""
+        """Yield a client once the account is registered and the authority responds."""
         directory = directory_of(spec)
         await self._records.write(lambda: self._create(directory))
         account = self._account(directory)

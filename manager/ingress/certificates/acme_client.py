@@ -1,4 +1,4 @@
-"""The requests of ACME (RFC 8555). Their order, and what is stored between, is in `ordering`.
+"""An ACME (RFC 8555) client. `ordering` sequences the requests and stores their state.
 
 certbot's `acme` library does not fit a leader: it blocks a thread that cannot be cancelled when
 the epoch ends, and its errors drop `Retry-After`. Its JOSE library is used for the signatures.
@@ -38,12 +38,12 @@ T = TypeVar("T")
 
 _TIMEOUT = aiohttp.ClientTimeout(total=30)
 _NONCE_TRIES = 10
-# Let's Encrypt's longest limit is per week; a later time is taken for a mistake.
+# Let's Encrypt's longest limit is a week; a later time is treated as a mistake.
 _LONGEST_RETRY_AFTER = timedelta(days=7)
 
 
 class Problem(Struct, frozen=True):
-    """An error as the authority states it."""
+    """An ACME problem document."""
 
     type: str = ""
     detail: str = ""
@@ -71,7 +71,10 @@ class Authorization(Struct, frozen=True):
 
     @property
     def error(self) -> Problem | None:
-        return next((one.error for one in self.challenges if one.error is not None), None)
+        return next(
+            (challenge.error for challenge in self.challenges if challenge.error is not None),
+            None,
+        )
 
 
 class Order(Struct, frozen=True):
@@ -92,7 +95,7 @@ class _Directory(Struct, frozen=True, rename="camel"):
 
 
 class Window(Struct, frozen=True):
-    """The time in which the authority wants a certificate renewed."""
+    """The renewal window that the authority suggests."""
 
     start: Annotated[datetime, msgspec.Meta(tz=True)]
     end: Annotated[datetime, msgspec.Meta(tz=True)]
@@ -122,7 +125,7 @@ class _Response(Struct, frozen=True):
 
 
 class Refused(Exception):
-    """The authority will not do this, however often it is asked; the order is over."""
+    """A permanent rejection by the authority; the order has failed."""
 
     def __init__(self, problem: Problem) -> None:
         kind = f" ({problem.kind})" if problem.kind else ""
@@ -131,7 +134,7 @@ class Refused(Exception):
 
 
 class Busy(Unavailable):
-    """The authority cannot serve before `until`, which is past if it names none."""
+    """A temporary rejection. `until` is the retry time, in the past if none was given."""
 
     def __init__(self, detail: str, until: datetime) -> None:
         super().__init__(f"the authority cannot serve now: {detail}")
@@ -141,11 +144,11 @@ class Busy(Unavailable):
 class AcmeClient:
     """Calls one authority with one account key.
 
-    Methods raise `Refused`, or `Unavailable` if the same request may work later.
+    Methods raise `Refused`, or `Unavailable` if a retry may succeed.
 
     Attributes:
         account_url: set by the caller, or by `register`.
-        retry_after: what the last response asked to wait for; long past if nothing.
+        retry_after: the last response's `Retry-After`; long past if it had none.
     """
 
     def __init__(
@@ -167,7 +170,7 @@ class AcmeClient:
         return self._directory
 
     async def register(self, email: str) -> None:
-        """Create or find the key's account; if its URL is known, change its address."""
+        """Create or find the key's account, or update its email if already known."""
         contact = {"contact": [f"mailto:{email}"] if email else []}
         if self.account_url:
             await self._post(self.account_url, contact)
@@ -184,7 +187,7 @@ class AcmeClient:
         payload = {"identifiers": [{"type": "dns", "value": name}]}
         directory = await self.directory()
         if directory.renewal_info and replaced_chain and (old := ari_id(replaced_chain)):
-            # Refused: an earlier order has named it, or it belongs to another account.
+            # Refused if an earlier order already replaced it, or it belongs to another account.
             with suppress(Refused):
                 replacing = {**payload, "replaces": old}
                 return (await self._post(directory.new_order, replacing)).created()
@@ -205,7 +208,7 @@ class AcmeClient:
         return (await self._post(url, None)).parsed(model)
 
     async def accept(self, challenge: Challenge) -> None:
-        """Ask the authority to look for the response now."""
+        """Ask the authority to validate the challenge now."""
         await self._post(challenge.url, {})
 
     async def finalize(self, order: Order, name: str, key_pem: bytes) -> None:
@@ -229,7 +232,7 @@ class AcmeClient:
         return encode_b64jose(digest)
 
     async def _post(self, url: str, payload: Mapping[str, object] | None) -> _Response:
-        """Send a signed request. Without a payload it only reads."""
+        """Send a signed request; without a payload it is a POST-as-GET."""
         for _ in range(_NONCE_TRIES):
             if not self._nonce:
                 await self._send("HEAD", (await self.directory()).new_nonce)
@@ -300,7 +303,7 @@ def ari_id(chain: str) -> str:
 
 
 def parse_retry_after(header: str, now: datetime) -> datetime:
-    """Return the time that a `Retry-After` means, in seconds or as a date; else `EPOCH`."""
+    """Parse `Retry-After`, in seconds or as a date; return `EPOCH` if invalid."""
     try:
         if header.strip().isdecimal():
             return now + timedelta(

@@ -1,8 +1,8 @@
-"""Requests an HTTP-01 response from the hosts before the authority does.
+"""Checks that the nodes serve an HTTP-01 response before the authority validates it.
 
-Each failure at the authority counts against a limit, so the hosts that the domain resolves to
-must answer first. If it resolves to other addresses (NAT, a load balancer), any host may get
-the request: one must answer, and the others get time to receive the token, but block nothing.
+Each failed validation counts against a rate limit, so the nodes that the domain resolves to
+must respond first. If it resolves to other addresses (NAT, a load balancer), any node may get
+the request: one must respond, and the others get time to receive the token, but do not block.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ Resolve = Callable[[str], Awaitable[set[str]]]
 
 
 class NotAnswered(Exception):
-    """An ingress host does not give the response; the authority has not been asked to look."""
+    """An ingress node does not serve the challenge; validation was not requested."""
 
 
 class _Failure(Struct, frozen=True):
@@ -52,7 +52,7 @@ async def resolve_addresses(name: str) -> set[str]:
 
 
 class ChallengeCheck:
-    """Polls `port` of the hosts that are up, and gives up after `seconds`."""
+    """Polls `port` on the nodes that are up, and times out after `seconds`."""
 
     def __init__(
         self,
@@ -69,9 +69,10 @@ class ChallengeCheck:
     async def wait_until_answered(
         self, name: str, token: str, response: str, *, is_retry: bool = False
     ) -> None:
-        """Return once the authority may be asked; raises `NotAnswered`.
+        """Wait until validation can be requested; raises `NotAnswered`.
 
-        If the domain does not resolve here, every ingress host must answer at the first try.
+        If the domain does not resolve here, every ingress node must respond on the first
+        attempt.
         """
         addresses, loop = await self._resolve(name), asyncio.get_running_loop()
         deadline, needs_all = loop.time() + self._seconds, not (addresses or is_retry)
@@ -111,7 +112,7 @@ class ChallengeCheck:
         return [node for node in up if node in in_dns or self._may_serve(node)]
 
     def _may_serve(self, node: Node) -> bool:
-        """A host that `--node-label` leaves out may give the port to another program."""
+        """A node excluded by `--node-label` may use the port for another program."""
         taken = {(port.protocol, port.port) for port in node.taken_ports}
         return ("tcp", self._port) not in taken or is_chosen(self._view, node)
 
@@ -123,7 +124,7 @@ class ChallengeCheck:
         needs_all: bool,
         is_late: bool,
     ) -> list[str]:
-        """Return the failures that keep the authority from being asked."""
+        """Return the failures that block validation."""
         if not answers or not any(node.addr for node in ingress_nodes(self._view)):
             return ["no ingress host is up"]
         failed = [(node, failure) for node, failure in answers if failure is not None]

@@ -1,7 +1,7 @@
 """The cluster's own CA for the ingress.
 
-It is not the nodes' CA: whoever can deploy chooses the names that it signs, and must not get a
-certificate that nodes trust; and browsers keep trusting it when the nodes' CA is rotated.
+It is separate from the nodes' CA: deployers choose the names that it signs, and must not get a
+certificate that nodes trust. Browsers also keep trusting it when the nodes' CA is rotated.
 """
 
 from datetime import datetime
@@ -16,7 +16,7 @@ from shoal.model.ingress.certificates import Certificate, IngressCA, Source
 
 
 def new_ca(sealer: Sealer, now: datetime) -> IngressCA:
-    """Create the CA. Its name has the time, to tell several clusters apart in a trust store."""
+    """Create the CA. Its name has a timestamp to tell clusters apart in trust stores."""
     authority = IngressAuthority.create(now, f" {now:%Y-%m-%d %H:%M:%S}")
     identity = IngressCA.id_for(CA_NAME)
     return IngressCA(

@@ -1,4 +1,4 @@
-"""What ingress hosts get. It changes only with certificates, orders and the routes' names."""
+"""Builds the certificate data for ingress nodes from certificates, orders and domains."""
 
 from manager.ingress.certificates.inventory import Inventory
 from manager.store.encryption import Sealer
@@ -9,15 +9,19 @@ from shoal.model.ingress.certificates import CertificateDelivery, KeyPair, Sourc
 def certificate_delivery(view: View, sealer: Sealer) -> CertificateDelivery:
     """Return the certificates in use with their keys, and the open HTTP-01 challenges.
 
-    Users' own certificates are always there, for rules like `HostRegexp` that have no name.
+    Custom certificates are always included, for rules such as `HostRegexp` that have no domain.
     """
     inventory = Inventory(view)
     in_use = inventory.in_use()
     return CertificateDelivery(
         certificates=tuple(
-            KeyPair(chain=one.chain, key=sealer.open(one.sealed_key, one.id).decode())
-            for one in inventory.certificates
-            if one.id in in_use or (one.source is Source.OWN and not one.expired)
+            KeyPair(
+                chain=certificate.chain,
+                key=sealer.open(certificate.sealed_key, certificate.id).decode(),
+            )
+            for certificate in inventory.certificates
+            if certificate.id in in_use
+            or (certificate.source is Source.OWN and not certificate.expired)
         ),
         challenges={
             token: response

@@ -15,14 +15,14 @@ _KEPT_OUTPUT = 500
 
 
 def record_name(name: str) -> str:
-    """Return the TXT record's name; a domain and its wildcard have the same."""
+    """Return the TXT record's name, which a domain shares with its wildcard."""
     return f"_acme-challenge.{name.removeprefix('*.')}."
 
 
 async def run_dns_hook(
     program: str, action: Literal["present", "cleanup"], name: str, value: str
 ) -> None:
-    """Run the hook to its end; FailedPrecondition has the end of its output."""
+    """Run the hook; on failure, raise FailedPrecondition with its last output."""
     what = f"the DNS hook `{program} {action}` on {socket.gethostname()}"
     output = b""
     try:
@@ -39,7 +39,7 @@ async def run_dns_hook(
                 output = (output + chunk)[-_KEPT_OUTPUT:]
             status = await process.wait()
     except TimeoutError as error:
-        raise FailedPrecondition(f"{what} did not end within {TIMEOUT_SECONDS} s") from error
+        raise FailedPrecondition(f"{what} did not finish within {TIMEOUT_SECONDS} s") from error
     except OSError as error:
         raise FailedPrecondition(
             f"{what} cannot be started: {error.strerror}; every manager needs it as an"
@@ -47,4 +47,4 @@ async def run_dns_hook(
         ) from error
     if status:
         said = " ".join(output.decode(errors="replace").split()) or "no output"
-        raise FailedPrecondition(f"{what} ended with status {status}: {said}")
+        raise FailedPrecondition(f"{what} exited with status {status}: {said}")

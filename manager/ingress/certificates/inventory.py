@@ -1,7 +1,7 @@
 """The names that routes need, and the stored certificate that serves each. Pure.
 
-A certificate belongs to a name, not to a service or a host. So neither a new host nor an app
-that is deployed again is a reason to order one.
+A certificate belongs to a name, not to a service or a node. So adding a node or redeploying an
+app never triggers an order.
 """
 
 import hashlib
@@ -40,7 +40,10 @@ def digest(*texts: str) -> str:
 
 
 class Inventory:
-    """One state of the cluster, indexed by name. No name is needed while ingress is off."""
+    """A snapshot of certificates, indexed by name.
+
+    No name is needed while the ingress is off.
+    """
 
     def __init__(self, view: View) -> None:
         settings = active_settings(view)
@@ -55,21 +58,22 @@ class Inventory:
                 self._by_name[name].append(certificate)
 
     def covering(self, name: str) -> list[Certificate]:
-        """Return the certificates for a name, also expired ones.
+        """Return the certificates that cover a name, including expired ones.
 
-        The cluster's CA signs each name by itself: clients refuse wildcards like `*.localhost`.
+        The cluster's CA signs each name separately: clients reject wildcards like
+        `*.localhost`.
         """
         wildcards = self._by_name[wildcard_of(name)]
         return self._by_name[name] + [c for c in wildcards if c.source is not Source.CLUSTER]
 
     def served(self, name: str) -> Certificate | None:
-        valid = (one for one in self.covering(name) if not one.expired)
+        valid = (certificate for certificate in self.covering(name) if not certificate.expired)
         return max(
             valid, key=lambda c: (_PREFERENCE.index(c.source), c.updated_at), default=None
         )
 
     def requested_renewal(self, certificate: Certificate) -> datetime:
-        """Return when the authority wants a certificate renewed; never if it has not said."""
+        """Return the authority's suggested renewal time, or never if it gave none."""
         renewal = self.renewals.get(renewal_id(certificate))
         if renewal is None or renewal.chain_digest != digest(certificate.chain):
             return _NEVER
@@ -77,10 +81,14 @@ class Inventory:
 
     def in_use(self) -> frozenset[str]:
         """Return the ids of the certificates that serve a name."""
-        return frozenset(one.id for one in map(self.served, self.names) if one is not None)
+        return frozenset(
+            certificate.id
+            for certificate in map(self.served, self.names)
+            if certificate is not None
+        )
 
     def ordered_as(self, name: str) -> str | None:
-        """Return the name to order: the wildcard above it if a route has that, too."""
+        """Return the name to order, preferring its wildcard if a route has that too."""
         for candidate in (wildcard_of(name), name):
             if candidate in self.names and not why_not_acme(candidate, self.spec):
                 return candidate

@@ -22,7 +22,7 @@ from shoal.model.ingress.certificates import (
 
 PARALLEL_ORDERS = 4
 _BATCH = 20  # changes in a transaction; a certificate may have 64 KiB
-_LONGEST_SLEEP = 600.0  # the wall clock may be set meanwhile
+_LONGEST_SLEEP = 600.0  # the wall clock may jump in the meantime
 
 
 class Issuer:
@@ -68,7 +68,7 @@ class Issuer:
         if ca is None:
             return [Create(cluster_ca.new_ca(self._sealer, now))]
         signed = (cluster_ca.sign(ca, name, self._sealer, now) for name in plan.sign[:_BATCH])
-        return [put(self._memory, one) for one in signed]
+        return [put(self._memory, certificate) for certificate in signed]
 
     def _attempt(self, name: str, spec: IngressSpec) -> OrderAttempt:
         return OrderAttempt(

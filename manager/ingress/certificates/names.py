@@ -1,4 +1,4 @@
-"""Which names an ACME authority is asked to sign; the cluster's CA signs the others. Pure."""
+"""Decides which names get ACME certificates; the cluster's CA signs the others. Pure."""
 
 from ipaddress import ip_address
 from urllib.parse import urlsplit
@@ -18,7 +18,7 @@ _RESERVED = (
 
 
 def directory_of(spec: IngressSpec) -> str:
-    """Return the ACME directory in use, or "": nobody's terms are accepted unasked."""
+    """Return the ACME directory, or "": terms of service need the user's opt-in."""
     return spec.acme_directory or (LETS_ENCRYPT if spec.email else "")
 
 

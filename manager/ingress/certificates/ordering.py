@@ -1,7 +1,8 @@
-"""One try to get a name's certificate from the ACME authority.
+"""One attempt to get a name's certificate from the ACME authority.
 
-Each step is stored before it is taken, and the next one follows from the stored order and what
-the authority says about it. So a try can end anywhere, and the next leader goes on from there.
+Each step is stored before it is taken, and the next follows from the stored order and its
+status at the authority. So an attempt can be interrupted anywhere, and the next leader resumes
+it.
 """
 
 import asyncio
@@ -46,13 +47,13 @@ Polled = TypeVar("Polled", Order, Authorization)
 
 _POLLING = Backoff(first=0.1, cap=5.0)
 _POLL_SECONDS = 120.0
-_ORDER_LIFETIME = timedelta(days=1)  # an authority may never get over one order
+_ORDER_LIFETIME = timedelta(days=1)  # an order may stay stuck at the authority forever
 # Tokens become part of the proxy's rules.
 _TOKEN = re.compile(r"[A-Za-z0-9_-]{1,256}")
 
 
 class OrderAttempt:
-    """Ends with a stored certificate, or with the error and the back-off in the order."""
+    """One attempt. It stores a certificate, or records the error and back-off in the order."""
 
     def __init__(
         self,
@@ -75,7 +76,7 @@ class OrderAttempt:
         self._hook_error = ""
 
     async def run(self) -> None:
-        """Make the try; raises only `NotStored`."""
+        """Run the attempt; raises only `NotStored`."""
         await self._records.write(self._begin)
         try:
             certificate = await self._obtain()
@@ -147,9 +148,10 @@ class OrderAttempt:
     async def _authorize(self, client: AcmeClient, url: str) -> None:
         found = await client.read(url, Authorization)
         if found.status == "pending":
-            if all(one.status == "pending" for one in found.challenges):
+            if all(offered.status == "pending" for offered in found.challenges):
                 challenge = await self._prepare(client, found)
-                # The last write may be minutes old: this one fails if another manager leads.
+                # The last write may be minutes old: this one fails if another manager is now
+                # the leader.
                 await self._save(placed=(*self._order.placed[:-1], self._clock.now()))
                 await client.accept(challenge)
             found = await self._poll(client, url, Authorization, "pending")
@@ -157,10 +159,11 @@ class OrderAttempt:
             raise Refused(found.error or Problem(detail=f"the authorization is {found.status}"))
 
     async def _prepare(self, client: AcmeClient, authorization: Authorization) -> Challenge:
-        """Put a response where the authority looks for it, and return its challenge."""
+        """Publish a challenge response over DNS or HTTP, and return the challenge."""
         if self._spec.dns_hook:
             challenge = _offered(authorization, "dns-01")
-            await self._remove_dns_record()  # of a lost leader; providers refuse duplicates
+            # left by a lost leader; providers refuse duplicates
+            await self._remove_dns_record()
             value = client.dns_response(challenge)
             await self._save(dns_value=value)
             try:
@@ -168,7 +171,8 @@ class OrderAttempt:
             except FailedPrecondition as error:
                 if is_wildcard(self._name):
                     raise
-                self._hook_error = f"{error}; then over HTTP: "  # perhaps not the hook's zone
+                # the hook may not manage this zone
+                self._hook_error = f"{error}; then over HTTP: "
             else:
                 return challenge
         challenge = _offered(authorization, "http-01")
@@ -184,7 +188,7 @@ class OrderAttempt:
     async def _poll(
         self, client: AcmeClient, url: str, model: type[Polled], *waiting: str
     ) -> Polled:
-        """Read an object until its status is none of `waiting`."""
+        """Poll an object until its status is not in `waiting`."""
         delays, waited = _POLLING.without_jitter(), 0.0
         while (found := await client.read(url, model)).status in waiting:
             if found.error is not None:  # step-ca leaves a failed challenge pending
@@ -200,7 +204,9 @@ class OrderAttempt:
         try:
             bundle = read_bundle((chain + key_pem).decode(errors="replace"))
         except InvalidArgument as error:
-            raise Refused(Problem(detail=f"what it sent is of no use: {error}")) from error
+            raise Refused(
+                Problem(detail=f"it sent an unusable certificate: {error}")
+            ) from error
         if self._name not in bundle.names:
             raise Refused(Problem(detail=f"it sent a certificate for {bundle.names[0]}"))
         certificate = bundle.sealed(Source.ACME, self._sealer, self._clock.now())
@@ -229,10 +235,10 @@ class OrderAttempt:
             fields.update(failures=order.failures + 1, failed_checks=0, url=url)
         is_forgotten = isinstance(error, Refused) and error.kind == ACCOUNT_UNKNOWN
         if is_forgotten and reason != order.error:
-            delay = timedelta()  # the next try registers again
+            delay = timedelta()  # the next attempt registers again
         if isinstance(error, Busy):
             fields.update(retry_after=error.until)
-        # An authority that went away in the middle may still come to look for the response.
+        # An authority that became unreachable mid-order may still validate the challenge.
         if not (isinstance(error, Unavailable) and order.url):
             await self._remove_dns_record()
             fields.update(challenges={}, dns_value="")

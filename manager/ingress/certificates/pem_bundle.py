@@ -1,7 +1,7 @@
 """Reads a certificate, its chain and its key from PEM, as users and authorities provide it.
 
-Blocks may come in any order, twice, indented, with text between them and with any line ends.
-The result has the one form that every TLS server accepts.
+Blocks may be in any order, duplicated, indented, separated by text, and use any line endings.
+The result is normalized to a form that every TLS server accepts.
 """
 
 import re
@@ -28,14 +28,14 @@ _CURVES = ("secp256r1", "secp384r1", "secp521r1")
 
 
 class Bundle(Struct, frozen=True, kw_only=True):
-    """A server's certificate followed by those that signed it, its names, and its key."""
+    """A server certificate with its issuer chain, its names, and its key."""
 
     chain: Sequence[x509.Certificate]
     names: tuple[str, ...]
     key_pem: bytes
 
     def sealed(self, source: Source, sealer: Sealer, now: datetime) -> Certificate:
-        """Return it as it is stored."""
+        """Return the record to store, with the key encrypted."""
         identity, leaf = certificate_id(source, self.names), self.chain[0]
         return Certificate(
             id=identity,
@@ -52,7 +52,10 @@ class Bundle(Struct, frozen=True, kw_only=True):
 
 
 def read_bundle(pem: str) -> Bundle:
-    """Return the certificate that belongs to the key; InvalidArgument says what is wrong."""
+    """Parse a bundle, choosing the certificate that matches the key.
+
+    Raises InvalidArgument with the reason.
+    """
     if len(pem) > MAX_PEM_BYTES:
         raise InvalidArgument(
             f"certificate, chain and key may have {MAX_PEM_BYTES // 1024} KiB together"
@@ -76,7 +79,7 @@ def read_bundle(pem: str) -> Bundle:
 
 
 def _blocks(pem: str) -> Iterator[tuple[str, bytes]]:
-    # Line ends are written as `\n` in what was copied from JSON or an environment variable.
+    # PEM copied from JSON or an environment variable has line endings written as `\n`.
     parts = _BEGIN.split(" ".join(re.sub(r"\\[rn]", " ", pem).split()))
     for label, rest in zip(parts[1::2], parts[2::2], strict=True):
         body, end, _ = rest.partition(f"-----END {label}-----")
@@ -117,16 +120,20 @@ def _private_key(blocks: Sequence[bytes]) -> PrivateKeyTypes:
 def _chain(
     certificates: Sequence[x509.Certificate], key: PrivateKeyTypes
 ) -> list[x509.Certificate]:
-    """Return the key's latest certificate and, in order, those that signed it."""
-    matching = [one for one in certificates if one.public_key() == key.public_key()]
+    """Return the key's latest certificate, followed by its issuers."""
+    matching = [
+        certificate
+        for certificate in certificates
+        if certificate.public_key() == key.public_key()
+    ]
     if not matching:
         raise InvalidArgument(
             "the private key does not belong to the certificate: give the key with which the"
             " certificate was requested"
         )
     chain = [max(matching, key=lambda one: one.not_valid_after_utc)]
-    rest = [one for one in certificates if one not in matching]
-    while signers := [one for one in rest if signed_by(chain[-1], one)]:
+    rest = [certificate for certificate in certificates if certificate not in matching]
+    while signers := [candidate for candidate in rest if signed_by(chain[-1], candidate)]:
         chain.append(signers[0])
         rest.remove(signers[0])
     return chain
@@ -156,5 +163,7 @@ def _server_names(leaf: x509.Certificate) -> tuple[str, ...]:
 
 def _short_name(name: x509.Name) -> str:
     parts = (NameOID.ORGANIZATION_NAME, NameOID.COMMON_NAME)
-    values = (str(one.value) for oid in parts for one in name.get_attributes_for_oid(oid))
+    values = (
+        str(attribute.value) for oid in parts for attribute in name.get_attributes_for_oid(oid)
+    )
     return printable(" ".join(values))

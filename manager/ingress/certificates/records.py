@@ -38,7 +38,10 @@ class Records:
         await self.write(lambda: [Update(replace(self.read(kind, name), **fields))])
 
     async def write(self, decide: Callable[[], Iterable[Change]]) -> None:
-        """Write changes together, decided anew after a conflict; memory shows them after."""
+        """Write changes atomically, deciding again after a conflict.
+
+        Returns once memory shows them.
+        """
         for _ in range(_TRIES):
             changes = tuple(decide())
             if not changes:
@@ -50,7 +53,7 @@ class Records:
             await self.memory.wait_for(outcome.revision)
             if not outcome.conflicts:
                 return
-        raise NotStored("this manager no longer leads, or others write the same objects")
+        raise NotStored("this manager is no longer the leader, or the writes keep conflicting")
 
 
 def put(memory: Memory, obj: KeyedObject) -> Change:

@@ -29,16 +29,16 @@ _DEFAULT_INTERVAL = timedelta(hours=6)
 _MIN_INTERVAL, _MAX_INTERVAL = timedelta(minutes=1), timedelta(days=1)
 _AFTER_FAILURE = timedelta(minutes=15)
 _BETWEEN_RENEWALS = timedelta(days=2)  # Let's Encrypt signs a name five times a week
-_LONGEST_SLEEP = 600.0  # the wall clock may be set, and routes change, meanwhile
+_LONGEST_SLEEP = 600.0  # the wall clock and the routes may change in the meantime
 
 
 def renewal_for(
     certificate: Certificate, window: Window, previous: CertificateRenewal | None
 ) -> CertificateRenewal:
-    """Choose a time in the window; the same certificate and window always give the same one.
+    """Choose a renewal time in the window, deterministically for each certificate.
 
-    After a renewal that the authority asked for, the next one waits. An authority that
-    always asks for one would otherwise get orders without end.
+    After a renewal that the authority requested, the next one is delayed. Otherwise an
+    authority that always requests renewal would cause endless orders.
     """
     chain, not_before = digest(certificate.chain), EPOCH
     if previous is not None and previous.chain_digest == chain:
@@ -55,7 +55,7 @@ def renewal_for(
 
 
 class RenewalInfoPoller:
-    """Polls for the certificates in use that are from the current authority."""
+    """Polls renewal information for in-use certificates from the current authority."""
 
     def __init__(self, memory: Memory, commit: Commit, sealer: Sealer, clock: Clock) -> None:
         self._memory = memory
@@ -91,10 +91,10 @@ class RenewalInfoPoller:
                     interval = await self._poll(client, polled[key])
                     self._next_poll[key] = self._clock.now() + interval
         except (Refused, ClusterError) as error:
-            _log.warning("renewal information not read", reason=str(error))
+            _log.warning("failed to read renewal information", reason=str(error))
 
     async def _poll(self, client: AcmeClient, certificate: Certificate) -> timedelta:
-        """Store the authority's answer, and return the time until the next poll."""
+        """Store the renewal window, and return the time until the next poll."""
         try:
             window = await client.renewal_window(certificate.chain)
         except Refused as error:

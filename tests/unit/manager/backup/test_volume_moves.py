@@ -99,7 +99,7 @@ def test_a_restore_elsewhere_attracts_it_only_from_a_lost_host(
     ("spec", "reason"),
     [
         (make_spec(mounts=(DATA, LOGS)), "also move logs"),
-        (make_spec(mounts=(DATA,), labels={"shoal.volumes.pin": "false"}), "cannot follow"),
+        (make_spec(mounts=(DATA,), labels={"shoal.volumes.pin": "false"}), "cannot move"),
         (
             make_spec(mounts=(DATA,), placement=Placement(constraints=("node.id==n1",))),
             "rule out",
