@@ -1,4 +1,4 @@
-"""Everything about access that a manager's API and its port for people share."""
+"""Access control state shared by a manager's API and its user API port."""
 
 import asyncio
 import contextlib
@@ -30,7 +30,7 @@ _LISTEN_SECONDS = 10.0
 
 
 def describe_taken(port: int) -> str:
-    """Name the process that has the port. Slow: it looks through all processes."""
+    """Name the process that uses the port. Slow: it scans all processes."""
     return (
         f"port {port}/tcp is taken by {port_owner(port)}: end that, or choose another with"
         " `shoal dashboard --port`"
@@ -56,7 +56,7 @@ class ListenerState:
         self._reported.set()
 
     async def wait_for(self, port: int) -> None:
-        """Return once the port is open; raise if the next try to open it fails."""
+        """Wait until the port is open; raise if the next attempt to open it fails."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_LISTEN_SECONDS):
                 while self.port != port:
@@ -79,7 +79,7 @@ class AccessControl:
         self.sessions = Sessions(operations, self.settings, clock)
         self.listener = ListenerState()
         self.admit_names: Callable[[NameChanges], Awaitable[None]] | None = None
-        """Judges a deployer's changes of image names, once the port has been opened."""
+        """Authorizes a deployer's changes of image names; set once the port has been opened."""
 
     def provider(self) -> OidcProvider | None:
         return self.operations.memory.keyed(OidcProvider, SETTINGS_NAME)
@@ -106,7 +106,7 @@ class AccessControl:
         )
 
     async def with_port_open(self, added: AddedUser) -> AddedUser:
-        """Wait until a new certificate can be used, or add why it cannot."""
+        """Wait until a new certificate can be used, or add a warning about why it cannot."""
         try:
             if added.certificate:
                 await self.listener.wait_for(added.port)
@@ -115,11 +115,12 @@ class AccessControl:
         return added
 
     async def invite(self, request: DashboardRequest, caller: Caller) -> Invitation:
-        """Switch the dashboard on, and return a code once this manager serves it."""
+        """Enable the dashboard and return a sign-in code once this manager serves it."""
         if request.port is not None and not 0 < request.port < 65536:
             raise InvalidArgument(f"{request.port} is not a port from 1 to 65535", field="port")
         if request.port and request.port != self.settings.get().port:
-            await asyncio.to_thread(_check_free, request.port)  # or the way back is lost
+            # otherwise the user could be locked out
+            await asyncio.to_thread(_check_free, request.port)
         invited = self._invited(request.user, caller)
         await self.settings.change(
             lambda old: replace(old, dashboard=True, port=request.port or old.port),
@@ -135,7 +136,7 @@ class AccessControl:
         )
 
     def _invited(self, user: str, caller: Caller) -> Principal:
-        """Tie the session to the caller's own access, so that it ends with that."""
+        """Tie the session to the caller's own access, so that it is revoked with it."""
         if user:
             return Principal.of(self.users.named(user))
         if caller.via == "dashboard":
@@ -145,7 +146,7 @@ class AccessControl:
         return Principal(str(caller), Role.ADMIN)
 
     async def switch_off(self) -> None:
-        """Switch the dashboard off, which ends all sessions."""
+        """Disable the dashboard, which ends all sessions."""
         await self.operations.barrier.wait()
         if self.settings.get().dashboard:
             stamp = self.operations.ids.new()

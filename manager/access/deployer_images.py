@@ -1,6 +1,6 @@
-"""Remembers which images deployers have named, so that none gets privileges unnoticed. Pure.
+"""Records the image names that deployers set, so none gains privileges unnoticed. Pure.
 
-Nothing is forgotten: after a name is removed, other hosts may still have copies under it.
+Records are never deleted: after a name is removed, other nodes may still have copies under it.
 """
 
 from collections.abc import Iterable
@@ -19,7 +19,7 @@ MAX_LISTED = 500
 
 
 def recording(view: View, images: Iterable[Reference], now: datetime) -> tuple[Change, ...]:
-    """Return the changes that note images, if any are new."""
+    """Return the changes that record any new images."""
     by_repository: dict[str, set[tuple[str, str]]] = {}
     for image in images:
         by_repository.setdefault(_key(image), set()).add((image.tag or "", image.digest or ""))
@@ -37,9 +37,10 @@ def recording(view: View, images: Iterable[Reference], now: datetime) -> tuple[C
 
 
 def is_from_deployer(view: View, image: Reference) -> bool:
-    """Whether a deployer may have decided what a name means.
+    """Whether a deployer may have set the image that a name points to.
 
-    Clients put the digest that they look up beside the tag. One without a tag was chosen.
+    Clients add the digest that they resolve to the tag. A digest without a tag was chosen
+    deliberately.
     """
     record = view.keyed(DeployerImages, _key(image))
     if record is None or image.tag is None:

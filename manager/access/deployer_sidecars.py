@@ -1,4 +1,4 @@
-"""Remembers the sidecars that deployers wrote, so that none gets privileges unnoticed. Pure.
+"""Records the sidecars that deployers wrote, so none gains privileges unnoticed. Pure.
 
 A record lasts as long as its service: a rollback can bring the deployer's spec back.
 """
@@ -17,7 +17,7 @@ from shoal.model.sidecars import is_sidecar
 def recording(
     view: View, changes: Iterable[Change], now: datetime, *, by_deployer: bool
 ) -> Iterator[Change]:
-    """Yield the changes of the records that go with these changes of services."""
+    """Yield the record changes that accompany these service changes."""
     for change in changes:
         if not isinstance(service := change.object, Service):
             continue
@@ -29,7 +29,7 @@ def recording(
 
 
 def refusal(sidecar: str, privilege: str) -> PermissionDenied:
-    """Return the error for an admin's change that would give such a sidecar a privilege."""
+    """Return the error for an admin's change that would make such a sidecar privileged."""
     return PermissionDenied(
         f"a deployer has written service {sidecar}, and it would share {privilege}: remove it"
         f" with `docker service rm {sidecar}` (its named volumes stay), and deploy it yourself"

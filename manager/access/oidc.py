@@ -1,7 +1,7 @@
-"""Login at an OpenID Connect provider: the authorization code flow with PKCE.
+"""Sign-in with an OpenID Connect provider: the authorization code flow with PKCE.
 
-What other servers keep in a cookie between the two steps is a sealed *ticket* in the page's
-session storage. Imported on first use.
+The state between the two steps is a sealed *ticket* in the page's session storage, rather than
+a cookie. Imported on first use.
 """
 
 import base64
@@ -72,14 +72,14 @@ class _Ticket(msgspec.Struct, frozen=True):
 
 
 class Oidc:
-    """Configures the provider, and logs people in there."""
+    """Configures the provider and signs users in with it."""
 
     def __init__(self, access: AccessControl) -> None:
         self._access = access
         self._operations = access.operations
 
     async def configure(self, spec: OidcSettings) -> None:
-        """Store a provider that answers. Sessions of the earlier configuration end."""
+        """Check and store a provider. Sessions of the previous configuration end."""
         if not spec.client_id:
             raise InvalidArgument("the client id is missing", field="clientId")
         if not (spec.admins or spec.deployers or spec.viewers):
@@ -117,7 +117,7 @@ class Oidc:
         return () if trust is None else (Delete(trust),)
 
     async def start(self, redirect_uri: str) -> tuple[str, str]:
-        """Return where to send the browser, and the ticket that it needs when it is back."""
+        """Return the authorization URL, and the ticket that the browser must send back."""
         spec = self._provider().spec
         found = await _discover(spec)
         expires = self._access.clock.now() + _TICKET_LIFETIME

@@ -8,11 +8,16 @@ from shoal.model.errors import PermissionDenied
 Claims = dict[str, Any]
 
 _VERIFICATION_CLAIMS = ("email_verified", "xms_edov")
-"""Microsoft Entra ID sends only the second: the owner of the address's domain is verified."""
+"""Microsoft Entra ID sends only the second, which means that the email domain's owner is
+verified.
+"""
 
 
 def with_user_info(claims: Claims, info: Claims) -> Claims:
-    """Add what the ID token lacks. A verification counts only for the address beside it."""
+    """Merge in the UserInfo claims.
+
+    A verification claim applies only to the email from the same source.
+    """
     if info.get("sub") != claims["sub"]:
         return claims
     merged = info | claims
@@ -24,22 +29,22 @@ def with_user_info(claims: Claims, info: Claims) -> Claims:
 
 
 def name_of(settings: OidcSettings, claims: Claims) -> str:
-    """No user's name has a colon, so the audit log tells the two kinds apart."""
+    """Return the audit log name. Its colon distinguishes it from local user names."""
     return f"oidc:{_trusted_email(settings, claims) or claims['sub']}"
 
 
 def groups_of(settings: OidcSettings, claims: Claims) -> set[str]:
-    """Read the claim of that name, or the path with dots (Keycloak's `realm_access.roles`)."""
+    """Read the groups claim, by name or dotted path (Keycloak's `realm_access.roles`)."""
     name = settings.groups_claim
     value: Any = claims
     for step in [name] if name in claims else name.split("."):
         value = value.get(step) if isinstance(value, dict) else None
     listed = value if isinstance(value, list | dict) else [value]
-    return {each for each in listed if isinstance(each, str)}
+    return {group for group in listed if isinstance(group, str)}
 
 
 def role_of(settings: OidcSettings, claims: Claims) -> Role:
-    """Return the highest role; PermissionDenied says why there is none."""
+    """Return the highest matching role, or raise PermissionDenied with the reason."""
     groups, email = groups_of(settings, claims), _trusted_email(settings, claims)
     granted = {
         Role.ADMIN: settings.admins,
@@ -73,7 +78,7 @@ def _verification_claim(claims: Claims) -> str:
 
 
 def _trusted_email(settings: OidcSettings, claims: Claims) -> str:
-    """Some providers send a boolean as a string or a number."""
+    """Return the email if trusted. Some providers send booleans as strings or numbers."""
     is_verified = str(claims.get(_verification_claim(claims) or "email_verified")).lower()
     return _email(claims) if settings.trust_email or is_verified in ("true", "1") else ""
 
@@ -92,6 +97,6 @@ def _why_no_email(claims: Claims) -> str:
 
 
 def _has_too_many_groups(settings: OidcSettings, claims: Claims) -> bool:
-    """Above 200 groups, Microsoft Entra ID sends a reference to them."""
+    """Detect Microsoft Entra ID's reference that replaces lists of over 200 groups."""
     references = claims.get("_claim_names")
     return isinstance(references, dict) and settings.groups_claim in references

@@ -29,13 +29,16 @@ class Passwords:
             return await asyncio.to_thread(_hash, password)
 
     async def matches(self, password: str, hashed: bytes) -> bool:
-        """Take as long without a hash, so that the time does not tell which users exist."""
+        """Verify a password.
+
+        It takes as long without a hash, so timing does not reveal which users exist.
+        """
         async with self._turn:
             return await asyncio.to_thread(_matches, password, hashed)
 
 
 def _encode(password: str) -> bytes:
-    """Keyboards differ in whether an accented letter is one character or two."""
+    """Normalize a password: keyboards encode accented letters in different ways."""
     return unicodedata.normalize("NFKC", password).encode()
 
 

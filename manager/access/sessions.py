@@ -1,7 +1,7 @@
 """Sessions of the dashboard, and the one-time codes that start them.
 
-A token is the session itself, sealed with the cluster's data key. So every manager accepts it,
-and logging in works without a quorum. What ends a session is in the store.
+A token is the session itself, sealed with the cluster's data key, so every manager accepts it
+and sign-in works without a quorum. Revocations are in the store.
 """
 
 import base64
@@ -28,11 +28,11 @@ _ENDED = "the session has ended: log in again"
 
 
 class Principal(msgspec.Struct, frozen=True):
-    """Somebody who has proved who they are.
+    """An authenticated identity.
 
     Attributes:
-        source: the id of the user or provider that vouches for them while it has `stamp`.
-            Empty for somebody at a manager's socket.
+        source: the ID of the user or provider that vouches for it while that has `stamp`. Empty
+            for a caller on a manager's socket.
     """
 
     name: str
@@ -51,7 +51,7 @@ class Principal(msgspec.Struct, frozen=True):
 
 
 class Session(msgspec.Struct, frozen=True):
-    """What a token holds; `stamp` is that of the settings."""
+    """The content of a session token; `stamp` is the access settings' stamp."""
 
     id: str
     principal: Principal
@@ -60,7 +60,7 @@ class Session(msgspec.Struct, frozen=True):
 
 
 class Sessions:
-    """Starts, checks and ends sessions. A code is known only to the manager that made it."""
+    """Starts, checks and ends sessions. A code is valid only on the manager that issued it."""
 
     def __init__(self, operations: Operations, settings: Settings, clock: Clock) -> None:
         self._operations = operations
@@ -71,7 +71,9 @@ class Sessions:
 
     def new_code(self, principal: Principal) -> str:
         now, code = self._clock.now(), random_bytes(16).hex()
-        self._codes = {key: one for key, one in self._codes.items() if now < one.expires}
+        self._codes = {
+            key: session for key, session in self._codes.items() if now < session.expires
+        }
         self._codes[code] = self._new(principal, timedelta(minutes=CODE_MINUTES))
         return code
 
@@ -79,7 +81,7 @@ class Sessions:
         invited = self._codes.pop(code, None)
         if invited is None or invited.expires <= self._clock.now():
             raise Unauthenticated(
-                "this address was used already, has expired or is for another manager:"
+                "this sign-in link was used already, has expired or is for another manager:"
                 " `shoal dashboard` prints a new one"
             )
         return self._current(invited).principal
@@ -88,7 +90,7 @@ class Sessions:
         return self.seal(self._new(principal, LIFETIME))
 
     def check(self, token: str) -> Session:
-        """Return the session of a token, with the role that its user has now."""
+        """Return a token's session, with its user's current role."""
         return self._current(self.unseal(token, Session))
 
     async def end(self, session: Session) -> None:
@@ -96,7 +98,11 @@ class Sessions:
             if self._memory.keyed(EndedSession, session.id) is not None:
                 return Group(()), None
             now = self._clock.now()
-            old = [one for one in self._memory.all_keyed(EndedSession) if one.expires < now]
+            old = [
+                record
+                for record in self._memory.all_keyed(EndedSession)
+                if record.expires < now
+            ]
             ended = EndedSession(id=EndedSession.id_for(session.id), expires=session.expires)
             return Group((Create(ended), *map(Delete, old[:20])), "logged out"), None
 

@@ -1,4 +1,4 @@
-"""The settings of the managers' port for people, with its CA and its certificate."""
+"""The settings of the managers' user API port, with its CA and certificate."""
 
 from collections.abc import Callable
 from datetime import timedelta
@@ -17,7 +17,8 @@ from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.domain_label import parse_domain
 
-_LIFETIME = timedelta(days=820)  # Apple's systems refuse more than 825, whoever signed
+# Apple's systems reject more than 825 days, even from a private CA
+_LIFETIME = timedelta(days=820)
 _RENEW_AFTER = timedelta(days=730)
 _TUNNEL_NAMES = ("localhost", "127.0.0.1")
 _MAX_EXTRA_NAMES = 100
@@ -29,7 +30,7 @@ def fingerprint(certificate: str) -> str:
 
 
 class Settings:
-    """Reads and changes `AccessSettings`, which exist from their first use on."""
+    """Reads and changes `AccessSettings`, which are created on first use."""
 
     def __init__(self, operations: Operations, clock: Clock) -> None:
         self._operations = operations
@@ -45,7 +46,7 @@ class Settings:
         return any(user.fingerprint for user in self._memory.all_keyed(User))
 
     def wanted_port(self) -> int | None:
-        """Return the port to listen on; None while nobody could use it."""
+        """Return the port to listen on; None without a dashboard or client certificates."""
         settings = self.get()
         return settings.port if settings.dashboard or self.has_client_certificates() else None
 
@@ -81,7 +82,7 @@ class Settings:
         return (Update(settings) if settings.guard else Create(settings),)
 
     def completed(self, address: str = "") -> AccessSettings:
-        """Return the settings with a CA, and a certificate for all managers and `address`."""
+        """Return the settings with a CA and a certificate for all managers and `address`."""
         settings, now = _with_name(self.get(), address), self._clock.now()
         if not settings.ca:
             authority = AccessAuthority.create(now, f" {now:%Y-%m-%d %H:%M:%S}")

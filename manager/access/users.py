@@ -21,7 +21,7 @@ _MAX_DAYS = 3650
 
 
 def user_name(typed: str) -> str:
-    """Return a name as it is stored; phones capitalise it and add a space."""
+    """Normalize a typed user name; phones capitalize it and add a space."""
     return typed.strip().lower()
 
 

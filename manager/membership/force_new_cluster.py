@@ -1,11 +1,11 @@
 """`docker swarm init --force-new-cluster`: makes this manager the only one, with its data.
 
-For when the quorum is lost for good. Services, tasks, secrets and workers stay. The other
-managers are marked as down and become workers, because their stores may differ: when their
-hosts come back, they get a worker's certificate and delete their data, and can be promoted
-again. Agents may have heard newer things from the lost managers than this host ever did. So the
-cluster gets a new incarnation number, which outranks all epochs and revisions of the old one.
-Called by `manager.__main__`; can be repeated after a crash at any point.
+For when the quorum is permanently lost. Services, tasks, secrets and workers are kept. The
+other managers are marked as down and become workers, because their stores may have diverged:
+when they return, they get a worker certificate, delete their data, and can be promoted again.
+Agents may have received newer state from the lost managers than this host has, so the cluster
+gets a new incarnation number, which outranks all old epochs and revisions. Called by
+`manager.__main__`; safe to repeat after a crash at any point.
 """
 
 from datetime import datetime
@@ -42,7 +42,7 @@ async def force_new_cluster(
     ids: IdSource,
     rng: Random,
 ) -> None:
-    """Return when this host's etcd is the only member and the stored objects say so too."""
+    """Make this host's etcd the only member, and update the stored objects to match."""
     status = await member.recover()
     info = manager_info(config, status.member)
     # The other managers' sessions are lost, but their leases would keep the keys for a while.

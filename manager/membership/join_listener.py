@@ -1,10 +1,10 @@
 """The join listener: HTTPS for hosts that have no valid certificate yet.
 
-It serves the cluster's roots, a certificate in exchange for a join token, and a new certificate
-for a node whose old one expired while it was off. Everybody can connect, so everything is
-limited: connections in total and per address, the handshake, the time of a connection, the size
-of a body, and the requests per second and address. What a request changes in the cluster is up
-to `JoiningBackend`.
+It serves the cluster's root CAs, a certificate in exchange for a join token, and a new
+certificate for a node whose old one expired while it was offline. Anyone can connect, so
+everything is limited: connections in total and per IP address, handshake time, connection time,
+body size, and the request rate per IP address. `JoiningBackend` makes the changes to the
+cluster.
 """
 
 import asyncio
@@ -75,7 +75,7 @@ class SignedCertificate(Struct, frozen=True, kw_only=True):
 
 
 class JoiningBackend(Protocol):
-    """What the listener needs from the cluster."""
+    """The cluster operations that the join listener needs."""
 
     async def roots_pem(self) -> bytes:
         """Return the current roots, including the one that join tokens name."""
@@ -93,8 +93,7 @@ class JoiningBackend(Protocol):
     async def register(self, host: JoiningHost) -> NodeID:
         """Create the node, or return the one that was created for the same key digest.
 
-        A request may be repeated because the answer was lost; that must not create a second
-        node.
+        A request may be retried after a lost response; that must not create a second node.
         """
         ...
 
@@ -103,10 +102,10 @@ class JoiningBackend(Protocol):
         ...
 
     async def renew_expired(self, certificate_pem: bytes, csr_pem: bytes) -> SignedCertificate:
-        """Return a new certificate for a node with an expired one; both must have the same key.
+        """Renew a node's expired certificate. The CSR must use the same key.
 
         Raises:
-            Unauthenticated: the expired certificate is not of this cluster.
+            Unauthenticated: the expired certificate is not from this cluster.
             NotFound: the node was removed.
             PermissionDenied: the node is connected, so it has a newer certificate.
         """
@@ -114,7 +113,7 @@ class JoiningBackend(Protocol):
 
 
 class Limits(Struct, frozen=True, kw_only=True):
-    """What clients without a certificate may use, in seconds and counts."""
+    """Limits for clients without a certificate, in seconds and counts."""
 
     connections: int = 256
     connections_per_address: int = 32
@@ -148,8 +147,8 @@ class JoiningListener:
     ) -> None:
         """Listen and serve until cancelled.
 
-        `listening` gets the port number (0 chooses one) once the socket is open. `Unavailable`
-        if the port is in use.
+        `listening` receives the port number (0 picks a free one) once the socket is open.
+        Raises `Unavailable` if the port is in use.
         """
         runner = web.AppRunner(
             self._application(),
@@ -236,7 +235,7 @@ class JoiningListener:
 
     @web.middleware
     async def _guard(self, request: web.Request, handler: _Handler) -> web.StreamResponse:
-        """Limit rate and time of requests, and turn errors into responses."""
+        """Apply the rate limit and the timeout, and turn errors into responses."""
         try:
             self._count(_source(request))
             async with asyncio.timeout(self._limits.request):
@@ -298,7 +297,7 @@ class JoiningListener:
 
 
 class _ConnectionProtocol(asyncio.Protocol):
-    """aiohttp's protocol for one connection, plus an event for its end."""
+    """Wraps aiohttp's protocol for one connection, adding an event for its close."""
 
     def __init__(self, inner: web.RequestHandler) -> None:
         self._inner = inner
@@ -396,7 +395,7 @@ def _address(given: str) -> str:
 
 def _availability(given: str) -> str:
     """Return the availability; empty, which the Engine API allows, means active."""
-    known = [each.value for each in Availability]
+    known = [availability.value for availability in Availability]
     if given and given not in known:
         raise InvalidArgument(
             f'invalid Availability: "{given}" (active, pause or drain)', field="Availability"

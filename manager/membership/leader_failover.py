@@ -1,15 +1,14 @@
-"""What a new leader does first: it finds the nodes that were lost with the old leader's host.
+"""A new leader's first step: finding the nodes lost with the old leader's host.
 
 Tasks are placed only on nodes that have a session with a manager. The sessions of a dead
 manager stay in the store until its lease expires: 3 s, or more if etcd lost its leader too. So
-a new leader probes once each manager that holds sessions. If one does not answer, its sessions
-are marked as doubted (`Node.doubted`), and so is the session of its own host. The grace period
-of these nodes begins at once, and not when the lease expires. Living nodes lose nothing: their
-agents open another session at once (a manager ends the doubted sessions that it holds), and
-hosts that answer get more time (`restart_grace`).
+a new leader probes each manager that holds sessions once. If one does not respond, its sessions
+are marked as doubted (`Node.doubted`), as is the session of its own node. The grace period of
+these nodes starts immediately rather than when the lease expires. Live nodes lose nothing:
+their agents open a new session immediately (a manager closes the doubted sessions that it
+holds), and hosts that respond get more time (`restart_grace`).
 
-While the store was unavailable, no node could have a session. That time does not count against
-them.
+While the store was unavailable, no node could have a session, so that time is not counted.
 """
 
 import asyncio
@@ -32,10 +31,10 @@ _log = structlog.get_logger(__name__)
 
 RETRY_SECONDS = 0.1
 MAX_SILENCE_SECONDS = 1.5
-"""How far back a grace period may begin, in seconds.
+"""How far a grace period may be backdated, in seconds.
 
-A takeover takes no longer. The rest of the grace period is for agents to find another manager,
-and for probing their hosts.
+A leader takeover is faster than this. The rest of the grace period is for agents to find
+another manager, and for probing their hosts.
 """
 
 
@@ -44,8 +43,8 @@ async def reset_grace(
 ) -> None:
     """Restart the grace period of nodes that were lost while the store was unavailable.
 
-    Called before the control loop starts. Otherwise the leader of a cluster whose only store
-    was away would replace all tasks, though they kept running.
+    Called before the control loop starts. Otherwise, after an outage of a single-member store,
+    the leader would replace all tasks although they kept running.
     """
     since = now - timedelta(seconds=seconds_in_store)
     while groups := [
@@ -64,9 +63,9 @@ class LeaderFailover:
 
     Args:
         me: this manager.
-        is_reachable: whether the manager at an address answers.
+        is_reachable: whether the manager at an address responds.
         seconds_in_store: for how long nodes could have had sessions with this manager.
-        silence: for how many seconds the previous leader has not answered.
+        silence: how many seconds the previous leader has been unresponsive.
     """
 
     def __init__(
@@ -104,7 +103,7 @@ class LeaderFailover:
         return RETRY_SECONDS
 
     async def _unreachable_managers(self) -> frozenset[NodeID]:
-        """Return managers that do not answer, if they hold sessions or their host has one."""
+        """Return the unresponsive managers that hold sessions or whose node has one."""
         holders = {node.session.manager for node in self._memory.nodes() if node.session}
         asked = {
             node.id: node.manager.addr
@@ -117,7 +116,7 @@ class LeaderFailover:
         return frozenset(node for node, answered in answers.items() if not answered)
 
     def _groups(self, doubted: Mapping[NodeID, str], since: datetime) -> Iterable[Group]:
-        """Yield the changes still to be written, for nodes that have the same session."""
+        """Yield the remaining changes, for nodes that still have the doubted session."""
         now = self._clock.now()
         for node_id, session in doubted.items():
             node = self._memory.node(node_id)

@@ -1,9 +1,9 @@
-"""Manager addresses: updates them in the store, and tells nodes that cannot find a manager.
+"""Updates manager addresses in the store and sends them to disconnected nodes.
 
-A manager whose host got another address writes it to the store. Agents learn it over their
-sessions. An agent without a session, whose managers have all moved, would go on asking at the
-old addresses; so the leader connects to such nodes and sends them the managers' addresses.
-The cluster's incarnation comes with them: an agent leaves managers of an earlier one.
+A manager whose IP address changed writes it to the store, and agents receive it over their
+sessions. An agent without a session whose managers have all moved would keep trying the old
+addresses, so the leader connects to such nodes and sends them the new ones. The cluster's
+incarnation is sent too: an agent drops managers of an earlier one.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ async def update_own_records(
     membership: EtcdMembership,
     manager_list: ManagerList,
 ) -> float:
-    """Controller: update this manager's certificates, then its address in etcd and the store.
+    """Controller: renew this manager's certificates, then update its stored addresses.
 
     Both may be outdated after the host was off.
     """
@@ -71,8 +71,8 @@ class ManagerAddresses:
 
     async def _send_addresses(self, node: NodeID) -> None:
         managers = tuple(
-            RemoteManager(node_id=each, addr=address)
-            for each, address in managers_in(self._memory).items()
+            RemoteManager(node_id=manager, addr=address)
+            for manager, address in managers_in(self._memory).items()
         )
         body = msgspec.json.encode(RemoteManagers(remote_managers=managers))
         cluster = self._memory.cluster()

@@ -1,9 +1,9 @@
 """The list of managers, and the gRPC service `Members` that changes it.
 
-A joining manager calls the service (`manager.membership.etcd_join`). The etcd members are
-changed by `manager.membership.etcd_member.EtcdMembership`; the node's entry as a manager is
-written here, in the same call that makes it a voter. `Remove` is for managers that leave by
-themselves; demotions are carried out by `manager.membership.demotion`.
+A joining manager calls the service (`manager.membership.etcd_join`).
+`manager.membership.etcd_member.EtcdMembership` changes the etcd members; the node's manager
+entry is written here, in the call that makes it a voter. `Remove` is for managers that leave on
+their own; `manager.membership.demotion` handles demotions.
 """
 
 from collections.abc import Iterable
@@ -44,7 +44,10 @@ _log = structlog.get_logger(__name__)
 
 
 def is_abandoned(member: Member, nodes: Iterable[Node]) -> bool:
-    """Whether a learner's node was demoted or removed. It has no name before its start."""
+    """Whether a learner's node was demoted or removed.
+
+    A learner has no name until it starts.
+    """
     addresses = {urlsplit(url).hostname for url in member.peer_urls}
     roles = {
         node.spec.role
@@ -56,7 +59,7 @@ def is_abandoned(member: Member, nodes: Iterable[Node]) -> bool:
 
 
 class ManagerList:
-    """The managers' entries in the store: adds, changes and removes them."""
+    """Adds, updates and removes the managers' entries in the store."""
 
     def __init__(
         self,
@@ -87,8 +90,8 @@ class ManagerList:
     async def remove(self, node: NodeID, *, is_leaving: bool = False) -> None:
         """Remove a manager from the etcd members, then from the list.
 
-        Refuses if that would lose the quorum. Unless it is leaving, its wanted role stays: a
-        user may have promoted it again meanwhile, and then it joins anew.
+        Refuses if that would lose the quorum. Unless it is leaving, its desired role is kept: a
+        user may have promoted it again meanwhile, in which case it rejoins.
         """
         await self._barrier.wait()
         found = self._memory.node(node)
@@ -163,7 +166,7 @@ class MembersService(members_pb2_grpc.MembersServicer):
         node = await self._caller(context)
         if refusal := await self._refusal(request):
             raise Unavailable(refusal, retry_after=5.0)  # another manager's etcd may be older
-        for member in await self._kv.member_list():  # etcd has room for one learner
+        for member in await self._kv.member_list():  # etcd allows only one learner
             if is_abandoned(member, self._memory.nodes()):
                 await self._membership.remove(member.id, self._manager_list.reachable())
         learner = await self._membership.add_learner(node, request.peer_url)
@@ -209,13 +212,13 @@ class MembersService(members_pb2_grpc.MembersServicer):
         """Return why the caller could not open the store, or ""."""
         risen = self._memory.format
         if not request.version and risen == Format():
-            return ""  # the first version reads every store whose format has never risen
+            return ""  # the first version can read any store whose format was never raised
         stored = Format(risen.state, find_version((await self._kv.status()).version)[:2])
         newest = Format(request.state_format, tuple(request.etcd_version))
         return admission_refusal(__version__, stored, request.version or FIRST_VERSION, newest)
 
     async def _caller(self, context: Any) -> NodeID:
-        """Return the calling node; refuse it if the store does not have it as a manager.
+        """Return the calling node, rejecting it unless the store lists it as a manager.
 
         The barrier comes first: a node that has just joined through another manager may not be
         in memory here yet.

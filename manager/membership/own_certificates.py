@@ -26,7 +26,7 @@ from shoal.model.objects import Node
 _log = structlog.get_logger(__name__)
 
 ETCD_MIN_VALIDITY = timedelta(days=365)
-"""etcd's certificate is replaced when it is valid for less than this."""
+"""etcd's certificate is renewed when its remaining validity is below this."""
 
 
 class OwnCertificates:
@@ -77,11 +77,13 @@ class OwnCertificates:
         _log.warning("expired certificate of this manager renewed")
 
     def _etcd_certificate_is_good(self) -> bool:
-        """Whether it is valid for long enough, and for the present address of this host."""
+        """Whether etcd's certificate is valid long enough and has the current IP address."""
         pem = Path(self._files.tls.cert).read_bytes()
         certificate = load_chain(pem, what="etcd certificate")[0]
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
-        addresses = [str(each) for each in names.value.get_values_for_type(x509.IPAddress)]
+        addresses = [
+            str(address) for address in names.value.get_values_for_type(x509.IPAddress)
+        ]
         expires = certificate.not_valid_after_utc
         return expires > self._clock.now() + ETCD_MIN_VALIDITY and self._address in addresses
 

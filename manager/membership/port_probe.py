@@ -1,10 +1,10 @@
 """Probes TCP ports of other hosts, to see whether a program listens or at least the host is up.
 
-An accepted connection means that a program listens. A refused one means that the host is up,
-but no program listens there. No answer means neither. The listening program is not disturbed:
-the last packet of the handshake is held back, and a reset is sent instead, as HAProxy's health
-checks do. A probe sends a new SYN every 50 ms until one is answered, so that packet loss does
-not look like a dead host.
+An accepted connection means that a program is listening. A refused one means that the host is
+up but nothing listens. No response means neither. The listener is not disturbed: the last
+packet of the handshake is withheld and a reset is sent instead, as HAProxy's health checks do.
+A probe sends a new SYN every 50 ms until one is answered, so that packet loss does not look
+like a dead host.
 """
 
 import asyncio
@@ -22,9 +22,9 @@ RESEND_SECONDS = 0.05
 _RESET = struct.pack("ii", 1, 0)
 
 Probe = Callable[[str], Coroutine[Any, Any, bool]]
-"""Asks something of an address: `is_listening`, `is_host_up`, or a test's replacement."""
+"""Probes an address: `is_listening`, `is_host_up`, or a test double."""
 Connect = Callable[[str], Coroutine[Any, Any, None]]
-"""Sends one SYN to an address and waits for the answer; raises `OSError` unless accepted."""
+"""Sends one SYN to an address and waits for the reply; raises `OSError` unless accepted."""
 
 
 async def _connect(address: str) -> None:
@@ -47,7 +47,7 @@ async def is_listening(address: str, connect: Connect = _connect) -> bool:
 
 
 async def is_host_up(address: str, connect: Connect = _connect) -> bool:
-    """Whether the host's kernel answers at host:port, even if no program listens there."""
+    """Whether the host's kernel responds at host:port, even if nothing listens there."""
     try:
         await _probe(address, connect)
     except ConnectionRefusedError:
@@ -63,7 +63,7 @@ async def _probe(address: str, connect: Connect) -> None:
 
 
 async def probe_all(probe: Probe, addresses: Mapping[NodeID, str]) -> Mapping[NodeID, bool]:
-    """Probe all addresses at once; return the answer for each node."""
+    """Probe all addresses concurrently and return the result for each node."""
     async with asyncio.TaskGroup() as group:
         answers = {
             node: group.create_task(probe(address), name=f"ask {node}")

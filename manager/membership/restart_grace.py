@@ -1,12 +1,12 @@
-"""Gives nodes more time whose agent is restarting, while this manager is the leader.
+"""Extends the grace period of nodes whose agent is restarting. Runs on the leader.
 
-When a host's daemons are killed or upgraded, its agent's session ends, and a new one begins
-once they are running again: after half a second, or 10 s on a heavily overloaded machine. The
-containers keep running. So before a node's grace period ends, the agent's port on its host is
-probed. If the host's kernel answers, by accepting or refusing the connection, the host is up,
-and `manager.orchestration.orchestrator.node_health` waits longer, up to a limit. A host without
-power or network does not answer, and gets no extra time. Hosts that do not answer are probed
-twice, because a busy leader may miss an answer.
+When a host's daemons are killed or upgraded, its agent's session ends, and a new one starts
+once they are back: after half a second, or 10 s on a heavily overloaded machine. The containers
+keep running. So before a node's grace period ends, its agent's port is probed. If the kernel
+accepts or refuses the connection, the host is up, and
+`manager.orchestration.orchestrator.node_health` waits longer, up to a limit. A host without
+power or network does not respond, and gets no extra time. Unresponsive hosts are probed twice,
+because a busy leader may miss a response.
 """
 
 from collections.abc import Sequence
@@ -38,7 +38,7 @@ class RestartGrace:
     """Probes the hosts of nodes that lost their session.
 
     Args:
-        is_host_up: whether a host answers a connection to its agent's port.
+        is_host_up: whether a host responds to a connection to its agent's port.
     """
 
     def __init__(self, memory: Memory, commit: Commit, clock: Clock, is_host_up: Probe) -> None:
@@ -49,7 +49,7 @@ class RestartGrace:
         self._probed: dict[NodeID, datetime] = {}  # the due time of each node's last probe
 
     async def reconcile(self) -> float | None:
-        """Probe the hosts whose grace period is about to end, and store which ones answered."""
+        """Probe the hosts whose grace period is about to end, and record which responded."""
         due = {
             node.id: self._due(node) for node in self._memory.nodes() if in_grace_period(node)
         }

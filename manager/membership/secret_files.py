@@ -35,7 +35,7 @@ class ManagerFiles:
         self._open = unlocked_key_path(config)
         self._unfinished = unfinished_restore_path(config)
         self._alerts = config.manager_secrets / "alerts.json"
-        self._lock = threading.Lock()  # two unlock requests may come at once
+        self._lock = threading.Lock()  # unlock requests may be concurrent
 
     @property
     def tls(self) -> PeerTLS:
@@ -87,13 +87,13 @@ class ManagerFiles:
         raise NotFound(f"{self._plain} is missing: this host has to join again")
 
     def save_data_key(self, key: bytes) -> None:
-        """Save the key, plain until the cluster's autolock setting is known."""
+        """Save the key, unencrypted until the cluster's autolock setting is known."""
         _save(self._plain, key)
 
     def apply_autolock(self, key: bytes, unlock_key: str) -> None:
         """Store the data key encrypted with the unlock key, or plain if that is empty.
 
-        At any moment there is a file that this manager can use.
+        A usable key file exists at every step, in case of a crash.
         """
         with self._lock:
             self._apply_autolock(key, unlock_key)
@@ -122,7 +122,7 @@ class ManagerFiles:
             _save(self._open, key)
 
     def _unsealed(self, sealer: Sealer) -> bytes | None:
-        """Return the decrypted data key; None if there is none, or this key does not fit."""
+        """Return the decrypted data key; None if it is missing or the key is wrong."""
         try:
             return sealer.open(self._sealed.read_bytes(), _NAME)
         except (FileNotFoundError, Internal):

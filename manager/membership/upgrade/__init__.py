@@ -1,1 +1,1 @@
-"""Upgrades of managers: restarts in turn, and the format of the store."""
+"""Manager upgrades: rolling restarts and the store format."""

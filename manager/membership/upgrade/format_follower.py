@@ -1,4 +1,4 @@
-"""Follows the cluster's format: stops this manager, or gives its member the newer etcd."""
+"""Applies the cluster's store format: upgrades etcd, or stops a manager that is too old."""
 
 import asyncio
 
@@ -28,7 +28,7 @@ def require_known_format(memory: Memory) -> None:
 async def follow_format(
     config: HostConfig, memory: Memory, kv: KV, member: EtcdMember
 ) -> float | None:
-    """Controller: apply the cluster's format. It is critical: raising stops the manager."""
+    """Controller: apply the cluster's format. It is critical: an error stops the manager."""
     require_known_format(memory)
     retry = None
     try:

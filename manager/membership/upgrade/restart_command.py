@@ -1,7 +1,7 @@
-"""`shoal restart`: restarts this host's daemons, on a manager when it is its turn.
+"""`shoal restart`: restarts this host's daemons, one manager at a time.
 
-`shoal.cli.__main__` imports it by name. It talks to the host's etcd member itself, because the
-daemons that it ends may be of a version that knows no turns.
+`shoal.cli.__main__` imports it by name. It talks to the host's etcd member directly, because
+the daemons that it stops may predate the restart lock.
 """
 
 import argparse
@@ -40,7 +40,7 @@ def run(arguments: argparse.Namespace) -> int:
     require_root()
     if not has_systemd():
         raise FailedPrecondition(
-            "systemd does not run here: end `shoal host` and start it again"
+            "systemd does not run here: stop `shoal host` and start it again"
         )
     set_up_logging("restart")
     config = unit_config()
@@ -76,7 +76,10 @@ async def _restart_in_turn(config: HostConfig) -> None:
 
 
 async def _votes_with_others(kv: KV) -> bool:
-    """False for a member that does not answer: its restart takes nothing from the others."""
+    """Whether this member is one of several voters.
+
+    False if it is unresponsive: restarting it then cannot affect the quorum.
+    """
     for _ in range(_STATUS_ATTEMPTS):
         try:
             return not (await kv.status()).is_learner and len(await kv.member_list()) > 1

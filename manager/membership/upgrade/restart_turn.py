@@ -1,7 +1,7 @@
-"""Lets managers restart one at a time.
+"""A lock (the "turn") that makes managers restart one at a time.
 
-The turn is a key under a lease, so it ends with a host that loses power. Only etcd and records
-of the first version are used: the managers that run may be of any version.
+The turn is a key under a lease, so it is released if a host loses power. Only etcd and records
+of the first version are used, since the running managers may be of any version.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from shoal.model.objects import Node, NodeReport
 _log = structlog.get_logger(__name__)
 
 PATIENCE_SECONDS = 180.0
-"""How long to wait for one and the same thing."""
+"""How long to wait for any single obstacle to clear."""
 
 # The lease cannot be renewed while this host's own member restarts.
 _LEASE = LeaseSettings(ttl=120, renew_every=0.05, retry_every=0.01)
@@ -41,11 +41,11 @@ class _Manager(NamedTuple):
 
 
 class RestartTurn:
-    """The turn of the manager whose member `kv` is connected to.
+    """The restart lock of the manager whose etcd member `kv` is connected to.
 
     Args:
         is_listening: whether a manager serves at an address.
-        report: is told each new reason for waiting.
+        report: called with each new reason for waiting.
     """
 
     def __init__(self, kv: KV, is_listening: Probe, report: Callable[[str], None]) -> None:
@@ -57,10 +57,10 @@ class RestartTurn:
 
     @asynccontextmanager
     async def taken(self) -> AsyncIterator[None]:
-        """Enter when no other manager restarts, and the others keep the quorum.
+        """Acquire the turn once no other manager is restarting and quorum would hold.
 
         Raises:
-            Unavailable: they have not come so far; it says what is missing.
+            Unavailable: on timeout, with the remaining obstacle.
         """
         try:
             await self._wait(self._try_to_take)
@@ -74,7 +74,7 @@ class RestartTurn:
                 await self._lease.revoke()
 
     async def wait_for_member(self) -> None:
-        """Return when this host's member has caught up, which a read shows."""
+        """Wait until this host's etcd member has caught up, as shown by a read."""
 
         async def read() -> str:
             await self._kv.range(keys.RESTARTING_KEY)
@@ -83,7 +83,7 @@ class RestartTurn:
         await self._wait(read)
 
     async def wait_for_host(self) -> None:
-        """Return when its manager serves, too, and its agent has a new session."""
+        """Wait until this host's manager is serving and its agent has a new session."""
         await self._wait(self._own_obstacle)
 
     async def _wait(self, find_obstacle: Callable[[], Awaitable[str]]) -> None:
@@ -123,7 +123,7 @@ class RestartTurn:
         return f"the cluster needs this manager while these are down: {', '.join(down)}"
 
     async def _renewed_lease(self) -> HeldLease:
-        """Keep the lease between attempts: a write without an answer may have used it."""
+        """Reuse the lease between attempts: a write whose response was lost may hold it."""
         now = asyncio.get_running_loop().time()
         if self._lease is not None and self._lease.until - now < _LEASE.ttl * 0.75:
             await self._lease.revoke()
@@ -155,7 +155,7 @@ class RestartTurn:
 
 @asynccontextmanager
 async def turn_for_etcd(kv: KV) -> AsyncIterator[None]:
-    """Hold the turn while the block restarts this host's member, and until it has caught up."""
+    """Hold the turn while this host's etcd member restarts and catches up."""
     turn = RestartTurn(kv, is_listening, lambda why: _log.info("etcd waits", reason=why))
     async with turn.taken():
         yield

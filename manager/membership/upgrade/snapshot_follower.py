@@ -1,4 +1,4 @@
-"""Follows `docker swarm update --snapshot-interval`, which etcd reads only when it starts."""
+"""Applies `docker swarm update --snapshot-interval`, which etcd reads only at startup."""
 
 import asyncio
 
@@ -14,11 +14,13 @@ from shoal.model.objects import Cluster
 _log = structlog.get_logger(__name__)
 
 SETTLE_SECONDS = 10.0
-"""Scripts change several settings in a row, and a single manager's writes wait for its etcd."""
+"""Debounces restarts: scripts change several settings in a row, and a single manager's writes
+block while its etcd restarts.
+"""
 
 
 class SnapshotInterval:
-    """Restarts this host's etcd member, in its turn, if it runs with another interval."""
+    """Restarts this host's etcd member, in its turn, when the interval changes."""
 
     def __init__(self, memory: Memory, kv: KV, member: EtcdMember) -> None:
         self._memory = memory
