@@ -25,10 +25,14 @@ def access_rule(route: Route) -> str:
     return " ".join(words)
 
 
+def access_rules() -> list[str]:
+    """Describe each route that is open to more than admins."""
+    return sorted(access_rule(r) for r in ROUTES if r.role is not ADMIN or r.workers)
+
+
 def test_access_rules_match_the_reviewed_list() -> None:
-    """The list has each route that is open to more than admins. Edit it only on purpose."""
-    rules = {access_rule(route) for route in ROUTES if route.role is not ADMIN or route.workers}
-    assert rules == set(ACCESS_RULES.read_text().splitlines())
+    advice = "if the change is intended, run `python -m tests.architecture.test_routes`"
+    assert access_rules() == ACCESS_RULES.read_text().splitlines(), advice
 
 
 def test_each_declaration_has_a_handler_and_each_handler_a_declaration() -> None:
@@ -59,3 +63,7 @@ def test_read_only_socket_allows_nothing_that_viewers_may_not_read() -> None:
 
 def test_unknown_route_is_for_admins() -> None:
     assert find_route("GET", "/shoal/v1/new")[0].role is ADMIN
+
+
+if __name__ == "__main__":
+    ACCESS_RULES.write_text("\n".join(access_rules()) + "\n")

@@ -29,6 +29,7 @@ REFUSED = (
     *("/images/get", "/images/a/get", "/distribution/a/json", "/plugins", "/session"),
     *("/services/../swarm", "/services/%2e%2e/swarm", "/services/%2Fswarm"),
     *("/services/s/%2e%2e/%2e%2e/swarm", "/networks/n/connect", "/containers/json/"),
+    *("/containers/web/export?a=/json", "/containers/json/export", "/swarm?a=/nodes"),
     "/containers/web/top?ps_args=-o+pid,args%3DUSER",
     *("/shoal/versions", "/shoal/v1/apps", "/shoal/v1/apps/a/history", "/shoal/v1/ingress"),
 )
