@@ -10,10 +10,6 @@ from msgspec import Struct, field
 
 from shoal.model.objects import EPOCH, KeyedObject
 
-ALERTS_PATH = "/shoal/v1/alerts"
-CHANNELS_PATH = ALERTS_PATH + "/channels"
-SILENCES_PATH = ALERTS_PATH + "/silences"
-SETTINGS_PATH = ALERTS_PATH + "/settings"
 SETTINGS_NAME = "settings"
 
 

@@ -5,18 +5,10 @@ from datetime import datetime
 
 import msgspec
 
-from shoal.model.api.apps import API_VERSION
 from shoal.model.assignment import Assignments, OutdatedVolume, Stamp
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 from shoal.model.ids import TaskID
 from shoal.model.objects import KeyedObject, NodeReport, TaskStatus
-
-BACKUP_PATH = f"/shoal/{API_VERSION}/backup"
-SCHEDULE_PATH = f"{BACKUP_PATH}/schedule"
-RUN_PATH = f"{SCHEDULE_PATH}/run"
-VERIFY_PATH = f"{BACKUP_PATH}/verify"
-RESTORE_PATH = f"/shoal/{API_VERSION}/restore"
-HOST_STATE_PATH = f"/shoal/{API_VERSION}/host/assignments"
 
 SCHEDULED, MANUAL = "scheduled", "manual"
 
@@ -48,7 +40,7 @@ class ScheduleSpec(SwarmJSON, frozen=True, kw_only=True):
 
 
 class ScheduleRequest(SwarmJSON, frozen=True, kw_only=True):
-    """The body of `POST SCHEDULE_PATH`."""
+    """The body of `POST /shoal/v1/backup/schedule`."""
 
     spec: ScheduleSpec
     credentials: Credentials
@@ -86,7 +78,7 @@ class ConstraintWaivers(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class BackupStatus(FullJSON, frozen=True, kw_only=True):
-    """The response of `GET BACKUP_PATH`. `overdue` is a message, empty if not overdue."""
+    """The response of `GET /shoal/v1/backup`. `overdue` is a message, empty if not overdue."""
 
     schedule: ScheduleSpec | None = None
     due_at: datetime | None = None

@@ -2,7 +2,6 @@
 
 import msgspec
 
-STEPS_PATH = "/shoal/images/steps"
 MAX_STEPS = 2000
 """How many of its newest steps a node reports. Seven managers' steps fit in one gRPC message.
 """

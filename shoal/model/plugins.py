@@ -14,7 +14,6 @@ from shoal.model.objects import KeyedObject, Node
 
 LABEL = "shoal.plugins"
 """A label on a manager node that lists the plugins to install on every node."""
-COPIES_PATH = "/shoal/plugins/copies"
 
 VOLUME, LOG = "Volume", "Log"
 NOTE = "shoal."

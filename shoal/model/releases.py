@@ -17,9 +17,6 @@ STATE_FORMAT = 1
 FIRST_VERSION = "0.1.0"
 """The version of a manager that reports none."""
 
-UPGRADE_PATH = "/shoal/v1/upgrade"
-FINISH_PATH = "/shoal/v1/upgrade/finish"
-HOST_RELEASE_PATH = "/shoal/release"
 CLUSTER_FORMAT = "cluster"
 """The name of the only `ClusterFormat`."""
 

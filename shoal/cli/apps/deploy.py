@@ -31,9 +31,10 @@ from shoal.cli.watch.rules import watch_rules
 from shoal.cli.watch.watcher import Deployment, Running, watch
 from shoal.common.compose.file_reader import STDIN
 from shoal.common.error_text import printable
-from shoal.model.api.apps import APPS_PATH, DeployRequest, Plan, Verdict
+from shoal.model.api.apps import DeployRequest, Plan, Verdict
+from shoal.model.api.shoal_routes import APP_PLAN, INGRESS_STATUS
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
-from shoal.model.ingress.api import INGRESS_PATH, IngressStatus
+from shoal.model.ingress.api import IngressStatus
 
 _SWITCHES = {
     "--no-deps": "do not deploy the dependencies of the named services",
@@ -173,7 +174,7 @@ def _publishes_exposed_ports(project: Project) -> bool:
 
 async def _plan(client: Client, project: Project, request: DeployRequest) -> Plan:
     plan_builds(project, request.unbuilt)  # rejects an invalid `build`
-    return await client.call("POST", f"{APPS_PATH}/{project.name}/plan", Plan, body=request)
+    return await client.call("POST", APP_PLAN.path(app=project.name), Plan, body=request)
 
 
 async def _dry_run(client: Client, project: Project, options: DeployOptions) -> int:
@@ -190,7 +191,7 @@ async def _dry_run(client: Client, project: Project, options: DeployOptions) -> 
     for risk in plan.risks:
         print(printable(risk.warning))
     has_domain = any(WIRE_DOMAIN_KEY in service for service in project.services.values())
-    if has_domain and not (await client.get(INGRESS_PATH, IngressStatus)).configured:
+    if has_domain and not (await client.get(INGRESS_STATUS.path(), IngressStatus)).configured:
         print("The ingress would be enabled and use ports 80 and 443 on every node.")
     print("This was a dry run: nothing was built or changed.")
     return 1 if any(change.unplaced or change.obstacles for change in plan.changes) else 0

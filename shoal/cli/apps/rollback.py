@@ -9,7 +9,8 @@ from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import app_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.model.api.apps import APPS_PATH, HistoryEntry, RollbackRequest, Verdict
+from shoal.model.api.apps import HistoryEntry, RollbackRequest, Verdict
+from shoal.model.api.shoal_routes import APP_HISTORY
 from shoal.model.formats.numbers import parse_integer
 
 
@@ -44,7 +45,7 @@ async def _main(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _roll_back(rollout: RolloutClient, arguments: argparse.Namespace) -> Verdict:
-    history = await rollout.client.get(f"{APPS_PATH}/{rollout.app}/history", list[HistoryEntry])
+    history = await rollout.client.get(APP_HISTORY.path(app=rollout.app), list[HistoryEntry])
     meant = (entry for entry in history if arguments.version in (0, entry.version))
     logins = await credentials_for(
         (image for entry in meant for image in entry.images.values()), say

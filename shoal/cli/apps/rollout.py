@@ -16,7 +16,6 @@ from shoal.cli.client.command import first_error
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.common.deploy_checks.verification import verify
 from shoal.model.api.apps import (
-    APPS_PATH,
     KEEP_ALIVE_SECONDS,
     DeployEvent,
     DeployRequest,
@@ -24,6 +23,7 @@ from shoal.model.api.apps import (
     RollbackRequest,
     Verdict,
 )
+from shoal.model.api.shoal_routes import APP_DEPLOY, APP_ROLLBACK
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.errors import Unavailable
 from shoal.model.formats.units import parse_duration
@@ -141,8 +141,8 @@ class RolloutClient:
         self, request: DeployRequest | RollbackRequest, display: Display
     ) -> DeployEvent:
         """Show the events of one request, and return the last one."""
-        action = "deploy" if isinstance(request, DeployRequest) else "rollback"
-        path, rest = f"{APPS_PATH}/{self.app}/{action}", b""
+        route = APP_DEPLOY if isinstance(request, DeployRequest) else APP_ROLLBACK
+        path, rest = route.path(app=self.app), b""
         async with self.client.stream("POST", path, body=request) as chunks:
             while chunk := await _next_chunk(chunks):
                 *lines, rest = (rest + chunk).split(b"\n")

@@ -16,11 +16,6 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-ACCESS_PATH = "/shoal/v1/access"
-USERS_PATH = f"{ACCESS_PATH}/users"
-OIDC_PATH = f"{ACCESS_PATH}/oidc"
-DASHBOARD_PATH = "/shoal/v1/dashboard"
-TUNNEL_PATH = f"{DASHBOARD_PATH}/tunnel"
 OIDC_CALLBACK_PATH = "/auth/oidc/callback"
 
 DEFAULT_PORT = 2385

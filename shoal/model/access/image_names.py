@@ -15,8 +15,6 @@ from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
 
-NAME_CHECK_PATH = "/internal/image-names"
-
 
 class NameChanges(msgspec.Struct, frozen=True, kw_only=True):
     """Changed image names, each fully qualified and tagged.

@@ -30,8 +30,6 @@ from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.registry_auth import RegistryAuth
 
 API_VERSION = "v1"
-VERSIONS_PATH = "/shoal/versions"
-APPS_PATH = f"/shoal/{API_VERSION}/apps"
 
 KEEP_ALIVE_SECONDS = 10.0
 """A deploy sends an event at least this often, an empty one if necessary."""

@@ -6,7 +6,6 @@ from enum import StrEnum
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID
 
-HOST_PATHS_PATH = "/shoal/host-paths"
 MAX_PATHS = 20
 """Maximum per request."""
 OLD_VERSION = "it runs a version before 0.3"

@@ -4,12 +4,8 @@ from datetime import datetime
 
 from shoal.model.formats.json_names import SwarmJSON
 
-USAGE_PATH = "/shoal/usage"
 USAGE_SECONDS = 2.0
 """The time between two lines."""
-HEALTH_TRIAL_PATH = "/shoal/health-trial"
-"""With a container ID: returns a `HealthCheck` run before the first regular one, or no content.
-"""
 
 
 class FailingRoute(SwarmJSON, frozen=True, kw_only=True):

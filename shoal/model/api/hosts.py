@@ -14,9 +14,6 @@ from datetime import datetime
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.formats.json_names import FullJSON
 
-NODES_PATH = "/shoal/v1/nodes"
-INVENTORY_PATH = "/shoal/v1/inventory"
-
 
 class AvailabilityChange(FullJSON, frozen=True, kw_only=True):
     """`active`, `pause` or `drain`."""

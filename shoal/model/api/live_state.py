@@ -11,7 +11,6 @@ from datetime import datetime
 from shoal.model.api.problems import Problem
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 
-STATE_PATH = "/shoal/v1/state"
 KEEP_ALIVE_SECONDS = 5.0
 """A line is sent about this often at least, an empty object if necessary."""
 

@@ -8,8 +8,6 @@ from enum import StrEnum
 
 from shoal.model.formats.json_names import SwarmJSON
 
-PROBE_PATH = "/shoal/v1/services/{id}/probe"
-
 
 class ProbeOutcome(StrEnum):
     """A probe result.

@@ -9,8 +9,6 @@ from msgspec import field
 
 from shoal.model.formats.json_names import FullJSON
 
-PROBLEMS_PATH = "/shoal/v1/problems"
-
 
 class Severity(StrEnum):
     """Severity: critical is an outage, error a partial one, and warning a risk."""

@@ -35,8 +35,6 @@ from shoal.model.api.problems import Request
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 
-SERVICES_PATH = "/shoal/v1/services"
-
 
 class ServiceChange(SwarmJSON, frozen=True, kw_only=True):
     """A partial update of a service; unset fields keep their values.

@@ -122,7 +122,7 @@ BACKUP_RUN = Route("POST", "/shoal/v1/backup/schedule/run", ADMIN)
 BACKUP_RESTORE = Route("POST", "/shoal/v1/restore", ADMIN, audit="backup restore")
 HOST_STATE = Route("GET", "/shoal/v1/host/assignments", ADMIN)
 
-# Backups and moves of volumes
+# Backups and moves of volumes; `?name=` selects the volume, and `&node=` another node
 VOLUME_STATUS = Route("GET", "/shoal/v1/volume", ADMIN, stream=True)
 VOLUME_REMOVE = Route("DELETE", "/shoal/v1/volume", ADMIN)
 VOLUME_BACKUP = Route(
@@ -155,6 +155,7 @@ DASHBOARD_TUNNEL = Route("POST", "/shoal/v1/dashboard/tunnel", ADMIN, stream=Tru
 # From a manager to an agent
 HOST_PATHS = Route("GET", "/shoal/host-paths", ADMIN)
 START_CHECK = Route("GET", "/shoal/start-check", ADMIN)
+# Runs a health check before the first regular one; answers a `HealthCheck` or no content
 HEALTH_TRIAL = Route("GET", "/shoal/health-trial/{id}", ADMIN, stream=True)
 IMAGE_ALLOW = Route("GET", "/shoal/images/allow", ADMIN)
 IMAGE_ALLOW_RELAY = Route("GET", "/shoal/images/relay", ADMIN)

@@ -7,7 +7,6 @@ import msgspec
 from shoal.model.container import DeviceRequest
 from shoal.model.formats.json_names import SwarmJSON
 
-START_CHECK_PATH = "/shoal/start-check"
 MAX_PORTS = 64
 """The maximum number of ports in one request."""
 

@@ -5,18 +5,9 @@ from datetime import datetime, timedelta
 
 from msgspec import field
 
-from shoal.model.api.apps import API_VERSION
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject
-
-VOLUME_PATH = f"/shoal/{API_VERSION}/volume"
-"""Takes `?name=`, and `&node=` for another node, like `ARCHIVE_PATH` and `USE_PATH`."""
-ARCHIVE_PATH = f"{VOLUME_PATH}/archive"
-PLACES_PATH = f"{VOLUME_PATH}/places"
-USE_PATH = f"{VOLUME_PATH}/use"
-RESTORE_TARGET_PATH = f"{VOLUME_PATH}/restore-target"
-HOLDS_PATH = f"{VOLUME_PATH}/holds"
 
 HOLD_TIME = timedelta(seconds=30)
 

@@ -18,9 +18,6 @@ from shoal.model.container import Mount
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 from shoal.model.spec.service import ServiceSpec
 
-FILES_PATH = "/shoal/v1/files"
-SEED_PATH = "/shoal/v1/volume/seed"
-
 MAX_CONTENT_BYTES = 100 << 30
 """The limit for the files of one bind."""
 MAX_KEPT_UNTRACKED_BYTES = 32 << 20

@@ -9,8 +9,6 @@ import msgspec
 from shoal.model.formats.json_names import docker_name
 from shoal.model.ingress.traefik_source import AUTO
 
-INGRESS_PATH = "/shoal/v1/ingress"
-
 
 class IngressSpec(
     msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename=docker_name

@@ -15,8 +15,6 @@ from shoal.model.formats.json_names import docker_name
 from shoal.model.objects import EPOCH, KeyedObject
 
 CHALLENGE_PATH = "/.well-known/acme-challenge/"
-CERTIFICATES_ROUTE = "/shoal/v1/ingress/certificates"
-CA_ROUTE = "/shoal/v1/ingress/ca"
 MAX_PEM_BYTES = 64 * 1024
 
 
