@@ -1,9 +1,9 @@
-"""Signs certificates with the cluster's CAs: for nodes, etcd peers, the ingress and people.
+"""Signs certificates with the cluster's CAs: for nodes, etcd peers, the ingress and users.
 
-etcd has its own because 3.4 accepts every certificate that its trusted CA has signed. Only
-managers get certificates of the etcd CA, so a worker's certificate never opens a peer port.
-Both use nothing but the public key of a signing request. Callers pass the time and decide what
-may be signed; changing a root is in `rotation_steps`.
+etcd has its own CA because 3.4 accepts every certificate that its trusted CA has signed. Only
+managers get certificates from it, so a worker's certificate never grants access to a peer port.
+Both CAs use only the public key of a signing request. Callers pass the time and decide what may
+be signed; root rotation is in `rotation_steps`.
 """
 
 import ipaddress
@@ -41,7 +41,7 @@ _CURVES = ("secp256r1", "secp384r1", "secp521r1")
 
 
 class Subject(Struct, frozen=True, kw_only=True):
-    """Whom a certificate is for, according to the store. `addresses` are IP addresses."""
+    """A certificate's subject, according to the store. `addresses` are IP addresses."""
 
     node_id: str
     role: Role
@@ -170,7 +170,7 @@ class ClusterAuthority(_Authority):
         now: datetime,
         lifetime: timedelta = DEFAULT_LIFETIME,
     ) -> bytes:
-        """Return a node's certificate in PEM; of the request only the public key is used."""
+        """Return a node's certificate in PEM. Only the request's public key is used."""
         names = server_names(subject.node_id, subject.role, subject.cluster_id)
         return self._root.issue(
             requested_key(csr_pem),
@@ -194,10 +194,10 @@ class EtcdAuthority(_Authority):
     ) -> bytes:
         """Return a manager's etcd certificate; PermissionDenied for a worker.
 
-        The subject's addresses must include the one at which other members connect to it,
-        because they compare it with the certificate. The certificate is valid as long as its
-        CA: if all managers were off for longer than that, they could not reach a quorum to
-        renew it. A former manager is kept out by etcd's member list.
+        The subject's addresses must include the one that other members connect to, because they
+        check it against the certificate. The certificate is valid as long as its CA: if it
+        expired while all managers were off, they could not reach a quorum to renew it. etcd's
+        member list keeps former managers out.
         """
         if subject.role is not Role.MANAGER:
             raise PermissionDenied(
@@ -213,14 +213,14 @@ class EtcdAuthority(_Authority):
 
 
 class IngressAuthority(_Authority):
-    """The CA for host names that no public authority signs; nodes do not trust it."""
+    """The CA for domains that no public authority signs; nodes do not trust it."""
 
     NAME = "Shoal ingress CA"
 
     def sign(
         self, key_pem: bytes, names: Sequence[str], addresses: Sequence[str], now: datetime
     ) -> bytes:
-        """Return a server's certificate. A host name may be too long for a common name."""
+        """Return a server certificate. It has no common name: a domain may be too long."""
         return self._root.issue(
             load_key(key_pem).public_key(),
             x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "Shoal ingress")]),
@@ -231,7 +231,7 @@ class IngressAuthority(_Authority):
 
 
 class AccessAuthority(_Authority):
-    """The CA for people and for the port that they use; nodes do not trust it."""
+    """The CA for users and the user API port; nodes do not trust it."""
 
     NAME = "Shoal access CA"
 
@@ -248,7 +248,7 @@ class AccessAuthority(_Authority):
         return self._root.issue(key, subject, hosts, now, lifetime, [_SERVER])
 
     def sign_user(self, csr: str, name: str, now: datetime, lifetime: timedelta) -> bytes:
-        """Return a certificate for clients only, so that no user can pose as a manager."""
+        """Return a client-only certificate, so that no user can impersonate a manager."""
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         uri = x509.UniformResourceIdentifier(f"urn:shoal:user:{name}")
         key = requested_key(csr.encode())

@@ -16,8 +16,8 @@ _NAME = "cluster/"
 class ClusterSecrets(msgspec.Struct, frozen=True, kw_only=True):
     """Keys in PEM; join tokens and unlock key as users type them.
 
-    `unlock_key` is empty without autolock. `next_ca_key` belongs to the CA that the cluster is
-    changing to, and is empty while it is not changing.
+    `unlock_key` is empty without autolock. `next_ca_key` is the new CA's key during a rotation,
+    and otherwise empty.
     """
 
     ca_key: bytes

@@ -1,7 +1,7 @@
-"""Continues a change of the cluster's CA, while this manager is the leader.
+"""Advances a CA rotation while this manager is the leader.
 
-The steps are in `manager.ca.rotation_steps`. A node that is down delays the change, because it
-would be locked out at the end: it has to come back or be removed.
+The steps are in `manager.ca.rotation_steps`. A node that is down blocks the rotation, because
+it would be locked out at the end: it must come back or be removed.
 """
 
 import structlog
@@ -56,7 +56,7 @@ class RootRotation:
         return 0.0
 
     def _cluster_if_step_done(self) -> Cluster | None:
-        """Return the cluster if its CA is changing and every node has completed this step."""
+        """Return the cluster if a rotation is running and all nodes completed this step."""
         cluster = self._memory.cluster()
         if cluster is None or not cluster.next_root:
             return None

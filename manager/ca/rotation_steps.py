@@ -1,10 +1,10 @@
-"""The steps that replace the cluster's CA, so that all nodes trust each other at all times.
+"""The steps of a CA rotation, during which all nodes keep trusting each other.
 
-First all nodes must trust the next root as well, then all must have certificates that it
-signed. Then the old root and its key are deleted, both join tokens are replaced, and nodes
-fetch the shorter list of roots. `Cluster.trust` is a short text that says which issuer and
-roots a node shall have; a node that has others renews its certificate. Pure, but for creating
-tokens. Used by `manager.ca.root_rotation` and `manager.control.cluster`.
+First all nodes must also trust the next root, then all must have certificates signed by it.
+Then the old root and its key are deleted, both join tokens are replaced, and nodes fetch the
+shorter list of roots. `Cluster.trust` is a fingerprint of the issuer and roots that a node must
+have; a node with a different one renews its certificate. Pure, except for creating tokens. Used
+by `manager.ca.root_rotation` and `manager.control.cluster`.
 """
 
 from collections.abc import Iterable
@@ -65,7 +65,7 @@ def signing_ca(cluster: Cluster, secrets: ClusterSecrets) -> ClusterAuthority:
 
 
 def roots_pem(cluster: Cluster) -> bytes:
-    """Return all roots that nodes must trust now, first the one that join tokens name."""
+    """Return all roots that nodes must trust, the one in join tokens first."""
     return (cluster.root_ca + cluster.next_root).encode()
 
 
@@ -82,11 +82,11 @@ def single_root_trust(root: x509.Certificate) -> str:
 
 
 def check_custom_ca(authority: ClusterAuthority, now: datetime) -> None:
-    """Refuse a user's own CA that expires in less than a year."""
+    """Refuse a custom CA that expires in less than a year."""
     if authority.root.not_valid_after_utc < now + MIN_VALIDITY:
         raise InvalidArgument(
-            f"CAConfig.SigningCACert: the CA certificate must be valid for a year at least, "
-            f"and it ends at {authority.root.not_valid_after_utc:%Y-%m-%d}",
+            "CAConfig.SigningCACert: the CA certificate must be valid for a year at least,"
+            f" but it expires on {authority.root.not_valid_after_utc:%Y-%m-%d}",
             field="CAConfig.SigningCACert",
         )
 

@@ -31,7 +31,7 @@ class CABackend(Protocol):
     """What the service needs from the store."""
 
     async def subject(self, node_id: NodeID) -> Subject:
-        """Return the node as the store has it now: wanted role, cluster, addresses.
+        """Return the node's stored desired role, cluster and addresses.
 
         Raises:
             NotFound: the node was removed from the cluster.

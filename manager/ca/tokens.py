@@ -21,14 +21,13 @@ RandomBytes = Callable[[int], bytes]
 
 
 class TokenPair(Struct, frozen=True, kw_only=True):
-    """The two tokens that are valid now."""
+    """The current worker and manager join tokens."""
 
     worker: JoinToken
     manager: JoinToken
 
 
 def new_token(root: x509.Certificate, random_bytes: RandomBytes) -> JoinToken:
-    """Create a token."""
     return make_token(root, random_bytes(16))
 
 

@@ -1,8 +1,8 @@
 """Converts objects to the JSON records of the store and back; `etcdctl get` can show them.
 
-An object's main record leaves out what other writers store under keys of their own (a task's
-reported status, a node's description) and what the store itself knows (version, guard).
-Unknown fields of a record are ignored, so that older managers can read newer records.
+An object's main record omits what other writers store under separate keys (a task's reported
+status, a node's description) and store metadata (version, guard). Unknown fields are ignored,
+so that older managers can read newer records.
 """
 
 from datetime import datetime
@@ -55,7 +55,7 @@ class TaskRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, 
 
 
 class RoutesRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """The subnets that a node's host reaches by its own routes, and what its agent can do.
+    """The subnets that a node's host has routes to, and its agent's capabilities.
 
     They have a key of their own, because an older manager that does not know the fields would
     drop them from the node's description.
@@ -123,7 +123,7 @@ def join_task(
 ) -> Task:
     """Combine the records of a task.
 
-    Of the two statuses the one with the greater state counts; if both are equal, the agent's.
+    Of the two statuses, the one with the later state wins; on a tie, the agent's.
     """
     status = record.status
     if report is not None and report.state >= status.state:

@@ -8,10 +8,10 @@ then assigned is written once. A transaction compares
 * that each object that is referred to exists, and that no deleted object is referred to,
 * for the leader's writes, the epoch.
 
-Groups are packed into transactions up to a number of operations and bytes, but never split: the
-state is correct after any number of groups. After a conflict the groups of a transaction are
-written in halves, until only those in conflict are left for a new decision. If the store does
-not answer, `mutation` finds out whether the transaction happened.
+Groups are packed into transactions up to a limit of operations and bytes, but never split: the
+state is consistent after any number of groups. After a conflict, a transaction's groups are
+bisected until only the conflicting ones are left to decide again. If the store does not
+respond, `mutation` determines whether the transaction was applied.
 """
 
 import asyncio
@@ -46,8 +46,8 @@ from shoal.model.objects import Config, Network, Node, Secret, Service, StoredOb
 # for each transaction.
 MAX_OPS = 2000
 MAX_BYTES = 1_500_000
-BATCH_OPS = 500  # of several groups together: managers apply a transaction without a pause
-OUTCOME_SECONDS = 5.0  # how long a user waits to learn whether a write happened
+BATCH_OPS = 500  # for several groups together: managers apply a transaction without yielding
+OUTCOME_SECONDS = 5.0  # how long a user's request waits for the outcome of a write
 IMPOSSIBLE_REVISION = 1 << 62  # a revision that no key has, so that the compare fails
 
 
@@ -57,7 +57,7 @@ class Outcome(msgspec.Struct, frozen=True):
     Attributes:
         revision: the store's revision after it.
         conflicts: positions of the groups that were not written, because of a conflict or
-            because the store accepted nothing more after the first transactions.
+            because the store became unavailable after the first transactions.
     """
 
     revision: int
@@ -104,19 +104,18 @@ class Commit:
     async def commit(self, groups: Sequence[Group]) -> Outcome:
         """Write the groups in order.
 
-        If this manager no longer leads, all groups are in conflict. The leader waits until the
-        outcome is known, because it needs it for its next decision; others wait only for a
-        while.
+        If this manager is no longer the leader, all groups conflict. The leader waits until the
+        outcome is known, because its next decision depends on it; other writers time out.
 
         Raises:
             OutcomeUnknown: it is not known whether the groups were written.
             Unavailable: nothing was written, and nothing will be.
         """
         prepared = [self._prepare(where, changes) for where, changes in merge(groups)]
-        for one in prepared:
-            one.compares.extend(self._unchanged([groups[where] for where in one.origins]))
-            one.ops.extend(
-                Put(*each) for where in one.origins for each in groups[where].records
+        for entry in prepared:
+            entry.compares.extend(self._unchanged([groups[where] for where in entry.origins]))
+            entry.ops.extend(
+                Put(*record) for where in entry.origins for record in groups[where].records
             )
         try:
             async with asyncio.timeout(None if self._fence else OUTCOME_SECONDS):
@@ -160,7 +159,7 @@ class Commit:
             into.ops.append(Put(key, encode_object(obj)))
             wanted = keys.guard_keys(obj)
             into.ops.extend(_new_spec(obj, before))
-            if self._fence:  # what users do is in the audit log
+            if self._fence:  # users' changes go to the audit log instead
                 into.ops.extend(timeline.of_change(before, obj))
             into.compares.extend(self._references_exist(obj, before))
         for guard in sorted(wanted - held):
@@ -171,7 +170,7 @@ class Commit:
     def _references_exist(
         self, obj: StoredObject, before: StoredObject | None
     ) -> Iterable[Compare]:
-        """Return compares: each object to which a new reference points must exist."""
+        """Return compares that require each newly referenced object to exist."""
         if not isinstance(obj, Service | Task):
             return
         known = keys.references(before) if isinstance(before, Service | Task) else {}
@@ -186,14 +185,14 @@ class Commit:
 def _transfer_guard_keys(prepared: Prepared) -> None:
     """Write a guard key only once if one object of a group hands it to another.
 
-    etcd accepts each key once in a transaction. The compare of the object that gives the key up
-    protects the key as well.
+    etcd accepts each key only once per transaction. The compare of the object that releases the
+    key also protects it.
     """
     given = {op.select for op in prepared.ops if isinstance(op, DeleteRange)}
     passed = given and given & {op.key for op in prepared.ops if isinstance(op, Put)}
     if passed:
         free = {CreateRevisionIs(key, 0) for key in passed if isinstance(key, bytes)}
-        prepared.compares = [one for one in prepared.compares if one not in free]
+        prepared.compares = [compare for compare in prepared.compares if compare not in free]
         prepared.ops = [
             op
             for op in prepared.ops
@@ -202,15 +201,14 @@ def _transfer_guard_keys(prepared: Prepared) -> None:
 
 
 Send = Callable[[tuple[Compare, ...], tuple[Op, ...]], Awaitable[TxnResult]]
-"""Sends a transaction: `Mutations.txn`, or `attempt` for writes that may happen twice."""
+"""Sends a transaction: `Mutations.txn`, or `attempt` for idempotent writes."""
 
 
 async def write(send: Send, fence: Sequence[Compare], prepared: Sequence[Prepared]) -> Outcome:
     """Write prepared groups in few transactions and find those in conflict.
 
-    The groups of a transaction with a conflict are written in halves. If the store becomes
-    unavailable after a part was written, the rest counts as conflicts. Raises `Unavailable` if
-    nothing was written.
+    A transaction with a conflict is bisected. If the store becomes unavailable after a partial
+    write, the remaining groups count as conflicts. Raises `Unavailable` if nothing was written.
     """
     waiting = deque([list(prepared)] if len(prepared) == 1 else _batches(prepared))
     revision = 0
@@ -219,21 +217,21 @@ async def write(send: Send, fence: Sequence[Compare], prepared: Sequence[Prepare
     renewed: dict[Compare, Compare] = {}
     while waiting:
         batch = waiting.popleft()
-        compares = (*fence, *(c for one in batch for c in _compares(one, renewed)))
+        compares = (*fence, *(c for group in batch for c in _compares(group, renewed)))
         try:
-            result = await send(compares, tuple(op for one in batch for op in one.ops))
+            result = await send(compares, tuple(op for group in batch for op in group.ops))
         except Unavailable:
             if not written:
                 raise
             conflicts.update(
-                o for rest in (batch, *waiting) for one in rest for o in one.origins
+                o for rest in (batch, *waiting) for group in rest for o in group.origins
             )
             break
         revision = max(revision, result.revision)
         if result.succeeded:
             written = True
             if fence and waiting:
-                guards = (c for one in batch for c in _own_guards(one))
+                guards = (c for group in batch for c in _own_guards(group))
                 renewed |= {c: ModRevisionIs(c.key, result.revision) for c in guards}
         elif len(batch) == 1:
             conflicts.update(batch[0].origins)
@@ -244,10 +242,10 @@ async def write(send: Send, fence: Sequence[Compare], prepared: Sequence[Prepare
 
 
 def _compares(prepared: Prepared, renewed: Mapping[Compare, Compare]) -> Sequence[Compare]:
-    """Let the rest of a leader's decision depend on what it has written so far.
+    """Update compares to the revisions that the leader has just written itself.
 
-    In one transaction they would not conflict. Apart, an update's slots would be refused
-    because of its own progress in the service, and decided again for ever.
+    In a single transaction these groups would not conflict. Split up, an update's slots would
+    conflict with its own progress in the service, and be decided again forever.
     """
     if not renewed:
         return prepared.compares
@@ -264,8 +262,8 @@ def _own_guards(prepared: Prepared) -> set[ModRevisionIs]:
 def merge(groups: Sequence[Group]) -> list[tuple[tuple[int, ...], tuple[Change, ...]]]:
     """Combine groups that change the same object, and the changes of each object.
 
-    Returns (positions of the groups, changes) in order. An object that is created and deleted
-    again is left out.
+    Returns (positions of the groups, changes) in order. An object that is created and then
+    deleted is omitted.
     """
     if len(groups) == 1:
         return [((0,), fold(groups[0].changes))]
@@ -321,7 +319,7 @@ def _keys_of(obj: StoredObject, key: bytes) -> Iterable[bytes]:
 
 
 def _new_spec(obj: StoredObject, before: StoredObject | None) -> Iterable[Op]:
-    """Write a new spec version of a service also under its own key, to which tasks refer."""
+    """Also write a service's new spec version under its own key, for tasks."""
     if isinstance(obj, Service) and not (
         isinstance(before, Service) and before.spec_version == obj.spec_version
     ):
@@ -336,7 +334,7 @@ def _not_referenced(obj: StoredObject) -> Iterable[Compare]:
 
 
 def _batches(prepared: Sequence[Prepared]) -> Iterable[list[Prepared]]:
-    """Put groups together up to the limits, such that no key is written twice in a transaction.
+    """Batch groups up to the limits, never writing a key twice in one transaction.
 
     Two groups can write the same key if one object releases a guard key and another takes it.
     """

@@ -1,15 +1,14 @@
 """Elects the leader among the managers: the holder of one key that is attached to a lease.
 
-A former leader may not notice at once that its lease has ended. So each write of a leader
+A former leader may not notice immediately that its lease has expired. So each leader write
 compares the create revision of the leader key, its *epoch* (`Election.fence`). This module
-follows the key, campaigns for it, ends the leadership in time, and can remove a leader that
-seems dead. `manager.leader` runs it, does the leader's work, and checks whether the leader
-still answers.
+watches the key, campaigns for it, steps down in time, and can remove a leader that seems dead.
+`manager.leader` runs it, does the leader's work, and checks that the leader still responds.
 
 An early takeover needs two transactions, one that deletes the key and one that creates it.
-Overwriting the key would keep its create revision, so that the old leader could still write;
-and etcd does not accept a delete and a put of one key in the same transaction. Between the two
-nobody leads, and any manager may win.
+Overwriting the key would keep its create revision, so the old leader could still write; and
+etcd rejects a delete and a put of one key in the same transaction. Between the two there is no
+leader, and any manager may win.
 """
 
 import asyncio
@@ -28,7 +27,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Candidate(Struct, frozen=True):
-    """A manager as the leader key names it: its node id, and the address of its gRPC port."""
+    """The leader key's value: a manager's node ID and gRPC address."""
 
     id: str
     address: str
@@ -51,11 +50,11 @@ class ElectionSettings(Struct, frozen=True):
 
     Attributes:
         retry: the pause after an error of the store or the end of this manager's leadership.
-        attempt: the limit for one read or takeover. If etcd loses its Raft leader, it answers
-            some requests only after 6 to 7 s.
+        attempt: the timeout for one read or takeover. If etcd loses its Raft leader, some
+            requests take 6 to 7 s.
         takeover_pause: the pause after an early takeover; it doubles each time.
         takeover_cap: the longest such pause.
-        stable_after: after a leader has stayed this long, the pause starts from the beginning.
+        stable_after: once a leader has lasted this long, the pause is reset.
     """
 
     lease: LeaseSettings = LeaseSettings()
@@ -109,7 +108,7 @@ class Election:
         return self._epoch if self._held is not None and self._held.valid else 0
 
     def leader(self) -> Leader | None:
-        """Return the last known leader; it may be gone already."""
+        """Return the last known leader, which may be stale."""
         return self._leader
 
     def fence(self) -> kv.CreateRevisionIs:
@@ -168,7 +167,7 @@ class Election:
                     )
 
     async def _set_leader(self, found: kv.KeyValue | None, revision: int) -> None:
-        """Store who leads as of a revision; ignore news older than what is known."""
+        """Record the leader as of a revision; ignore older revisions."""
         async with self._leader_changed:
             if revision < self._known_revision:
                 return
@@ -182,10 +181,10 @@ class Election:
             self._leader_changed.notify_all()
 
     async def _wait_until_vacant(self) -> None:
-        """Wait until nobody holds the leader key. If it is still this manager's own, delete it.
+        """Wait until the leader key is free, deleting it if it names this manager.
 
-        Then it is left over from an earlier process or an earlier epoch whose lease could not
-        be revoked, and nobody acts as its leader.
+        Such a key is left over from an earlier process, or an earlier epoch whose lease could
+        not be revoked, and no one acts as that leader.
         """
         async with self._leader_changed:
             await self._leader_changed.wait_for(
@@ -289,7 +288,7 @@ class Election:
         return removed
 
     async def _remove(self, observed: int) -> bool:
-        """Delete the leader key if it is of that epoch. Return whether it was."""
+        """Delete the leader key if it has that epoch. Return whether it was deleted."""
         try:
             async with asyncio.timeout(self._settings.attempt):
                 result = await self._store.txn(

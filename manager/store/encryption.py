@@ -1,8 +1,8 @@
 """Encrypts secret values before they are stored: CA keys, tokens, secrets, credentials.
 
-A cluster has one data key (AES-256-GCM). Managers keep it on their disk (mode 0600) and send it
-to a joining manager over the verified connection; workers never get it. Each value is bound to
-the name of its key in the store, so that a copy under another name cannot be decrypted.
+A cluster has one data key (AES-256-GCM). Managers keep it on disk (mode 0600) and send it to a
+joining manager over the verified connection; workers never get it. Each value is bound to its
+key name in the store, so a copy under another name cannot be decrypted.
 """
 
 import secrets

@@ -1,4 +1,4 @@
-"""Implements `KV` with a real etcd, with aetcd's messages over `channel`.
+"""Implements `KV` on etcd, using aetcd's messages over `channel`.
 
 Only this module and `etcd_messages` know etcd's messages, error texts and peculiarities. It
 never retries, because only the caller knows whether that is safe. `manager.__main__` opens it
@@ -25,12 +25,14 @@ from shoal.model import errors
 from shoal.model.store_usage import StoreUsage
 
 READ_DEADLINE = 5.0
-WRITE_DEADLINE = 8.0  # longer than etcd's own limit (5 s + 2 elections), whose error says more
+# longer than etcd's own timeout (5 s + 2 elections), whose error is more specific
+WRITE_DEADLINE = 8.0
 MAINTENANCE_DEADLINE = 300.0  # enough for 1 GB of data on a slow disk
 
 _NEEDS_LEADER = (("hasleader", "true"),)
-"""A member without a Raft leader then refuses at once, so that nothing happened, and ends its
-watches."""
+"""With this, a member without a Raft leader rejects calls immediately, without applying them,
+and ends its watches.
+"""
 
 _PACKAGE = "/etcdserverpb."
 _ANSWERS: dict[str, Any] = {
@@ -93,11 +95,11 @@ async def connect(directory: Path) -> AsyncIterator["EtcdKV"]:
 
 
 class EtcdKV:
-    """`kv.KV` describes the methods."""
+    """The etcd client. See `kv.KV` for the methods."""
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
-        self._idle_renewal_streams: list[Stream] = []  # without a request under way
+        self._idle_renewal_streams: list[Stream] = []  # with no request in flight
 
     async def range(
         self,
@@ -156,8 +158,8 @@ class EtcdKV:
         return kv.Lease(answer.ID, answer.TTL)
 
     async def lease_keepalive(self, lease: int) -> int:
-        # A stream is used again only after its answer has come, or a late answer to an earlier
-        # renewal would be taken for this one's.
+        # Reuse a stream only after its response has arrived, or a late response to an earlier
+        # renewal would be mistaken for this one's.
         stream = await self._send_renewal(rpc.LeaseKeepAliveRequest(ID=lease))
         loop = asyncio.get_running_loop()
         deadline = loop.call_later(READ_DEADLINE, stream.close, "no answer to a renewal")
@@ -195,8 +197,8 @@ class EtcdKV:
         await self._call_repeatable(
             "KV/Compact", request, (), MAINTENANCE_DEADLINE, revision=revision
         )
-        # etcd counts the freed pages only after further writes, and a read that is still open
-        # delays that by one. These leases cause some: when they are granted, and as each ends.
+        # etcd counts the freed pages only after further writes, and an open read delays that by
+        # one write. These leases cause writes when they are granted and when each expires.
         with suppress(errors.Unavailable):
             for seconds in (1, 4, 7):
                 await self.lease_grant(seconds)
@@ -338,7 +340,7 @@ async def _receive(stream: Stream, kind: Any) -> Any:
 
 
 def _translated(error: CallFailed, *, lease: int = 0, revision: int = 0) -> errors.ClusterError:
-    """Return our error for etcd's, for a call that changes nothing."""
+    """Translate etcd's error for a read-only call."""
     details = str(error)
     if error.code is grpc.StatusCode.NOT_FOUND and "lease" in details:
         return kv.LeaseNotFound(lease)
@@ -352,10 +354,10 @@ def _translated(error: CallFailed, *, lease: int = 0, revision: int = 0) -> erro
 
 
 def _as_mutation(error: errors.ClusterError) -> errors.ClusterError:
-    """Return the error for a call that writes.
+    """Translate an error for a call that writes.
 
-    Without an answer it is unknown whether the write happened, unless the error text rules it
-    out.
+    Without a response it is unknown whether the write was applied, unless the error text rules
+    it out.
     """
     if type(error) is not errors.Unavailable:
         return error

@@ -26,7 +26,7 @@ def bounds(select: kv.Selector) -> tuple[bytes, bytes]:
 def txn_request(
     compares: Iterable[kv.Compare], success: Iterable[kv.Op], failure: Iterable[kv.Op]
 ) -> Any:
-    """Return the request. It is filled in place: a part made by itself would be copied."""
+    """Build the request in place, because protobuf copies separately built parts."""
     request = rpc.TxnRequest()
     for compare in compares:
         _fill_compare(request.compare.add(), compare)
@@ -38,7 +38,7 @@ def txn_request(
 
 
 def _fill_compare(into: Any, compare: kv.Compare) -> None:
-    """Describe a compare; "equal" is etcd's default."""
+    """Fill in a compare; "equal" is etcd's default."""
     if isinstance(compare, kv.ModRevisionIs):
         into.key, into.target, into.mod_revision = compare.key, _MOD, compare.revision
     elif isinstance(compare, kv.CreateRevisionIs):

@@ -1,9 +1,9 @@
 """Fills memory from the store: reads all keys once, then follows a watch.
 
-A watch may end or miss history. So the feed continues from the last revision + 1, and reads all
-keys again after a compaction and every ten minutes; differences become ordinary events. It
-watches the whole keyspace, because each revision, also one that only changes the election or a
-lease, must raise memory's revision: read barriers wait for it.
+A watch may end or miss history. So the feed resumes from the last revision + 1, and rereads all
+keys after a compaction and every ten minutes; differences become ordinary events. It watches
+the whole keyspace, because every revision, even one that only changes the election or a lease,
+must advance memory's revision: read barriers wait for it.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ BACKOFF = Backoff(first=0.05, factor=2.0, cap=2.0, jitter=0.2)
 
 
 class Feed:
-    """Keeps a `Memory` equal to the store."""
+    """Keeps a `Memory` in sync with the store."""
 
     def __init__(self, kv: KV, memory: Memory, rng: Random) -> None:
         self._kv = kv
@@ -107,7 +107,7 @@ class Feed:
 
 
 def parts_of(response: WatchResponse) -> Iterator[WatchResponse]:
-    """Split a long response between revisions, so that it does not hold the event loop."""
+    """Split a long response between revisions, to avoid blocking the event loop."""
     events, start = response.events, 0
     for end in range(_EVENTS_AT_ONCE, len(events)):
         revision = events[end - 1].kv.mod_revision

@@ -1,4 +1,4 @@
-"""Makes calls, and connects when one needs it. It repeats nothing."""
+"""Makes gRPC calls, connecting on demand. It never retries."""
 
 import asyncio
 import errno
@@ -14,7 +14,7 @@ Metadata = tuple[tuple[str, str], ...]
 
 
 class Channel:
-    """The way to the server at a socket. Its methods raise `CallFailed`."""
+    """A channel to the server at a unix socket. Its methods raise `CallFailed`."""
 
     def __init__(self, socket: Path) -> None:
         self.socket = socket
@@ -26,7 +26,7 @@ class Channel:
     async def call(
         self, method: str, request: bytes, metadata: Metadata, seconds: float
     ) -> bytes:
-        """Send one message, and return the answer that comes within `seconds`."""
+        """Make a unary call, with a timeout of `seconds`."""
         connection = await self._connection()
         stream = connection.open(_headers(method, metadata), request, is_only=True)
         deadline = connection.loop.call_later(seconds, stream.close, "no answer in time")
@@ -37,7 +37,7 @@ class Channel:
             stream.close()
 
     async def open(self, method: str, first: bytes, metadata: Metadata) -> Stream:
-        """Begin a call with messages in both directions."""
+        """Start a bidirectional streaming call."""
         return (await self._connection()).open(_headers(method, metadata), first, is_only=False)
 
     async def aclose(self) -> None:
@@ -50,7 +50,8 @@ class Channel:
     async def _connection(self) -> Connection:
         if self._connections and self._connections[-1].takes_calls:
             return self._connections[-1]
-        await asyncio.sleep(0)  # a refusal comes at once, and callers may try again in a loop
+        # a refused connection fails immediately, and callers may retry in a loop
+        await asyncio.sleep(0)
         try:
             async with asyncio.timeout(CONNECT_SECONDS), self._connecting:
                 return await self._connect()
@@ -59,14 +60,16 @@ class Channel:
             raise CallFailed(reason, was_sent=False) from error
 
     async def _connect(self) -> Connection:
-        """Return a greeted connection. An earlier caller may have made it."""
+        """Return a connection that has finished its handshake, reusing one if possible."""
         if self._is_closed:
             raise CallFailed("the channel is closed", was_sent=False)
         last = self._connections[-1] if self._connections else None
         if last is None or (last.settled.is_set() and not last.takes_calls):
             loop = asyncio.get_running_loop()
             _, last = await loop.create_unix_connection(Connection, str(self.socket))
-            still_open = [each for each in self._connections if not each.closed.is_set()]
+            still_open = [
+                connection for connection in self._connections if not connection.closed.is_set()
+            ]
             self._connections = [*still_open, last]
         await last.settled.wait()
         if not last.takes_calls:

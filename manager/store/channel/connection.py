@@ -13,15 +13,15 @@ from manager.store.channel.frames import frame
 from shoal.common.linux.process_memory import limit_read_size
 
 WINDOW = 1 << 20
-"""So many bytes may be on their way to us, or wait for the reader of a stream."""
+"""Flow control window: bytes in flight to us, or buffered for a stream's reader."""
 CHECK_SECONDS = 6.0  # etcd refuses pings more often than every 5 s
 
-_PREFIX = 5  # of a message: whether it is compressed, and its length
+_PREFIX = 5  # message prefix: the compression flag and the length
 _CODES = {str(code.value[0]): code for code in StatusCode}
 
 
 class CallFailed(Exception):
-    """A call has ended without its answer. Unless `was_sent`, the server has done nothing."""
+    """A call ended without a response. Unless `was_sent`, the server has done nothing."""
 
     def __init__(
         self, details: str, code: StatusCode = StatusCode.UNAVAILABLE, *, was_sent: bool = True
@@ -32,7 +32,7 @@ class CallFailed(Exception):
 
 
 class Stream:
-    """One call, for one reader at a time. Whoever opens it closes it."""
+    """One call, with one reader at a time. The caller that opens it must close it."""
 
     def __init__(self, connection: "Connection", number: int, window: int) -> None:
         self.number = number
@@ -47,7 +47,7 @@ class Stream:
         self._reader: asyncio.Future[None] | None = None
 
     def send(self, message: bytes) -> None:
-        """Send another message. If the call has ended, `receive` tells why."""
+        """Send another message. If the call has ended, `receive` raises the reason."""
         if not self.has_ended:
             self.unsent += _prefixed(message)
             self._connection.write(self._connection.data_frames(self))
@@ -62,7 +62,7 @@ class Stream:
         return self._messages.popleft()
 
     async def result(self) -> bytes:
-        """Return the only message, once the status says that it counts."""
+        """Return the single response message, once the call has ended successfully."""
         while not self.has_ended:
             await self._next_change()
         if self._failure is not None:
@@ -106,10 +106,10 @@ class Stream:
 
 
 class Connection(asyncio.Protocol):
-    """The client's side.
+    """The client side of an HTTP/2 connection.
 
     Attributes:
-        settled: the server has greeted, or the connection has ended.
+        settled: the server has sent its settings, or the connection has ended.
         takes_calls: `open` may be called.
     """
 
@@ -128,7 +128,7 @@ class Connection(asyncio.Protocol):
         self._silent_checks = 0
 
     def open(self, headers: bytes, message: bytes, *, is_only: bool) -> Stream:
-        """Begin a call with its first message."""
+        """Start a call with its first message."""
         number = self._next_stream
         self._next_stream += 2
         self.takes_calls = self._next_stream <= frames.MAX_STREAM
@@ -148,7 +148,7 @@ class Connection(asyncio.Protocol):
             self._transport.write(data)
 
     def data_frames(self, stream: Stream) -> bytes:
-        """Take as much of what the stream has to send as the server has room for."""
+        """Return DATA frames for as much unsent data as flow control allows."""
         unsent, made = stream.unsent, []
         while (size := min(len(unsent), stream.window, self._window, frames.MAX_PAYLOAD)) > 0:
             is_last = stream.is_request_complete and size == len(unsent)
@@ -240,7 +240,7 @@ class Connection(asyncio.Protocol):
         elif kind == frames.GOAWAY:
             self._on_goaway(int.from_bytes(payload[:4]) & frames.MAX_STREAM)
         waiting = [stream for stream in self._streams.values() if stream.unsent]
-        # The server needs the answers to widen its windows, and to stop.
+        # The server needs ping acknowledgements to grow its windows, and to shut down.
         if waiting or not self.takes_calls:
             self._answer_pings()
         self.write(b"".join(map(self.data_frames, waiting)))
@@ -268,10 +268,10 @@ class Connection(asyncio.Protocol):
         self._ping_answers = b""
 
     def _check(self) -> None:
-        """Ping a silent server, and give up on one that stays silent.
+        """Ping a silent server, and abort the connection if it stays silent.
 
-        Its own pings usually wait until now: it measures bandwidth with them, and would send
-        the next one with each call.
+        The server's pings are usually acknowledged only here: it measures bandwidth with them,
+        and would otherwise send a new one with each call.
         """
         self._timer = self.loop.call_later(CHECK_SECONDS, self._check)
         self._answer_pings()

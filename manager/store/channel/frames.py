@@ -46,7 +46,7 @@ def split_frames(data: bytes) -> tuple[list[Frame], bytes]:
 
 
 def header_block(fields: Iterable[tuple[str, str]]) -> bytes:
-    """Return a block that changes no compression table, and so fits every connection."""
+    """Encode headers without the compression table, so any connection can use them."""
     return hpack.Encoder().encode([(*field, True) for field in fields], huffman=False)
 
 
@@ -61,7 +61,8 @@ class HeaderDecoder:
         fields = self._known.get(block)
         if fields is None:
             fields = {str(name): str(value) for name, value in self._decoder.decode(block)}
-            # Most blocks only point into the table. Any other may change what those mean.
+            # Most blocks only index the table. Any other block may change it, which invalidates
+            # the cache.
             if all(byte & _INDEXED for byte in block):
                 self._known[block] = fields
             else:
