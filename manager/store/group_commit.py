@@ -15,7 +15,7 @@ from shoal.model.errors import ClusterError
 
 
 class _Batch:
-    """Groups that are written together, and the result."""
+    """Groups that share one transaction, and its result."""
 
     def __init__(self) -> None:
         self.groups: list[Group] = []
@@ -23,7 +23,7 @@ class _Batch:
 
 
 class GroupCommit:
-    """Writes groups like `Commit.commit`, one for each call."""
+    """Commits one group per call, batching concurrent creations."""
 
     def __init__(self, commit: Commit) -> None:
         self._commit = commit
@@ -44,12 +44,12 @@ class GroupCommit:
                 await self._write(mine)
         if isinstance(mine.result, Outcome):
             return Outcome(mine.result.revision, frozenset({position} & mine.result.conflicts))
-        raise mine.result or OutcomeUnknown("the write was given up")
+        raise mine.result or OutcomeUnknown("the write was cancelled")
 
     async def _write(self, batch: _Batch) -> None:
-        # If the caller that writes for all is cancelled, the others must not write it again.
+        # If the caller that writes the batch is cancelled, the others must not write it again.
 
-        batch.result = OutcomeUnknown("the write was given up")
+        batch.result = OutcomeUnknown("the write was cancelled")
         try:
             batch.result = await self._commit.commit(batch.groups)
         except ClusterError as error:

@@ -1,4 +1,4 @@
-"""The kinds of `KeyedObject` that managers store. A new kind needs only its line here."""
+"""The kinds of `KeyedObject` that managers store. To add a kind, add a line here."""
 
 from shoal.model.access.records import (
     AccessSettings,
@@ -75,7 +75,7 @@ KEYED_KINDS: tuple[type[KeyedObject], ...] = (
     ExposedPorts,  # exposed-ports/<service>
     IngressSettings,  # ingress/settings
     Certificate,  # certificate/<source>/<digest of its names>
-    CertificateOrder,  # certificate-order/<host name>
+    CertificateOrder,  # certificate-order/<domain>
     CertificateRenewal,  # certificate-renewal/acme/<digest of its names>
     AcmeAccount,  # acme-account/<digest of the directory's URL>
     ClusterPlugin,  # cluster-plugin/<name>

@@ -1,4 +1,4 @@
-"""The keys of the store, and the guard keys that protect what must be unique over all objects.
+"""Store keys, including the guard keys that enforce uniqueness across objects.
 
     cluster                        the cluster object
     cluster/format                 the format, once it has risen; older managers fail on it
@@ -122,14 +122,14 @@ def mutation_key(mutation: str) -> str:
 
 
 def entry_key(log: str, time: datetime, unique: str) -> bytes:
-    """Return the key of a log's entry. Time counts down, so that the newest is read first."""
+    """Return a log entry's key. Time is inverted, so the newest sorts first."""
     return f"{log}{(_END_OF_TIME - time) // timedelta(microseconds=1):015x}-{unique}".encode()
 
 
 def reference_prefix(kind: str, identity: str) -> str:
-    """Return the prefix of the keys of all services that refer to an object.
+    """Return the prefix of the `ref/` keys that point to an object.
 
-    It can only be deleted while there are none.
+    The object can be deleted only while there are none.
     """
     return f"{ROOT}ref/{kind}/{identity}/"
 
@@ -170,10 +170,10 @@ def guard_keys(obj: StoredObject) -> frozenset[str]:
 
 
 def references(obj: Service | Task) -> dict[str, str]:
-    """Return the keys of the objects that a service or task refers to -> their `ref/` prefixes.
+    """Map the key of each referenced object to its `ref/` prefix.
 
     A service refers to networks, secrets and configs. A task refers to a network only if it
-    represents the container of a user.
+    represents a standalone container.
     """
     found: dict[str, str] = {}
     if isinstance(obj, Task):
@@ -191,8 +191,10 @@ def references(obj: Service | Task) -> dict[str, str]:
             found[f"{ROOT}config/{config.config_id}"] = reference_prefix(
                 "config", config.config_id
             )
-    for one in obj.spec.task_template.networks:
-        if one.target == HOST_NETWORK:
+    for attachment in obj.spec.task_template.networks:
+        if attachment.target == HOST_NETWORK:
             continue
-        found[f"{ROOT}network/{one.target}"] = reference_prefix("network", one.target)
+        found[f"{ROOT}network/{attachment.target}"] = reference_prefix(
+            "network", attachment.target
+        )
     return found

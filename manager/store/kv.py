@@ -20,7 +20,7 @@ MAX_REQUEST_BYTES = 4_194_304
 
 
 class OutcomeUnknown(errors.Unavailable):
-    """A write got no answer: it may have happened, or may still happen."""
+    """A write got no response: it may have happened, or may still happen."""
 
 
 class NoSpace(errors.Unavailable, errors.ResourceExhausted):
@@ -28,7 +28,7 @@ class NoSpace(errors.Unavailable, errors.ResourceExhausted):
 
 
 class Compacted(errors.ClusterError):
-    """The history before `revision` is gone: read all keys again and watch from there.
+    """The history before `revision` is compacted: list all keys again, then watch.
 
     Raised only within the store; `feed` and `election` handle it.
     """
@@ -181,7 +181,7 @@ Response = Written | Deleted | RangeResult
 
 
 class TxnResult(Struct, frozen=True, gc=False):
-    """`revision` is the transaction's if it wrote anything, otherwise the current one."""
+    """A transaction's result. `revision` is its own if it wrote, else the current one."""
 
     succeeded: bool
     revision: int
@@ -189,7 +189,7 @@ class TxnResult(Struct, frozen=True, gc=False):
 
 
 class Event(Struct, frozen=True, gc=False):
-    """A key was written or deleted. `prev` is the key before, if the watch asked for it."""
+    """A key was written or deleted. `prev` is its previous state, if requested."""
 
     kv: KeyValue
     deleted: bool = False
@@ -217,7 +217,7 @@ class Lease(Struct, frozen=True, gc=False):
 
 
 class LeaseState(Struct, frozen=True, gc=False):
-    """The seconds left of a lease, the seconds it was granted for, and its keys."""
+    """A lease's remaining and granted seconds, and its keys."""
 
     remaining: int
     granted: int
@@ -225,12 +225,11 @@ class LeaseState(Struct, frozen=True, gc=False):
 
 
 class Status(Struct, frozen=True, gc=False):
-    """The status of the member that answers.
+    """The status of the responding etcd member.
 
     Attributes:
         leader: the id of the member that leads the Raft group; 0 if there is none.
-        full: members with an alarm for a full store. While there is one, all members refuse
-            writes.
+        full: members with a NOSPACE alarm. While there is one, all members reject writes.
     """
 
     member: int
@@ -302,8 +301,8 @@ class KV(Protocol):
             limit: the largest number of keys; 0 means all.
             keys_only: leave out the values.
             count_only: only count the keys.
-            serializable: ask only this member. It answers without a quorum, but perhaps with an
-                older state.
+            serializable: read only from this member. This works without a quorum, but may be
+                stale.
         """
         ...
 
@@ -339,15 +338,15 @@ class KV(Protocol):
         ...
 
     async def lease_keepalive(self, lease: int) -> int:
-        """Renew a lease. Return the seconds that it has now. Safe to repeat."""
+        """Renew a lease and return its TTL in seconds. Idempotent."""
         ...
 
     async def lease_revoke(self, lease: int) -> None:
-        """End a lease and delete its keys, at one revision."""
+        """Revoke a lease and delete its keys, at one revision."""
         ...
 
     async def lease_time_to_live(self, lease: int) -> LeaseState:
-        """Return the rest of a lease's life, and its keys."""
+        """Return a lease's remaining TTL and its keys."""
         ...
 
     async def compact(self, revision: int) -> None:
@@ -358,7 +357,7 @@ class KV(Protocol):
         ...
 
     async def defragment(self) -> None:
-        """Give the free space of this member's file back. The member is blocked meanwhile."""
+        """Shrink this member's database file. This blocks the member."""
         ...
 
     async def usage(self) -> StoreUsage:
@@ -366,14 +365,14 @@ class KV(Protocol):
         ...
 
     async def disarm(self, member: int) -> None:
-        """Clear a member's alarm for a full store. Safe to repeat.
+        """Clear a member's NOSPACE alarm. Idempotent.
 
         If the store is still full, the next write raises the alarm again.
         """
         ...
 
     async def move_leader(self, member: int) -> None:
-        """Make another member lead the Raft group. Only the current leader accepts this."""
+        """Transfer Raft leadership to a member. Only the leader accepts this."""
         ...
 
     async def status(self) -> Status:
@@ -381,7 +380,7 @@ class KV(Protocol):
         ...
 
     async def member_list(self) -> tuple[Member, ...]:
-        """Return the members that this member knows, by id; possibly an older state."""
+        """Return the members known to this member, sorted by ID. May be stale."""
         ...
 
     async def member_add_learner(self, peer_urls: tuple[str, ...]) -> Member:
@@ -410,8 +409,9 @@ _LARGE_VALUES = {
     b"shoal/service/": 64,
     b"shoal/spec/": 64,
 }
-"""The most keys in a page of these tables. etcd cannot limit the bytes of an answer, and the
-sizes in one table say nothing about the next."""
+"""Maximum keys per page for tables with large values. etcd cannot limit a response's bytes, and
+value sizes differ between tables.
+"""
 _EDGES = [edge for table in _LARGE_VALUES for edge in (table, table[:-1] + b"0")]
 
 
@@ -435,7 +435,7 @@ async def pages(kv: KV, select: Selector, *, size: int = 2000) -> AsyncIterator[
             [size, *(n for table, n in _LARGE_VALUES.items() if start.startswith(table))]
         )
         while True:
-            held = sum(len(one.value) for one in page.kvs) or 1
+            held = sum(len(entry.value) for entry in page.kvs) or 1
             limit = max(1, min(most, limit * 4, limit * _PAGE_BYTES // held))
             page = await kv.range(Span(start, end), limit=limit, revision=shown)
             if page.kvs:

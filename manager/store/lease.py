@@ -1,4 +1,4 @@
-"""Keeps a lease alive, and says how long its holder may rely on it.
+"""Renews a lease, and tracks how long its holder can rely on it.
 
 The leader's key (`election`) and the sessions of a manager are attached to such leases. The
 holder must stop before the store can end the lease. So its time counts from when the last
@@ -20,17 +20,15 @@ REVOKE_DEADLINE = 1.0
 
 
 class LeaseSettings(Struct, frozen=True):
-    """How long a lease lives and how it is renewed.
+    """A lease's TTL and renewal timing.
 
     Attributes:
-        ttl: the requested life in whole seconds. The other values are fractions of what was
-            granted.
+        ttl: the requested TTL in whole seconds. The other values are fractions of the granted
+            TTL.
         renew_every: the interval of renewals.
-        retry_every: the interval after a failed renewal, and after one without an answer yet:
-            if packets are lost or etcd loses its Raft leader, it answers some requests seconds
-            late or never.
-        margin: how long before the end the holder stops, so that it can cancel its work in
-            time.
+        retry_every: the interval after a failed or pending renewal. After packet loss or a lost
+            Raft leader, etcd responds to some requests seconds late or never.
+        margin: how long before expiry the holder stops, so that it can cancel its work in time.
     """
 
     ttl: int = 3
@@ -40,7 +38,7 @@ class LeaseSettings(Struct, frozen=True):
 
 
 class HeldLease:
-    """A lease of this manager, created by `grant`. Run `keep` beside the work that needs it."""
+    """A lease created by `grant`. Run `keep` alongside the work that needs it."""
 
     def __init__(
         self, store: kv.KV, lease: kv.Lease, sent: float, settings: LeaseSettings
@@ -53,7 +51,7 @@ class HeldLease:
 
     @property
     def until(self) -> float:
-        """The event loop's time until which the lease certainly exists, less the margin."""
+        """The event loop time until which the lease is safe to rely on."""
         return self._until
 
     @property
@@ -89,7 +87,7 @@ class HeldLease:
         self._until = max(self._until, self._usable_until(sent))
 
     async def revoke(self) -> None:
-        """End the lease now. If that fails, only log it: the lease expires by itself."""
+        """Revoke the lease. A failure is only logged, since the lease will expire."""
         try:
             async with asyncio.timeout(REVOKE_DEADLINE):
                 await self._store.lease_revoke(self.id)
@@ -105,8 +103,8 @@ class HeldLease:
 async def grant(store: kv.KV, settings: LeaseSettings) -> HeldLease:
     """Create a lease; its time counts from before the request was sent.
 
-    Raises `OutcomeUnknown` if the store does not answer within the lease's life. If the lease
-    exists all the same, it expires by itself.
+    Raises `OutcomeUnknown` if the store does not respond within the TTL. A lease that was
+    created anyway will expire.
     """
     sent = asyncio.get_running_loop().time()
     try:

@@ -1,9 +1,9 @@
-"""Takes care of this manager's etcd member: its history, its file, and a store that is full.
+"""Compacts and defragments this manager's etcd member, and recovers a full store.
 
-It compacts history early when space is short, and defragments a file with much free space;
-members take turns, the Raft leader's last. If etcd has found the store full, it makes room and
-clears the alarm. It tells all managers how full the member is (`Memory.store_usages`).
-`manager.control.store_quota` refuses new objects when space is short.
+History is compacted early when space is short. Members defragment one at a time, the Raft
+leader last. After a NOSPACE alarm, this frees space and clears the alarm. It publishes the
+member's usage to all managers (`Memory.store_usages`), and `manager.control.store_quota`
+rejects new objects when space is short.
 """
 
 import asyncio
@@ -27,29 +27,29 @@ _log = structlog.get_logger(__name__)
 CHECK_SECONDS = 5.0
 NEARLY_FULL_CHECK_SECONDS = 1.0
 MEASURE_SECONDS = 60.0
-"""How often to ask a member with enough space for its quota, and to compact its history."""
+"""Interval for reading the quota and compacting history while there is enough space."""
 
 NEARLY_FULL = 0.7  # of the quota; from here on, check more often and report smaller changes
 NEARLY_FULL_REPORT_STEP = 0.01  # of the quota; report the usage again after such a change
 REPORT_STEP = 0.25  # the same for a member with enough space
 
 LEADER_CHECKS = 3
-"""After so many checks without a member that defragments, only the Raft leader can be left."""
+"""After this many checks with no member defragmenting, only the Raft leader is left."""
 
 TURN_SECONDS = 300
 QUIET_BYTES = 1 << 20
-"""The most that may be written to the log between two checks for a file to be defragmented."""
+"""Defragmentation waits until less than this is written to the log between two checks."""
 
 COMMIT_SECONDS = 0.2
 """Long enough for etcd to commit a write to its file, which it does every 0.1 s."""
 
 MIN_FREE_BYTES = 64 << 10
 FULL_AGAIN_SECONDS = 30.0
-"""If a member finds the store full again within this time, its own file is too large."""
+"""A member that raises the alarm again within this time has an oversized file itself."""
 
 
 class Maintenance:
-    """Takes care of one member.
+    """Maintains one etcd member.
 
     Args:
         me: this manager's node.
@@ -85,7 +85,7 @@ class Maintenance:
         return NEARLY_FULL_CHECK_SECONDS if await self.check() else CHECK_SECONDS
 
     async def check(self) -> bool:
-        """Do what is due. Return whether to check again soon."""
+        """Run any due maintenance. Return whether to check again soon."""
         status = await self._store.status()
         usage = await self._usage(status)
         self._memory.set_usage(self._me, usage)
@@ -106,15 +106,15 @@ class Maintenance:
     async def _is_quiet(self) -> bool:
         """Whether little was written since the last call.
 
-        Copying its file blocks a member. If much is written at the same time, that takes longer
-        than its manager's leases live. When the file is too large, new objects have to wait, so
-        a quiet moment comes.
+        Defragmenting blocks a member. Under heavy writes, it takes longer than the manager's
+        lease TTL. When the file is too large, new objects are delayed, which creates a quiet
+        period.
         """
         before, self._log_bytes = self._log_bytes, (await self._store.usage()).log
         return self._log_bytes - before < QUIET_BYTES
 
     async def _usage(self, status: Status) -> StoreUsage:
-        """Return the usage according to `status`; the quota is only asked for now and then."""
+        """Return the usage from `status`, with a periodically refreshed quota."""
         now = asyncio.get_running_loop().time()
         if self._measured is None or now >= self._measure_at:
             self._measured = await self._store.usage()
@@ -123,7 +123,7 @@ class Maintenance:
         return within_disk(usage, self._free_disk())
 
     async def _publish(self, usage: StoreUsage) -> None:
-        """Tell all managers the usage, under this one's lease; more precisely if it is high."""
+        """Publish the usage under this manager's lease, more often when it is high."""
         lease, level = self._lease(), usage.file / max(usage.quota, 1)
         if lease is None:
             return
@@ -140,7 +140,7 @@ class Maintenance:
         self._published = (lease, level)
 
     async def _compact_if_due(self, usage: StoreUsage, pause: float) -> None:
-        """Delete history if there may be much, except what somebody may still be reading."""
+        """Compact a large history, keeping revisions that readers may still need."""
         now = asyncio.get_running_loop().time()
         self._revisions.append((now, self._memory.revision))
         while len(self._revisions) > 1 and self._revisions[1][0] <= now - usage.reading_seconds:
@@ -153,7 +153,7 @@ class Maintenance:
                 self._compacted_at = now
 
     async def _compact(self, revision: int) -> bool:
-        """Delete the history before a revision. Return whether it was still there."""
+        """Compact up to a revision. Return False if that was already done."""
         if revision <= self._compacted:
             return False
         with suppress(Compacted):
@@ -164,7 +164,7 @@ class Maintenance:
     # -- defragmenting -----------------------------------------------------------------------
 
     async def _defragment_in_turn(self, status: Status, usage: StoreUsage) -> None:
-        """Defragment if no other member does. The Raft leader first hands over its role."""
+        """Defragment if no other member is. The Raft leader steps down first."""
         busy = await self._store.range(DEFRAGMENTING_KEY, count_only=True)
         self._idle_checks = 0 if busy.count else self._idle_checks + 1
         others = [
@@ -181,7 +181,7 @@ class Maintenance:
 
     @asynccontextmanager
     async def _turn(self) -> AsyncIterator[bool]:
-        """Keep other members from defragmenting. Yields whether this is the only one."""
+        """Try to take the defragmentation lock. Yields whether that succeeded."""
         lease = (await self._store.lease_grant(TURN_SECONDS)).id
         try:
             taken = await self._store.txn(
@@ -193,7 +193,7 @@ class Maintenance:
             await self._store.lease_revoke(lease)
 
     async def _hand_over(self, others: list[int]) -> bool:
-        """Make another member the Raft leader. While it is blocked, no lease is renewed."""
+        """Transfer Raft leadership, because a blocked leader renews no leases."""
         for member in others:
             try:
                 await self._store.move_leader(member)
@@ -218,16 +218,15 @@ class Maintenance:
     # -- a full store ------------------------------------------------------------------------
 
     async def _make_writable(self, status: Status, usage: StoreUsage) -> None:
-        """Make room and clear the alarms, so that etcd accepts writes again.
+        """Free space and clear the alarms, so that etcd accepts writes again.
 
-        Until then nothing can be written, not even a key for taking turns. So the Raft leader's
-        manager does this. If the problem is another member's file, it hands the leadership to
-        that one.
+        Until then not even a lock can be written, so the Raft leader's manager does this. If
+        another member's file is too large, leadership is transferred to that member.
         """
         if status.leader != status.member:
             return
         if not self._was_full:
-            _log.warning("store full, making room", usage=str(usage))
+            _log.warning("store is full, freeing space", usage=str(usage))
             self._was_full = True
         if await self._compact(self._memory.revision):
             # etcd counts the freed pages only after the next write, and clearing the alarm is

@@ -1,4 +1,4 @@
-"""The copy of the store in memory: every manager has the complete state and reads from it.
+"""The in-memory copy of the store, from which every manager serves its reads.
 
 `feed` fills it with complete revisions, so that a reader never sees half a transaction. Memory
 combines the records that different writers store for one object, keeps the indexes (`tables`),
@@ -105,9 +105,11 @@ class Memory(Tables):
         self._usages: dict[NodeID, StoreUsage] = {}
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
         self.audit_revision = 0
-        """The last revision that may have changed the audit log, which is not in memory."""
+        """The last revision that may have changed the audit log, which is not kept in memory.
+        """
         self.changing = asyncio.Lock()
-        """The feed holds it for each change; so does a long reader that needs one state."""
+        """Held by the feed for each change, and by slow readers that need a consistent state.
+        """
 
     # -- for readers ---------------------------------------------------------------------------
 
@@ -143,7 +145,7 @@ class Memory(Tables):
 
     @property
     def format(self) -> Format:
-        """The format to which the cluster has risen; the first one if it never has."""
+        """The cluster's store format; the initial one if it was never raised."""
         risen = self.keyed(ClusterFormat, CLUSTER_FORMAT)
         return risen.format if risen is not None else Format()
 
@@ -153,7 +155,7 @@ class Memory(Tables):
         return self._usages
 
     async def wait_for(self, revision: int) -> None:
-        """Return once memory has that revision."""
+        """Wait until the in-memory copy has reached a revision."""
         if self._revision >= revision:
             return
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -161,13 +163,13 @@ class Memory(Tables):
         await waiter
 
     async def read_in_thread(self, read: Callable[[], T]) -> T:
-        """Run what is too slow for the event loop; memory stands still meanwhile."""
+        """Run a slow read in a thread, blocking changes until it is done."""
         async with self.changing:
             return await uninterrupted(asyncio.to_thread(read))
 
     def objects(self) -> list[StoredObject]:
-        """Return all objects as they are now; later changes do not reach the list."""
-        return [one for one in self._objects.values() if one is not None]
+        """Return a snapshot of all objects."""
+        return [obj for obj in self._objects.values() if obj is not None]
 
     def part(self, key: str) -> Part | None:
         """Return the record of a key, with its revision."""
@@ -190,7 +192,7 @@ class Memory(Tables):
         return tuple(events)
 
     def reset(self, entries: Iterable[Entry], revision: int) -> tuple[Event, ...]:
-        """Take over a complete list of keys. The events are the differences."""
+        """Replace the state with a full key listing. Return the changes as events."""
         listed = list(entries)
         present = {entry.key for entry in listed}
         gone = [Entry(key, None, revision) for key in self._parts if key not in present]
@@ -208,7 +210,7 @@ class Memory(Tables):
         self._epoch = max(self._epoch, 0 if leader is None else leader.epoch)
 
     def set_usage(self, manager: NodeID, usage: StoreUsage | None) -> None:
-        """Set how full a manager's member is; None if that manager no longer reports it."""
+        """Set a manager's etcd usage; None if it no longer reports any."""
         if usage is None:
             self._usages.pop(manager, None)
         else:

@@ -1,9 +1,9 @@
-"""Sends transactions with a time limit, and finds out whether one without an answer happened.
+"""Sends transactions with a timeout, and resolves the outcome of those that time out.
 
-If etcd loses its Raft leader, it answers some requests after 6 to 7 s and some never. So each
-transaction is given up after `ATTEMPT_SECONDS`. Its outcome is unknown then: it may have
-happened, or may still happen, so simply repeating it could do it twice. Writes that may happen
-twice, because they compare what they replace, use only `attempt`.
+If etcd loses its Raft leader, it responds to some requests after 6 to 7 s and to some never. So
+each transaction times out after `ATTEMPT_SECONDS`. It may then have happened, or may still
+happen, so a blind retry could apply it twice. Writes that are idempotent, because they compare
+what they replace, use only `attempt`.
 
 All others use `Mutations`. Each of its transactions also creates a key of its own, if that is
 absent. To find out what happened, the same key is created separately: if it exists already, the
@@ -23,7 +23,7 @@ from shoal.model.ids import IdSource
 _log = structlog.get_logger(__name__)
 
 ATTEMPT_SECONDS = 1.0
-"""The limit for one transaction."""
+"""The timeout of one transaction."""
 
 RETRY_SECONDS = 0.1
 
@@ -39,7 +39,7 @@ _ABANDONED = b"abandoned"
 async def attempt(
     store: kv.KV, compares: tuple[kv.Compare, ...], ops: tuple[kv.Op, ...]
 ) -> kv.TxnResult:
-    """Send one transaction. Raises `OutcomeUnknown` if the store does not answer in time."""
+    """Send one transaction. Raises `OutcomeUnknown` on a timeout."""
     try:
         async with asyncio.timeout(ATTEMPT_SECONDS):
             return await store.txn(compares, ops)
@@ -50,7 +50,7 @@ async def attempt(
 
 
 class Mutations:
-    """Transactions of one writer whose outcome is always found out."""
+    """Sends one writer's transactions, and always resolves their outcome."""
 
     def __init__(self, store: kv.KV, ids: IdSource) -> None:
         self._store = store
@@ -61,7 +61,7 @@ class Mutations:
     async def txn(
         self, compares: tuple[kv.Compare, ...], ops: tuple[kv.Op, ...]
     ) -> kv.TxnResult:
-        """Return the result once it is known, however long the store needs to answer.
+        """Send a transaction, and wait without a time limit for its outcome.
 
         Raises `Unavailable` if the transaction has not happened and never will.
         """
@@ -70,8 +70,8 @@ class Mutations:
         except kv.NoSpace:
             if any(isinstance(op, kv.Put) for op in ops):
                 raise
-            # A full store accepts only deletions, so the transaction goes without its own key.
-            # It compares what it deletes, so it cannot happen twice.
+            # A full store accepts only deletions, so omit the mutation key. The transaction
+            # compares what it deletes, so it cannot happen twice.
             return await attempt(self._store, compares, ops)
 
     async def _txn_with_key(
@@ -90,7 +90,7 @@ class Mutations:
                 return await self._settle(key, error)
 
     async def _settle(self, key: bytes, cause: kv.OutcomeUnknown) -> kv.TxnResult:
-        """Ask until the store answers; the caller sets the time limit."""
+        """Retry until the write's outcome is known. The caller sets the timeout."""
         while True:
             try:
                 entry = await self._read_or_abandon(key)
@@ -120,7 +120,7 @@ class Mutations:
         mark = kv.Put(key, _ABANDONED, await self._shared_lease())
         taken = await attempt(self._store, (kv.CreateRevisionIs(key, 0),), (mark,))
         if not taken.succeeded:
-            raise Unavailable("the write came in between")
+            raise Unavailable("the write arrived while its outcome was being checked")
         return None
 
     async def _shared_lease(self) -> int:
@@ -130,8 +130,7 @@ class Mutations:
                 async with asyncio.timeout(ATTEMPT_SECONDS):
                     self._lease = (await self._store.lease_grant(LEASE_SECONDS)).id
             except (TimeoutError, kv.OutcomeUnknown) as error:
-                # If the lease exists all the same, it expires by itself; nothing else was
-                # written.
+                # A lease that was created anyway will expire, and nothing else was written.
                 raise Unavailable("the store did not grant a lease in time") from error
             self._lease_until = now + LEASE_SHARED_SECONDS
         return self._lease

@@ -1,4 +1,4 @@
-"""Which addresses on networks an object uses, and on which networks it waits for one.
+"""The IP addresses that an object holds, and the networks where it waits for one.
 
 A task that has ended uses none, although its record still lists them. `tables` adds these
 claims up for each network. Pure.
@@ -16,7 +16,7 @@ from shoal.model.states import TaskState
 
 
 class NetworkClaims(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The addresses that an object uses, and the networks on which it waits for one.
+    """The IP addresses that an object holds, and the networks where it waits for one.
 
     Attributes:
         addresses: (network, address).
@@ -29,7 +29,7 @@ class NetworkClaims(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def networks(self) -> tuple[NetworkID, ...]:
-        """All networks, each once."""
+        """The networks of both kinds of claim, without duplicates."""
         found = dict.fromkeys(network for network, _ in self.addresses)
         return tuple(found | dict.fromkeys(self.waits_for))
 
@@ -37,7 +37,7 @@ class NetworkClaims(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         """Return the claims that `other` does not have."""
         same = self.waiting == other.waiting
         return NetworkClaims(
-            addresses=tuple(one for one in self.addresses if one not in other.addresses),
+            addresses=tuple(pair for pair in self.addresses if pair not in other.addresses),
             waits_for=tuple(n for n in self.waits_for if not same or n not in other.waits_for),
             waiting=self.waiting,
         )
@@ -64,13 +64,17 @@ def _claims_of_task(task: Task) -> NetworkClaims:
     if task.networks:
         return NetworkClaims(
             addresses=tuple(
-                (one.network_id, address) for one in task.networks for address in one.addresses
+                (attachment.network_id, address)
+                for attachment in task.networks
+                for address in attachment.addresses
             )
         )
     if task.status.state is TaskState.NEW and task.status.err and task.attached is None:
         if not task.wanted:
             return NO_CLAIMS
-        targets = dict.fromkeys(NetworkID(one.target) for one in task.spec.networks)
+        targets = dict.fromkeys(
+            NetworkID(attachment.target) for attachment in task.spec.networks
+        )
         return NetworkClaims(waits_for=tuple(targets), waiting=task.service_id)
     return NO_CLAIMS
 

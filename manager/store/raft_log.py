@@ -1,10 +1,9 @@
 """Limits the memory that etcd uses for its Raft log.
 
-etcd keeps all entries since its last snapshot in memory, and some thousand before it. It counts
-entries, whatever their size. So after 300 configs were created and removed, they stay in memory
-for weeks if little else is written, and a restart reads them again. When etcd's memory has
-grown, this module writes entries that change nothing, until the large ones are behind a
-snapshot on every member.
+etcd keeps all entries since its last snapshot in memory, and a few thousand before it,
+regardless of their size. So 300 configs that were created and removed can stay in memory for
+weeks if little else is written, even across a restart. When etcd's memory has grown, this
+module writes no-op entries until the large ones are behind a snapshot on every member.
 """
 
 import asyncio
@@ -35,7 +34,7 @@ _NO_KEY = b"nothing"
 
 
 class RaftLog:
-    """Takes care of the log if this manager's member leads the Raft group."""
+    """Trims etcd's Raft log if this manager's member is the Raft leader."""
 
     def __init__(self, store: KV) -> None:
         self._store = store
@@ -63,7 +62,7 @@ class RaftLog:
         _log.info("large Raft entries moved behind a snapshot", memory_before=usage.heap)
 
     async def write_empty_entries(self, entries: int) -> None:
-        """Write Raft entries that change nothing, not even the revision."""
+        """Write no-op Raft entries, which do not even raise the revision."""
         for _ in range(0, entries, _CONCURRENT_WRITES):
             async with asyncio.TaskGroup() as group:
                 for _ in range(_CONCURRENT_WRITES):

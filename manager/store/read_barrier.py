@@ -1,9 +1,9 @@
-"""Makes sure that a read from memory shows the current state.
+"""Ensures that a read from the in-memory copy sees the current state.
 
-One linearizable read, which only counts keys, returns the store's revision; then memory must
-reach it. Callers that wait for the next read share it, and nobody uses a read that began before
-they came. If no other manager can write (`sole_writer`), no read is needed: a write is
-acknowledged only when memory shows it. REST handlers call this; `feed` fills memory.
+One linearizable, count-only read returns the store's revision, which memory must then reach.
+Concurrent callers share a read, but never one that started before their call. If no other
+manager can write (`sole_writer`), no read is needed, because a write is acknowledged only once
+it is in memory. REST handlers call this; `feed` fills memory.
 """
 
 import asyncio
@@ -18,15 +18,15 @@ NO_LEADER = (
 )
 
 TIMEOUT_SECONDS = 3.0
-"""After this time a caller gets the error that there is no leader."""
+"""After this time, a caller gets Docker's "no leader" error."""
 
 RETRY_SECONDS = 0.1
 
 ATTEMPT_SECONDS = 1.0
-"""The limit for one read. If etcd loses its Raft leader, it may never answer."""
+"""The timeout of one read. If etcd loses its Raft leader, it may never respond."""
 
 _PROBE = b"\0"
-"""A key that nobody writes. Counting it needs the agreement of a quorum and nothing else."""
+"""An unused key. Counting it costs only a quorum round trip."""
 
 
 class _Round:
@@ -68,7 +68,7 @@ class ReadBarrier:
         self._reading = asyncio.Lock()
 
     def require(self, revision: int) -> None:
-        """Make later calls wait for the revision of a write that memory does not show yet."""
+        """Make later calls wait for a write that is not in memory yet."""
         self._required = max(self._required, revision)
 
     async def wait(self) -> int:
@@ -101,7 +101,7 @@ class ReadBarrier:
         return mine.revision
 
     async def _present_revision(self) -> int:
-        """Ask until the store answers; the caller sets the time limit."""
+        """Retry until the store returns its revision. The caller sets the timeout."""
         while True:
             try:
                 async with asyncio.timeout(ATTEMPT_SECONDS):
